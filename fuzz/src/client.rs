@@ -1,15 +1,15 @@
 //! Fuzz targets for input from clients.
 
 use bytes::Bytes;
-use stator_api::{
+use stator_catalog::Catalog;
+use stator_dax_protocol::{
+    Framer, KeyTypes, MessageFramer, read_attributes, read_condition, read_key, read_key_condition, read_projection,
+    read_update, read_value, write_key, write_value,
+};
+use stator_dynamodb_api::{
     ErrorResponse, accelerator,
     arn::Owner,
     sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify},
-};
-use stator_catalog::Catalog;
-use stator_dax::{
-    Framer, KeyTypes, MessageFramer, read_attributes, read_condition, read_key, read_key_condition, read_projection,
-    read_update, read_value, write_key, write_value,
 };
 use stator_expression::{
     Condition, KeyCondition, Kind, Placeholders, Projection, SearchCondition, SearchSchema, Update,
@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, hint::black_box};
 pub fn request(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("DynamoDB_20120810.{}", String::from_utf8_lossy(operation));
-    for command in stator_api::fuzz::parse_any(&target, body).unwrap_or_default() {
+    for command in stator_dynamodb_api::fuzz::parse_any(&target, body).unwrap_or_default() {
         assert_eq!(
             decode_command(&encode_command(&command)),
             Ok(command),
@@ -55,16 +55,17 @@ pub fn lambda(input: &[u8]) {
         }
     }
     // Every rejected request must produce an error status and a valid JSON body.
-    if let Err(error) = stator_lambda::fuzz::parse_any((method, path, query), &headers, body) {
-        let owner = stator_api::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
-        let wire = stator_lambda::LambdaErrorResponse::from_error(error, &owner);
+    if let Err(error) = stator_lambda_api::fuzz::parse_any((method, path, query), &headers, body) {
+        let owner =
+            stator_dynamodb_api::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
+        let wire = stator_lambda_api::LambdaErrorResponse::from_error(error, &owner);
         assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
     }
 }
 
 /// Fuzzes the validation of a function's zip package.
 pub fn package(input: &[u8]) {
-    let _ = black_box(stator_lambda::package::check(input));
+    let _ = black_box(stator_lambda_api::package::check(input));
 }
 
 /// Parses the input as each of the six kinds of expression, and evaluates those that parse.
@@ -145,8 +146,8 @@ pub fn logs(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("Logs_20140328.{}", String::from_utf8_lossy(operation));
     // Every rejected request must produce an error status and a valid JSON body.
-    if let Err(error) = stator_logs::fuzz::parse_any(&target, body) {
-        let wire = stator_logs::LogsWireError::from(error);
+    if let Err(error) = stator_logs_api::fuzz::parse_any(&target, body) {
+        let wire = stator_logs_api::LogsWireError::from(error);
         assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
     }
 }
@@ -170,11 +171,11 @@ pub fn accelerator(input: &[u8]) {
 pub fn pattern(input: &[u8]) {
     let (text, message) = split_line(input);
     let (Ok(text), Ok(message)) = (std::str::from_utf8(text), std::str::from_utf8(message)) else { return };
-    let Ok(pattern) = stator_logs::FilterPattern::parse(text) else { return };
+    let Ok(pattern) = stator_logs_api::FilterPattern::parse(text) else { return };
     let matches = pattern.matches(message);
     let Some(inner) = text.trim().strip_prefix('{').and_then(|text| text.strip_suffix('}')) else { return };
     // Parsing can fail here if the pattern was already at the maximum nesting depth.
-    if let Ok(twice) = stator_logs::FilterPattern::parse(&format!("{{ ({inner}) && ({inner}) }}")) {
+    if let Ok(twice) = stator_logs_api::FilterPattern::parse(&format!("{{ ({inner}) && ({inner}) }}")) {
         assert_eq!(twice.matches(message), matches, "`(P) && (P)` gave a different result than the pattern `P`");
     }
 }
@@ -268,7 +269,7 @@ pub fn dax(input: &[u8]) {
     );
     if let Ok(Some((length, method))) = whole {
         let arguments = framer.arguments(&Bytes::copy_from_slice(&input[..length]));
-        for command in stator_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
+        for command in stator_dynamodb_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
             assert_eq!(
                 decode_command(&encode_command(&command)),
                 Ok(command),

@@ -157,8 +157,8 @@ fn check_round_trip<T: std::fmt::Debug, E>(value: &T, decoded_again: Result<T, E
 
 /// Fuzzes the decoding of a batch of log events. Re-encoding an accepted batch must reproduce the input.
 pub fn batch(input: &[u8]) {
-    let Ok(events) = stator_logs::decode_batch(input) else { return };
-    let decoded_again = stator_logs::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
+    let Ok(events) = stator_logs_api::decode_batch(input) else { return };
+    let decoded_again = stator_logs_api::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
     assert!(decoded_again == input, "re-encoding the log events did not reproduce the input");
 }
 

@@ -1,11 +1,11 @@
 //! Runs the saved fuzz corpus as a regression test.
 
-use stator_api::{
+use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, encode_change};
+use stator_changelog::{SequenceNumber, decode_record};
+use stator_dynamodb_api::{
     fuzz::{parse_any, vector_table},
     operation::CreateTable,
 };
-use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, encode_change};
-use stator_changelog::{SequenceNumber, decode_record};
 use stator_item::{Timestamp, row::decode_row};
 use stator_partition::{
     CommandId, Effects, Entry, EntryNumber, Refusal, Reply, RowWrite,

@@ -11,14 +11,14 @@ import pytest
 # Code that already exceeded its size limit when the limit was introduced. An entry must not grow, and must be removed
 # once it is within the limit.
 OVERSIZED = {
-    "node/core/api/src/fuzz.rs: parse_any": 94,
+    "node/services/dynamodb/api/src/fuzz.rs: parse_any": 94,
     "node/core/catalog: Catalog": 87,
     "node/core/expression: Parser": 44,
-    "node/core/partiql: Parser": 55,
-    "node/core/trigger: Batches": 44,
-    "node/edge/cluster: Node": 42,
-    "node/edge/gateway: OperationHandler": 78,
-    "node/edge/invocation: Functions": 47,
+    "node/services/dynamodb/partiql: Parser": 55,
+    "node/services/lambda/trigger: Batches": 44,
+    "node/engine/cluster: Node": 42,
+    "node/gateway: OperationHandler": 78,
+    "node/services/lambda/service: Functions": 47,
     "node/server/src/assembly.rs: start": 115,
     "node/simulation/src/wire.rs: request": 82,
 }

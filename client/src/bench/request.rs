@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{Address, Error};
 use fastrand::Rng;
-use stator_api::sigv4::Signer;
+use stator_dynamodb_api::sigv4::Signer;
 use std::{fmt::Write, ops::RangeInclusive, sync::Arc};
 
 /// Length of `{"UnprocessedItems":{}}` plus a margin. A longer BatchWriteItem reply lists unprocessed items.

@@ -1,7 +1,7 @@
 //! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
 
 use crate::Address;
-use stator_api::sigv4::{SignedRequest, Signer};
+use stator_dynamodb_api::sigv4::{SignedRequest, Signer};
 use std::io::Write;
 
 const CONTENT: &str = "application/x-amz-json-1.0";

@@ -15,7 +15,7 @@ use clap::{Parser, ValueEnum};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use stator_api::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify};
+use stator_dynamodb_api::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify};
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Parser)]

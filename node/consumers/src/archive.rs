@@ -10,7 +10,7 @@ mod session;
 
 use crate::runner::{Consumer, PartitionLeader};
 use session::Session;
-use stator_backups::{Archive, ArchiveError};
+use stator_backup_service::{Archive, ArchiveError};
 use stator_catalog::{
     Catalog,
     archive::{ChainId, ChainState},

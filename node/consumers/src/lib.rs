@@ -29,9 +29,9 @@ pub use streams::tail;
 pub use triggers::function_name;
 
 use prometheus_client::registry::Registry;
-use stator_backups::Archive;
+use stator_backup_service::Archive;
 use stator_cluster::Node;
-use stator_invocation::Invoker;
+use stator_lambda_service::Invoker;
 use std::sync::Arc;
 
 /// Starts all consumers of a node. They run until the node stops.

@@ -52,7 +52,7 @@ impl Regions {
 }
 
 impl Consumer for Regions {
-    const NAME: &'static str = stator_regions::REPLICATION_CONSUMER;
+    const NAME: &'static str = stator_global_tables_service::REPLICATION_CONSUMER;
     type Unit = RegionId;
     type Error = SendError;
 

@@ -24,8 +24,8 @@ use session::SessionError;
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::{Node, PartitionClient};
 use stator_environment::AgeClock;
-use stator_invocation::Invoker;
 use stator_item::TableId;
+use stator_lambda_service::Invoker;
 use std::{
     collections::BTreeMap,
     sync::{

@@ -12,8 +12,8 @@ use stator_catalog::{
     anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, TablePasses, is_replicated},
 };
 use stator_cluster::Node;
+use stator_global_tables_service::anti_entropy::{Limits, PassError, RateLimit, continue_pass};
 use stator_item::TableId;
-use stator_regions::anti_entropy::{Limits, PassError, RateLimit, continue_pass};
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},

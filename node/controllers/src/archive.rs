@@ -13,7 +13,7 @@ use crate::{Settings, job};
 use metrics::Metrics;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_backups::{Archive, ArchiveError};
+use stator_backup_service::{Archive, ArchiveError};
 use stator_catalog::archive::RetentionClock;
 use stator_cluster::Node;
 use stator_environment::AgeClock;

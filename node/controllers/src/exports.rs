@@ -17,13 +17,13 @@ use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
 };
-use stator_api::arn::Owner;
-use stator_backups::Archive;
+use stator_backup_service::Archive;
 use stator_catalog::{
     Catalog, Change, JobId, Outcome,
     export::{Export, ExportChange, ExportProgress, ExportRequest, ExportState},
 };
 use stator_cluster::Node;
+use stator_dynamodb_api::arn::Owner;
 use stator_environment::{Bucket, ObjectError, Register};
 use stator_export::LinesEncoder;
 use std::{sync::Arc, time::Duration};

@@ -15,7 +15,7 @@ use crate::{
     settings::Settings,
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use stator_backups::Archive;
+use stator_backup_service::Archive;
 use stator_catalog::{Catalog, JobId, import::bulk::BULK_OPERATIONS_MAX};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Register};

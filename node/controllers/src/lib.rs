@@ -33,7 +33,7 @@ pub use imports::ErrorLog;
 pub use settings::Settings;
 
 use prometheus_client::registry::Registry;
-use stator_backups::Archive;
+use stator_backup_service::Archive;
 use stator_cluster::Node;
 use std::sync::Arc;
 

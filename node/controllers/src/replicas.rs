@@ -14,13 +14,13 @@ use stator_catalog::{
 use stator_changelog::SequenceNumber;
 use stator_cluster::Node;
 use stator_environment::{InFlight, Register};
+use stator_global_tables_service::ShareError;
 use stator_item::{RegionId, TableId};
 use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
     regions::{FenceWrites, RegionFeedStatus, Replicate, ShowRegionFeeds},
 };
-use stator_regions::ShareError;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -210,13 +210,13 @@ impl Replicas {
     async fn prepare_activation(&self, table: &TableDescription, region: RegionId, global: &GlobalTable) -> bool {
         let prepared = async {
             // Copying an empty table sends no messages, so the region may not have created its table yet.
-            stator_regions::share(&self.node, region, table, global.clone()).await?;
+            stator_global_tables_service::share(&self.node, region, table, global.clone()).await?;
             // Notify all regions, because one that missed both the deletion and the recreation of the replica would not
             // copy its own writes to the new replica.
             if is_recreated(global, region) {
-                stator_regions::share_with_all(&self.node, table.id).await?;
+                stator_global_tables_service::share_with_all(&self.node, table.id).await?;
             }
-            stator_regions::copy_policy(&self.node, region, table.id).await
+            stator_global_tables_service::copy_policy(&self.node, region, table.id).await
         };
         let prepared: Result<(), ShareError> = prepared.await;
         if let Err(error) = &prepared {
@@ -311,7 +311,7 @@ impl Replicas {
         global: &GlobalTable,
     ) -> Result<(), ShareError> {
         // Another region may know of a replica that is unknown here and that also needs this region's writes.
-        stator_regions::share_with_all(&self.node, table).await?;
+        stator_global_tables_service::share_with_all(&self.node, table).await?;
         let catalog = self.node.catalog();
         let Some(description) = catalog.table_by_id(table) else { return Ok(()) };
         if global.receivers(own).next().is_none() {
@@ -322,7 +322,7 @@ impl Replicas {
         // deadlock.
         let deleting: Vec<RegionId> = global.partners(own).filter(|region| global.is_deleting(*region)).collect();
         for region in deleting {
-            stator_regions::share(&self.node, region, description, global.clone()).await?;
+            stator_global_tables_service::share(&self.node, region, description, global.clone()).await?;
         }
         Ok(())
     }
@@ -333,7 +333,7 @@ impl Replicas {
             Some(replica.clone())
         };
         let before = status(&self.node.catalog());
-        if let Err(error) = stator_regions::share(&self.node, region, table, global).await {
+        if let Err(error) = stator_global_tables_service::share(&self.node, region, table, global).await {
             self.messages_failed.inc();
             tracing::debug!(table = table.name, %region, %error, "could not send the replica list to a region");
         }

@@ -29,14 +29,15 @@ pub use status::NODE_DOWN_TIMEOUT;
 pub use token::Token;
 
 use crate::{access_key, access_key::KeyPair};
-use stator_accelerator::Accelerator;
 use stator_catalog::{AcceleratorView, AccessKey, CatalogRefusal, Change, decommission::groups_count};
 use stator_cluster::{ChangeError, NoMajority, Node, decommission};
 use stator_consumers::tail::TailDeps;
+use stator_dax_service::Accelerator;
 use stator_environment::Environment;
 use stator_functions::Runner;
-use stator_invocation::Logs;
+use stator_global_tables_service::Links;
 use stator_item::NodeId;
+use stator_lambda_service::Logs;
 use stator_proto::admin::{
     AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, CreateKeyReply, CreateKeyRequest,
     DeleteKeyReply, DeleteKeyRequest, DescribeCaReply, DescribeCaRequest, Digest, DigestsReply, DigestsRequest,
@@ -48,7 +49,6 @@ use stator_proto::admin::{
     RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, StatusReply, StatusRequest, TailRequest, admin_server,
     key,
 };
-use stator_regions::Links;
 use stator_storage::RocksRows;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -63,7 +63,7 @@ const KEY_DESCRIPTION_MAX: usize = 256;
 pub struct Administration {
     pub node: Arc<Node>,
     pub links: Arc<Links>,
-    pub archive: Arc<stator_backups::Archive>,
+    pub archive: Arc<stator_backup_service::Archive>,
     pub accelerator: Arc<Accelerator>,
     /// Dependencies for tailing streams (`stator tail`).
     pub tails: TailDeps,

@@ -8,8 +8,8 @@ use stator_audit::{Audit, Event, Identity, truncate_text};
 use stator_catalog::{AcceleratorChange, Catalog, Change, JoinTokenHash, NodeInfo, Outcome, TrustedAuthorities};
 use stator_cluster::{ChangeError, Node};
 use stator_environment::BoxFuture;
+use stator_global_tables_service::Links;
 use stator_item::NodeId;
-use stator_regions::Links;
 use stator_transport::{Admission, JoinReply, JoinRequest, JoinedNode, LinkRegionReply, LinkRegionRequest, Refusal};
 use std::{
     net::IpAddr,

@@ -30,13 +30,13 @@ use crate::{
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
+use stator_assembly::AllSettings;
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps};
 use stator_consumers::tail::TailDeps;
 use stator_environment::{Environment, Rows};
 use stator_gateway::{Authentication, Tls, TlsSettings};
-use stator_jobs::AllSettings;
-use stator_regions::Links;
+use stator_global_tables_service::Links;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
 use stator_transport::{JoinSecret, TonicNetwork};
 use std::{
@@ -120,9 +120,9 @@ impl NodeSettings {
         self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
     }
 
-    fn invocation(&self, is_tls: bool) -> stator_invocation::Settings {
+    fn invocation(&self, is_tls: bool) -> stator_lambda_service::Settings {
         let policies_are_enforced = self.authentication == Authentication::Verify;
-        stator_invocation::Settings { policies_are_enforced, ..self.functions.invocation(is_tls) }
+        stator_lambda_service::Settings { policies_are_enforced, ..self.functions.invocation(is_tls) }
     }
 
     fn gateway(&self) -> stator_gateway::Settings {
@@ -303,7 +303,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
     let functions = functions::open(function_settings, &node_settings.data, plain_address, &node, opened_parts)?;
     let archive = node_settings.stores.open(&node, &mut opened.registry);
-    stator_jobs::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
+    stator_assembly::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
     let cache = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let administration = Arc::new(Administration {
         node: node.clone(),

@@ -6,9 +6,9 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_accelerator::RequestSource;
+use stator_dax_service::RequestSource;
 use stator_gateway::{Gateway, GatewayDeps, LiveNodes, Port, ReadinessCheck, Settings, Tls};
-use stator_invocation::Functions;
+use stator_lambda_service::Functions;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;

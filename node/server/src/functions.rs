@@ -2,11 +2,11 @@
 
 use crate::{error::ServerError, settings::functions::FunctionSettings};
 use prometheus_client::registry::Registry;
+use stator_assembly::ErrorLog;
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Environment, Task};
 use stator_functions::{ForwardingEndpoint, Runner, RunnerSettings};
-use stator_invocation::{FunctionCredentials, Functions, FunctionsDeps, Invoker, Logs, StoredCode};
-use stator_jobs::ErrorLog;
+use stator_lambda_service::{FunctionCredentials, Functions, FunctionsDeps, Invoker, Logs, StoredCode};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::Path,
@@ -33,7 +33,7 @@ impl ErrorLog for ImportLog {
 
 /// Creates the function services. No function runs until the first event arrives.
 pub fn open(
-    (function_settings, settings): (&FunctionSettings, stator_invocation::Settings),
+    (function_settings, settings): (&FunctionSettings, stator_lambda_service::Settings),
     data: &Path,
     plain_address: SocketAddr,
     node: &Arc<Node>,

@@ -10,7 +10,7 @@ use crate::{
 };
 use prometheus_client::registry::Registry;
 use stator_archive::Keyring;
-use stator_backups::{Archive, ArchiveDeps};
+use stator_backup_service::{Archive, ArchiveDeps};
 use stator_catalog::AcceleratorView;
 use stator_cluster::Node;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects};
@@ -104,7 +104,7 @@ impl ObjectStores {
             keys: Keyring::new(&self.archive_keys),
             open_other: Arc::new(other),
             buckets: self.buckets(node),
-            settings: stator_backups::Settings { interval: self.archive_interval, ..Default::default() },
+            settings: stator_backup_service::Settings { interval: self.archive_interval, ..Default::default() },
         };
         Archive::new(node, parts, registry)
     }

@@ -5,8 +5,8 @@ use crate::admission::{ADMIT_TIMEOUT, refusal};
 use sha2::{Digest, Sha256};
 use stator_audit::Identity;
 use stator_catalog::{Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, RegionTokenHash};
+use stator_global_tables_service::Links;
 use stator_item::RegionId;
-use stator_regions::Links;
 use stator_transport::{Cluster, LinkRegionReply, LinkRegionRequest, Refusal};
 
 /// Links this cluster to a cluster that presents a region secret. Sets `caller` once the secret is verified.

@@ -174,7 +174,7 @@ pub fn timestamp(ms: u64) -> String {
 
 /// Returns the message for an archive that holds several histories of a table, with the options that select one of the
 /// backup `chains`.
-pub fn histories(table: &str, chains: &[stator_backups::ChainSpan]) -> String {
+pub fn histories(table: &str, chains: &[stator_backup_service::ChainSpan]) -> String {
     // Limit the list, because the text must fit into a gRPC header.
     const SHOWN_MAX: usize = 5;
     let mut lines = vec![format!(

@@ -7,7 +7,7 @@ use stator_archive::{
     Folder,
     layout::{CLAIM, LEASE, MANIFESTS},
 };
-use stator_backups::Settings;
+use stator_backup_service::Settings;
 use stator_catalog::{
     Catalog, TableStatus,
     archive::{BackupState, ChainState},
@@ -102,7 +102,7 @@ fn cursors_of_ended_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> 
 fn orphaned_files(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
     let mut prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
-    prefixes.push(stator_backups::DIVERGED_MARKERS.to_owned());
+    prefixes.push(stator_backup_service::DIVERGED_MARKERS.to_owned());
     // A backup chain that exceeded its quota keeps its files if a backup's manifest had been uploaded but not yet
     // recorded in the catalog.
     if cluster.stores.setup.lock().settings.unstored_bytes_max < Settings::default().unstored_bytes_max {

@@ -14,16 +14,16 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
-use stator_accelerator::{Accelerator, RequestSource};
-use stator_backups::Archive;
+use stator_assembly::AllSettings;
+use stator_backup_service::Archive;
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
 use stator_cluster::{Node, NodeDeps, PartitionClient};
+use stator_dax_service::{Accelerator, RequestSource};
 use stator_environment::{DiskError, Environment};
 use stator_format::CLUSTER_FORMAT;
 use stator_gateway::{Authentication, Gateway, GatewayDeps};
+use stator_global_tables_service::Links;
 use stator_item::{NodeId, RegionId};
-use stator_jobs::AllSettings;
-use stator_regions::Links;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -444,10 +444,10 @@ async fn start(
     Links::start(&node, network.clone(), &mut Registry::default());
     let archive = stores.open(id, &node);
     let mut job_metrics = Registry::default();
-    stator_jobs::start(&node, settings, (functions.clone(), functions), &archive, &mut job_metrics);
-    stator_accelerator::serve_cache_watches(&node, &*network);
+    stator_assembly::start(&node, settings, (functions.clone(), functions), &archive, &mut job_metrics);
+    stator_dax_service::serve_cache_watches(&node, &*network);
     let accelerator =
-        Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
+        Accelerator::start(&node, &network, stator_dax_service::Settings::default(), &mut Registry::default());
     let gateway = gateway_of(&node, accelerator.partition_client(RequestSource::Http), Some(archive));
     Ok(RunningNode { node, gateway, job_metrics: Arc::new(job_metrics) })
 }

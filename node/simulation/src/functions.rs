@@ -7,8 +7,8 @@ use serde_json::Value;
 use stator_catalog::{CatalogRefusal, Change, MappingChange, MappingId, MappingSettings, StartingPosition};
 use stator_cluster::{Deadline, Node};
 use stator_environment::BoxFuture;
-use stator_invocation::{InvokeError, InvokeOutcome, Invoker};
 use stator_item::NodeId;
+use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_workloads::{Answer, Failure, MappingOptions, Operation, Outcome, client::Delivery};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,7 +87,7 @@ pub struct Functions {
     world: Arc<World>,
 }
 
-impl stator_jobs::ErrorLog for Functions {
+impl stator_assembly::ErrorLog for Functions {
     fn write<'a>(&'a self, _group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.world.trace_event(|| format!("{stream}: {lines:?}"));

@@ -16,10 +16,10 @@ use crate::{
     world::World,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{Change, LinkOrigin, LinkedRegion, RegionChange};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub(crate) const NAMES: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];

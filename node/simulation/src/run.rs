@@ -18,8 +18,8 @@ use crate::{
     world::World,
 };
 use parking_lot::Mutex;
+use stator_assembly::AllSettings;
 use stator_catalog::{Acceleration, AcceleratorChange, Change, ConsistencyLevel};
-use stator_jobs::AllSettings;
 use stator_workloads::{Counts, History, Session, Workload, check_history, create_tables};
 use std::{
     collections::BTreeMap,

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value as Json;
 use stator_archive::Keyring;
-use stator_backups::{Archive, ArchiveDeps, Settings};
+use stator_backup_service::{Archive, ArchiveDeps, Settings};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 use stator_import::{Compression, CsvOptions, Entry, Format, Reader, fuzz::read_all};

@@ -7,7 +7,7 @@ use crate::{
     stores::ArchiveSetup,
     world::Rng,
 };
-use stator_jobs::AllSettings;
+use stator_assembly::AllSettings;
 use stator_replica::Throttling;
 use std::time::Duration;
 

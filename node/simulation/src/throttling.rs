@@ -13,10 +13,10 @@ use crate::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
+use stator_dynamodb_api::Operation;
 use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
-use stator_jobs::AllSettings;
 use stator_replica::Throttling;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

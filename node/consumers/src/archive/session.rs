@@ -4,7 +4,7 @@ use super::Archiver;
 use crate::runner::PartitionLeader;
 use futures::future::try_join_all;
 use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
-use stator_backups::{Archive, ArchiveError};
+use stator_backup_service::{Archive, ArchiveError};
 use stator_catalog::archive::{Chain, ChainChange};
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;

@@ -125,7 +125,7 @@ impl ExpiryLeases {
     }
 
     async fn renew(self: Arc<ExpiryLeases>, table: TableId, expired: Window) {
-        let shared = stator_regions::share_with_all(&self.node, table).await;
+        let shared = stator_global_tables_service::share_with_all(&self.node, table).await;
         let (catalog, ended_at) = (self.node.catalog(), self.node.environment().clock.elapsed());
         let attempt = Attempt { ended_at, granted: shared.is_ok().then_some(expired), counted: BTreeSet::new() };
         let mut attempts = self.attempts.lock();

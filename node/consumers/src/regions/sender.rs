@@ -9,6 +9,7 @@ use crate::runner::PartitionLeader;
 use stator_catalog::ReplicaStatus;
 use stator_changelog::SequenceNumber;
 use stator_environment::{Environment, RegionError};
+use stator_global_tables_service::{Answer, Message, ShareError};
 use stator_item::RegionId;
 use stator_mutants::{Mutant, is};
 use stator_partition::{
@@ -16,7 +17,6 @@ use stator_partition::{
     global_indexes::Backfill,
     regions::{ItemVersion, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog},
 };
-use stator_regions::{Answer, Message, ShareError};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for a small message. It grows by one second per [`SLOW_LINK_BYTES`] of message size, up to [`TIMEOUT_MAX`].
@@ -117,7 +117,7 @@ impl Sender<'_> {
                 global.has_status(region, &ReplicaStatus::Creating) || global.is_deleting(region)
             });
         if may_be_new {
-            stator_regions::copy_policy(node, region, table).await?;
+            stator_global_tables_service::copy_policy(node, region, table).await?;
         }
         Ok(())
     }

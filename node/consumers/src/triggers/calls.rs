@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::{Mapping, MappingId};
 use stator_cluster::Deadline;
-use stator_invocation::{InvokeError, InvokeOutcome};
+use stator_lambda_service::{InvokeError, InvokeOutcome};
 use stator_replica::Replica;
 use stator_trigger::{CallResult, Discard, Source};
 use std::{

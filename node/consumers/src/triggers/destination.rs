@@ -6,8 +6,8 @@ use futures::future::join_all;
 use stator_catalog::{Destination, Mapping, TableDescription};
 use stator_changelog::{ChangedBy, HOPS_MAX};
 use stator_cluster::{Consistency, Deadline};
-use stator_invocation::{InvokeError, InvokeOutcome, denies_put_item};
 use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
+use stator_lambda_service::{InvokeError, InvokeOutcome, denies_put_item};
 use stator_partition::{
     Refusal,
     items::{Put, WriteOptions},

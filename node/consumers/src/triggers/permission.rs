@@ -5,8 +5,8 @@
 //! permissions of that role.
 
 use super::function_name;
-use stator_api::{arn::Owner, operation::streams::label_text};
 use stator_catalog::{Catalog, Mapping};
+use stator_dynamodb_api::{arn::Owner, operation::streams::label_text};
 use stator_policy::{Caller, Policy, Request};
 
 /// The actions that Lambda needs on a stream. If any of them is denied, the trigger reads no records.

@@ -5,12 +5,12 @@ use super::{
     permission::PolicyChecker,
 };
 use futures::stream::{FuturesUnordered, StreamExt};
-use stator_api::arn::Owner;
 use stator_catalog::{Change, FunctionId, Mapping, MappingChange, ProcessingResult};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_cluster::Deadline;
+use stator_dynamodb_api::arn::Owner;
 use stator_environment::BoxFuture;
-use stator_invocation::InvokeError;
+use stator_lambda_service::InvokeError;
 use stator_partition::{
     Ask, Refusal, cursors,
     streams::{ReadShard, ShardRecords, ShowShards},

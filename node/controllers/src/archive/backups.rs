@@ -4,7 +4,7 @@ use super::Shared;
 use crate::job::Job;
 use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
-use stator_backups::{ArchiveError, has_diverged};
+use stator_backup_service::{ArchiveError, has_diverged};
 use stator_catalog::{
     Catalog, JobId, Outcome, TableDescription,
     archive::{

@@ -3,7 +3,7 @@
 use super::Shared;
 use crate::{job::Job, lifecycle::broadcast};
 use stator_archive::{File, Folder, Manifest, PartitionFiles};
-use stator_backups::ArchiveError;
+use stator_backup_service::ArchiveError;
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
     archive::{

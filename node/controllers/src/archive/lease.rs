@@ -1,7 +1,7 @@
 //! Keeps this node listed in the archive's lease file. Runs on every node, but only the catalog leader writes the file.
 
 use super::Shared;
-use stator_backups::Lease;
+use stator_backup_service::Lease;
 use stator_catalog::{AcceleratorView, Catalog, voters};
 use stator_cluster::Node;
 use stator_item::PartitionId;

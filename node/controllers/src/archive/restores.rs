@@ -8,7 +8,7 @@ use crate::job::Job;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{Folder, Row};
-use stator_backups::{ArchiveError, ItemReader, Loader, RestorePoint};
+use stator_backup_service::{ArchiveError, ItemReader, Loader, RestorePoint};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},

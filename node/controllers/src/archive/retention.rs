@@ -2,7 +2,7 @@
 
 use super::Shared;
 use crate::job::Job;
-use stator_backups::ArchiveError;
+use stator_backup_service::ArchiveError;
 use stator_catalog::{
     Catalog,
     archive::{ArchiveChange, ClockChange, JUMP_TOLERANCE_MS, RetentionClock, SAFEGUARDS_FORMAT},

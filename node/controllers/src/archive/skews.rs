@@ -4,7 +4,7 @@
 use super::Shared;
 use crate::job::Job;
 use stator_archive::Folder;
-use stator_backups::{ArchiveError, ClockSkews, has_diverged};
+use stator_backup_service::{ArchiveError, ClockSkews, has_diverged};
 use stator_catalog::{
     Catalog,
     archive::{ArchiveChange, Chain, ChainState, ClockChange, Skew},

@@ -7,10 +7,10 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
-use stator_api::arn::Owner;
 use stator_catalog::export::{
     DATA_FILES_MAX, DataFile, Export, ExportPosition, ExportProgress, ExportState, ExportStep,
 };
+use stator_dynamodb_api::arn::Owner;
 use stator_environment::{Environment, ObjectError, Objects};
 use stator_export::{EncodedFile, Encoder, FileError, FileWriter, ItemChange, has_same_items, manifest, md5};
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Exporter {
     /// Creates an exporter. `batches` must start at the export's current position.
     pub fn new(environment: Environment, bucket: Arc<dyn Objects>, owner: Owner, batches: Batches) -> Exporter {
         let (entries, next) = (Vec::new().into_iter(), Continuation::Batch);
-        let file_bytes = stator_backups::Settings::default().export_file_bytes;
+        let file_bytes = stator_backup_service::Settings::default().export_file_bytes;
         Exporter { environment, bucket, owner, file_bytes, batches, entries, next }
     }
 

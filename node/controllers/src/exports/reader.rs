@@ -4,7 +4,7 @@ use super::{Batch, Batches, Continuation, ExportStepError};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{ItemChange, Row};
-use stator_backups::{Archive, ArchiveError, ChangedItemReader, ItemReader, RestorePoint};
+use stator_backup_service::{Archive, ArchiveError, ChangedItemReader, ItemReader, RestorePoint};
 use stator_catalog::{
     archive::ChainId,
     export::{Export, ExportState},

@@ -9,7 +9,6 @@ use super::{
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
-use stator_api::capacity::{ConsumedCapacity, Units};
 use stator_catalog::{
     JobId, TableDescription,
     import::{
@@ -18,6 +17,7 @@ use stator_catalog::{
     },
 };
 use stator_cluster::Consistency;
+use stator_dynamodb_api::capacity::{ConsumedCapacity, Units};
 use stator_environment::Bucket;
 use stator_import::{
     FileReadError,

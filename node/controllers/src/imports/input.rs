@@ -9,11 +9,11 @@ use super::{
     worker::{INPUT_CHANGED, StopReason, Worker, failure_of},
 };
 use futures::future::join;
-use stator_api::{ApiError, ErrorResponse, operation::put_of_record};
 use stator_catalog::{
     TableDescription,
     import::{Failure, InputCompression, InputFormat, Listing, Progress, ReadObject, Source, Step},
 };
+use stator_dynamodb_api::{ApiError, ErrorResponse, operation::put_of_record};
 use stator_environment::{Bucket, Object, Objects};
 use stator_import::{Compression, CsvOptions, FileReadError, Format, ReadStep, Reader, manifest::Manifest};
 use stator_mutants::{Mutant, is};

@@ -6,12 +6,12 @@ use super::{
     manifest::BAD_INPUT,
     worker::{Kind, StopReason, Worker, failure_of},
 };
-use stator_api::operation::imports::{LOG_GROUP, import_arn};
-use stator_backups::Loader;
+use stator_backup_service::Loader;
 use stator_catalog::{
     Catalog, JobId, TableStatus,
     import::{Failure, Import, Progress, Stage, Step},
 };
+use stator_dynamodb_api::operation::imports::{LOG_GROUP, import_arn};
 use stator_import::report::Location;
 use std::{sync::Arc, time::Duration};
 

@@ -2,13 +2,13 @@
 //! another worker takes over.
 
 use super::Shared;
-use stator_api::arn::Owner;
-use stator_backups::ArchiveError;
+use stator_backup_service::ArchiveError;
 use stator_catalog::{
     Catalog, Change, JobId, TableDescription,
     import::{Failure, ImportChange, Job, Stage, Step, bulk::BulkChange},
 };
 use stator_cluster::Deadline;
+use stator_dynamodb_api::arn::Owner;
 use stator_environment::ObjectError;
 use stator_item::TableId;
 use stator_partition::Refusal;

@@ -108,7 +108,7 @@ impl anti_entropy_server::AntiEntropy for AntiEntropy {
         }
         items.retain(|item| request.all || request.ids.contains(&id_text(item.id)));
         let count = items.len();
-        let changed = stator_regions::anti_entropy::resolve(&self.0.node, table.id, items, chosen).await;
+        let changed = stator_global_tables_service::anti_entropy::resolve(&self.0.node, table.id, items, chosen).await;
         let changed = changed.map_err(|error| {
             Status::unavailable(format!("{error}. Some items may be resolved already: list them again, then retry"))
         })?;

@@ -7,12 +7,12 @@ mod restores;
 use super::{Administration, CATALOG_TIMEOUT, change_error_status};
 use crate::show;
 use futures::{StreamExt, stream};
-use stator_api::error_table::BackupError;
-use stator_backups::ArchiveError;
+use stator_backup_service::ArchiveError;
 use stator_catalog::{
     Catalog, JobId, TableDescription,
     archive::{ArchiveChange, ArchiveRefusal, BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, DAY_MS},
 };
+use stator_dynamodb_api::error_table::BackupError;
 use stator_partition::archive::{BaseSnapshotProgress, ShowArchive};
 use stator_proto::backups::{
     self as calls, BackupRequest, CancelRestoreRequest, CompareTestRestoreRequest, Comparison, CreateBackupRequest,

@@ -2,12 +2,12 @@
 
 use super::Administration;
 use stator_catalog::{Catalog, KeyAttribute, KeySchema};
+use stator_global_tables_service::ConflictQuery;
 use stator_item::{
     Key, KeyPart, NodeId, RegionId, Timestamp,
     json::{write_item_json, write_row_item_json},
 };
 use stator_proto::admin::{Conflict, ListConflictsReply, ListConflictsRequest, WrittenVersion};
-use stator_regions::ConflictQuery;
 use tonic::Status;
 
 /// No more conflicts are added to a reply once its keys and items reach this many bytes.

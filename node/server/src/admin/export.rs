@@ -3,13 +3,13 @@
 use super::Administration;
 use crate::show;
 use futures::{StreamExt, stream::BoxStream};
-use stator_api::error_table::BackupError;
-use stator_backups::ClockSkews;
+use stator_backup_service::ClockSkews;
 use stator_catalog::{
     CatalogRefusal, JobId,
     export::{Export, ExportRefusal, ExportRequest, ExportView, Incremental},
 };
 use stator_controllers::exports::{Batch, Continuation, ExportStepError, batches};
+use stator_dynamodb_api::error_table::BackupError;
 use stator_proto::admin::ReadExportReply;
 pub(super) use stator_proto::admin::{
     BeginExportReply as Begun, BeginExportRequest as Begin, ReadExportRequest as Read,

@@ -1,8 +1,8 @@
 //! Serves the log output of functions to `stator logs`.
 
 use super::Administration;
-use stator_invocation::log_group;
-use stator_logs::{LogsError, LogsWireError};
+use stator_lambda_service::log_group;
+use stator_logs_api::{LogsError, LogsWireError};
 use stator_proto::admin::{FindLogsReply, FindLogsRequest, LogEvent};
 use tonic::Status;
 

@@ -4,11 +4,11 @@ use super::{Administration, join_secrets::reveal};
 use crate::regions;
 use futures::future::join_all;
 use stator_catalog::{Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, Secret};
+use stator_global_tables_service::{Links, backlogs};
 use stator_proto::admin::{
     AddRegionReply, AddRegionRequest, LinkedRegion as Shown, ListRegionsReply, RegionSecretReply, RegionSecretRequest,
     RemoveRegionReply,
 };
-use stator_regions::{Links, backlogs};
 use stator_transport::{JoinSecret, LinkRegionRequest, link_region};
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use tonic::Status;

@@ -3,8 +3,8 @@
 
 use super::Administration;
 use prost::Message;
-use stator_api::ApiError;
 use stator_cluster::NoMajority;
+use stator_dynamodb_api::ApiError;
 use stator_environment::BoxFuture;
 use stator_gateway::{AdminOperation, Administrator, Rights};
 use stator_proto::admin::{InsightsRequest, StatusReply, TailReply, TailRequest, admin_server::Admin};

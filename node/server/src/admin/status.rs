@@ -7,12 +7,12 @@ use super::{
 };
 use crate::{health, show};
 use futures::future::join_all;
-use stator_accelerator::AcceleratorStats;
 use stator_catalog::{
     AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
     decommission::is_leaving,
 };
 use stator_cluster::{Impairments, ReplicaReport, Report};
+use stator_dax_service::AcceleratorStats;
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_proto::admin::{CacheStats, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica};
 use std::{

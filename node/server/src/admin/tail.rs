@@ -6,11 +6,11 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message;
-use stator_api::{
+use stator_consumers::tail::{Tail, TailError, TailFrom, TailRead};
+use stator_dynamodb_api::{
     arn::Owner,
     operation::streams::{RecordSource, write_record},
 };
-use stator_consumers::tail::{Tail, TailError, TailFrom, TailRead};
 use stator_environment::Environment;
 use stator_proto::admin::{
     StreamRecord, TailReply, TailRequest,

@@ -19,12 +19,12 @@ use crate::{
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
+use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity};
 use stator_cluster::{Node, NodeDeps, clone};
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Rows, Service};
 use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_storage::{DataDirectory, FileLog, LogMetrics, RocksRows};
 use stator_transport::TonicNetwork;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -18,12 +18,12 @@ use crate::{
 use clap::{Args, ValueEnum};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use stator_api::arn::Owner;
 use stator_catalog::{
     JobId,
     export::{Export, ExportFormat, ExportPosition, ExportRequest, ExportState},
 };
 use stator_controllers::exports::{Batch, Batches, Continuation, ExportStepError, Exporter};
+use stator_dynamodb_api::arn::Owner;
 use stator_environment::{Environment, Objects};
 use stator_export::{
     Encoder, LinesEncoder,

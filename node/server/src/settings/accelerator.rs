@@ -3,8 +3,8 @@
 use super::{address, size::Size};
 use clap::Args;
 use prometheus_client::registry::Registry;
-use stator_accelerator::{Accelerator, Settings, serve_cache_watches};
 use stator_cluster::Node;
+use stator_dax_service::{Accelerator, Settings, serve_cache_watches};
 use stator_environment::Network;
 use std::{net::SocketAddr, sync::Arc};
 

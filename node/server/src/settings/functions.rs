@@ -84,14 +84,14 @@ impl FunctionSettings {
     }
 
     /// Returns the settings of the invocation service. `is_tls` is whether clients are served over HTTPS.
-    pub fn invocation(&self, is_tls: bool) -> stator_invocation::Settings {
+    pub fn invocation(&self, is_tls: bool) -> stator_lambda_service::Settings {
         let delay = Duration::from_secs(self.functions_retry_delay);
-        stator_invocation::Settings {
+        stator_lambda_service::Settings {
             code_bytes_max: self.functions_code_max.map(|size| size.0),
             retry_delays: [delay, delay * 2],
             log_retention_days: self.functions_log_retention.0,
             is_tls,
-            ..stator_invocation::Settings::default()
+            ..stator_lambda_service::Settings::default()
         }
     }
 }

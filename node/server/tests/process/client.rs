@@ -1,7 +1,7 @@
 //! A minimal HTTP client that sends one request per connection, optionally signed.
 
 use serde_json::Value;
-use stator_api::sigv4::{SignedRequest, Signer};
+use stator_dynamodb_api::sigv4::{SignedRequest, Signer};
 use std::{
     io::{Read, Write},
     net::TcpStream,

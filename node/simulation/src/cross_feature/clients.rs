@@ -10,8 +10,8 @@ use crate::{
     clock::true_wall_ms,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::ConsistencyLevel;
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
 use stator_workloads::Counts;
 use std::{

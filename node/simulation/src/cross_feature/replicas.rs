@@ -9,9 +9,9 @@ use crate::{
     world::Rng,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_dynamodb_api::Operation;
+use stator_global_tables_service::Message;
 use stator_item::NodeId;
-use stator_regions::Message;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::sleep;
 

@@ -16,8 +16,8 @@ use crate::{
     swarm::Mix,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::{Catalog, TableStatus, archive::SKEW_TOLERANCE_MS, export::ExportState};
+use stator_dynamodb_api::Operation;
 use stator_item::PartitionId;
 use stator_workloads::client::GLOBAL_INDEX;
 use std::time::Duration;

@@ -9,8 +9,8 @@ use crate::{
     wire,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::{Acceleration, AcceleratorChange, AcceleratorView, Change, ConsistencyLevel, MappingChange};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
 use stator_workloads::{Answer, Client as _, MappingOptions};
 use std::{collections::BTreeSet, time::Duration};

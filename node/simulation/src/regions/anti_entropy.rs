@@ -8,8 +8,8 @@ use crate::{
     cluster::Cluster,
     faults::heal,
 };
+use stator_assembly::AllSettings;
 use stator_catalog::anti_entropy::TablePasses;
-use stator_jobs::AllSettings;
 use std::{sync::Arc, time::Duration};
 
 /// Configures frequent anti-entropy passes, with pages so small that even a small table has several. Keeps the interval

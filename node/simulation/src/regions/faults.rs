@@ -16,11 +16,11 @@ use crate::{
     },
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{Change, RegionChange};
+use stator_dynamodb_api::Operation;
 use stator_environment::{DiskError, Family};
 use stator_item::{NodeId, TableId};
-use stator_jobs::AllSettings;
 use stator_partition::regions::MERGE_ITEMS_MAX;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -13,8 +13,8 @@ use crate::{
     replicas::integrity_errors,
     world::World,
 };
+use stator_assembly::AllSettings;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_workloads::{BoxFuture, Failure, Operation, Outcome, Session, Workload};
 use std::{
     sync::{

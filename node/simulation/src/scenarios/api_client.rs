@@ -3,9 +3,9 @@
 use super::context::{LONG_TIMEOUT, ScenarioContext};
 use crate::client::RetryPolicy;
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::Change;
 use stator_cluster::Node;
+use stator_dynamodb_api::Operation;
 use std::time::Duration;
 
 /// Retries quickly, because scenarios often have to act while an operation is still in progress.

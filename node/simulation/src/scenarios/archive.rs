@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{network::RequestPhase, stores::StoreFault};
 use fixture::{ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_fixture};
-use stator_api::Operation as Api;
+use stator_dynamodb_api::Operation as Api;
 use stator_environment::Service;
 use stator_item::NodeId;
 use stator_workloads::{
@@ -179,7 +179,7 @@ pub(super) fn delete_during_outage(seed: u64) -> ScenarioResult {
 /// A node whose clock is slightly ahead gets a request to restore the latest time. Uploads are blocked until later
 /// writes have completed.
 pub(super) fn barrier_ahead(seed: u64) -> ScenarioResult {
-    with_fixture(seed, stator_backups::Settings::default(), async |fixture| {
+    with_fixture(seed, stator_backup_service::Settings::default(), async |fixture| {
         fixture.enable_pitr().await?;
         for ahead in TABLE_NODES {
             fixture.stores.inject_faults(|call| call.is_write.then_some(StoreFault::Unavailable));
@@ -201,7 +201,7 @@ pub(super) fn barrier_ahead(seed: u64) -> ScenarioResult {
 /// A transaction's coordinator is paused after one partition has prepared, or after the other one has also decided.
 /// Meanwhile a restore sets a backup barrier (its cut-off timestamp) on the table, and other items are written.
 pub(super) fn barrier_in_transaction(seed: u64) -> ScenarioResult {
-    with_fixture(seed, stator_backups::Settings::default(), async |fixture| {
+    with_fixture(seed, stator_backup_service::Settings::default(), async |fixture| {
         fixture.enable_pitr().await?;
         // The new node has no replica of the table, so it sends every command of its transactions over the network.
         let coordinator = fixture.ctx.cluster.add(1.0).await?;

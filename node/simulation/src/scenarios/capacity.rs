@@ -7,8 +7,8 @@ use super::{
     context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, run_scenario},
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
-use stator_jobs::AllSettings;
+use stator_assembly::AllSettings;
+use stator_dynamodb_api::Operation;
 use stator_replica::Throttling;
 
 /// Maximum number of requests before a limit must have been hit.

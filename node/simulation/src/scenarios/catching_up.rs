@@ -7,9 +7,9 @@ use super::{
 };
 use crate::{client::NODE_TIMEOUT, clock::true_wall_ms};
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

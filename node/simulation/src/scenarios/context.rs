@@ -9,11 +9,11 @@ use crate::{
     stores::Stores,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, MembershipPlan, MembershipProposal, Outcome, Role};
 use stator_cluster::ReplicaReport;
+use stator_dynamodb_api::Operation;
 use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
-use stator_jobs::AllSettings;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,

@@ -12,9 +12,9 @@ use crate::{
     faults::{MONTH_MS, heal},
 };
 use serde_json::json;
-use stator_api::Operation;
+use stator_assembly::AllSettings;
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -10,10 +10,10 @@ use crate::{
     client::NODE_TIMEOUT,
     replicas::{differing_members, member_mismatch},
 };
+use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, Member};
 use stator_cluster::Node;
 use stator_item::{NodeId, PartitionId};
-use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -12,11 +12,11 @@ use crate::{
     run::runtime,
     world::World,
 };
+use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, MembershipProposal, PartitionDescription, Recovery, Role, recovery::recoveries};
 use stator_cluster::NoMajority;
 use stator_cluster::recovery::{Plan, RecoveryError};
 use stator_item::{NodeId, PartitionId};
-use stator_jobs::AllSettings;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 

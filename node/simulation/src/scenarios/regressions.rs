@@ -10,11 +10,11 @@ use super::{
 };
 use crate::{client::NODE_TIMEOUT, network::RequestPhase};
 use serde_json::json;
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{GlobalIndex, TableDescription, TableStatus};
+use stator_dynamodb_api::Operation;
 use stator_environment::Service;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use std::{sync::Arc, time::Duration};
 
 const PK: &str = "key 0";

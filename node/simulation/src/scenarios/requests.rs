@@ -10,7 +10,7 @@ use super::{
 };
 use crate::network::NetworkConditions;
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
 use stator_partition::insights::{List, top};
 use std::time::Duration;

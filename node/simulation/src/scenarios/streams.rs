@@ -7,10 +7,10 @@ use super::{
     context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, run_scenario},
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_cluster::{Consistency, RECORD_WAIT_MAX};
+use stator_dynamodb_api::Operation;
 use stator_item::Token;
-use stator_jobs::AllSettings;
 use stator_partition::streams::{ReadShard, ShowShards};
 use std::time::Duration;
 use tokio::time::sleep;

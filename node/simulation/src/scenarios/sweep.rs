@@ -8,10 +8,10 @@ use super::{
 };
 use crate::{client::NODE_TIMEOUT, cluster::Cluster};
 use serde_json::json;
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_cluster::Consistency;
+use stator_dynamodb_api::Operation;
 use stator_item::{Item, Key, KeyPart, TableId, Timestamp, Token, Value, row::item_encoding};
-use stator_jobs::AllSettings;
 use stator_partition::{
     Ask, PartitionState, Reply,
     items::Put,

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::functions::{BROKEN, Call, HEALTHY, arn};
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::{Change, Destination, MappingChange, MappingId, MappingSettings, MappingState, StartingPosition};
+use stator_dynamodb_api::Operation;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 use tokio::time::sleep;
 

@@ -8,10 +8,10 @@ use crate::{
     run::runtime,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_replica::Throttling;
 use std::{sync::Arc, time::Duration};
 

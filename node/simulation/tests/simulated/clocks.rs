@@ -1,10 +1,10 @@
 //! Tests that a temporary forward clock jump does not block writes afterwards.
 
 use serde_json::json;
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 

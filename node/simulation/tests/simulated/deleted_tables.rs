@@ -1,10 +1,10 @@
 //! Tests the limit on the number of deleted tables whose streams are retained.
 
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, StreamView, TableSpec};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};

@@ -1,13 +1,13 @@
 //! Tests that expired function logs and deleted log groups are removed from the system table that stores them.
 
 use prometheus_client::registry::Registry;
+use stator_assembly::AllSettings;
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Node};
 use stator_functions::LogSink;
-use stator_invocation::{Logs, Settings};
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
-use stator_logs::{DAY_MS, Operation};
+use stator_lambda_service::{Logs, Settings};
+use stator_logs_api::{DAY_MS, Operation};
 use stator_partition::{Command, Reply, items::Count};
 use stator_simulation::{cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};

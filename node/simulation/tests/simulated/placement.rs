@@ -1,9 +1,9 @@
 //! Tests replica placement. For example, the replicas of a removed node move to an empty node, even if the first target
 //! dies.
 
+use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, Member, NodeState, Role};
 use stator_item::{NodeId, PartitionId, ReplicaId};
-use stator_jobs::AllSettings;
 use stator_simulation::{
     client::create_table,
     cluster::Cluster,

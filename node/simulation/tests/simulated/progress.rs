@@ -1,11 +1,11 @@
 //! Tests the progress monitor for background work on a running node.
 
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{Change, MappingChange, MappingId, MappingSettings, StartingPosition};
 use stator_cluster::progress::{WorkKind, WorkState};
+use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_simulation::{
     cluster::Cluster,
     drain::{await_drained, reports},

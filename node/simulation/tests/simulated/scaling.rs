@@ -2,10 +2,10 @@
 //! nodes serve the requests.
 
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::{Billing, BillingSpec, TableSpec, Throughput};
+use stator_dynamodb_api::Operation;
 use stator_item::{NodeId, PartitionId};
-use stator_jobs::AllSettings;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 

@@ -1,12 +1,12 @@
 //! Tests the reports that one node collects from the others for `stator status`.
 
 use bytes::Bytes;
+use stator_assembly::AllSettings;
 use stator_cluster::{
     health::{self, HealthCheck},
     stored_catalog,
 };
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_simulation::{cluster::Cluster, run::run_reliable};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};

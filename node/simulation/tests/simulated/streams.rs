@@ -2,10 +2,10 @@
 //! continue with the remaining ones.
 
 use serde_json::{Value as Json, json};
-use stator_api::Operation as Api;
+use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, StreamView, TableSpec};
+use stator_dynamodb_api::Operation as Api;
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, functions, run::run_reliable};
 use stator_workloads::{Answer, MappingOptions, Operation};
 use std::{sync::Arc, time::Duration};

@@ -1,10 +1,10 @@
 //! Reads the shards of one partition in order, for a stream tail.
 
 use super::{TailDeps, TailError, TailRead};
-use stator_api::operation::streams::NextRead;
 use stator_catalog::StreamLabel;
 use stator_changelog::{SequenceNumber, Shard, ShardId};
 use stator_cluster::{Consistency, Deadline, RECORD_WAIT_MAX};
+use stator_dynamodb_api::operation::streams::NextRead;
 use stator_item::{PartitionId, TableId};
 use stator_partition::{
     Ask, Refusal,

@@ -8,7 +8,7 @@ use crate::{
     },
     show,
 };
-use stator_backups::{Archive, Lease};
+use stator_backup_service::{Archive, Lease};
 use stator_catalog::{
     AcceleratorView, Catalog, TableStatus,
     archive::{BackupState, ChainState, Inventory},

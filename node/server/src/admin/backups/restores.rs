@@ -2,7 +2,7 @@
 
 use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
 use crate::{admin::CATALOG_TIMEOUT, show};
-use stator_backups::{ClockSkews, RestoreTarget};
+use stator_backup_service::{ClockSkews, RestoreTarget};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
     archive::{ArchiveChange, Backup, BackupState, ChainId, Restore, RestoreChange, RestoreSource, restored_spec},
@@ -215,7 +215,7 @@ impl Backups {
             after = self.0.archive.compare(tables, at_ms, key, &mut counts).await.map_err(archive_error_status)?;
         }
         self.0.archive.excuse_late_arrivals(source, at_ms, &mut counts).await.map_err(archive_error_status)?;
-        let stator_backups::Comparison { equal, written_since, deleted_since, .. } = counts;
+        let stator_backup_service::Comparison { equal, written_since, deleted_since, .. } = counts;
         Ok(Comparison { equal, written_since, deleted_since, mismatched: counts.wrong(), after })
     }
 

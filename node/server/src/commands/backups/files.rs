@@ -11,7 +11,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_archive::{FileError, Keyring, layout::CLAIM};
-use stator_backups::{ArchiveError, Restorable, Store};
+use stator_backup_service::{ArchiveError, Restorable, Store};
 use stator_environment::{Environment, ObjectError};
 use stator_proto::backups::Progress;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};

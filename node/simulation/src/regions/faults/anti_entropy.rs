@@ -14,11 +14,11 @@ use crate::{
     },
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
+use stator_assembly::AllSettings;
 use stator_catalog::anti_entropy::{PassChange, Resolution, UndecidedItem};
 use stator_cluster::Consistency;
+use stator_dynamodb_api::Operation;
 use stator_item::KeyPart;
-use stator_jobs::AllSettings;
 use stator_partition::{
     global_indexes::Backfill,
     regions::{MoveRegionFeed, ShowRegionFeeds},
@@ -142,7 +142,7 @@ async fn repairs_and_reports(regions: &Regions) -> Result<(), String> {
     // that an anti-entropy pass finds.
     let (node, table) = (regions.clusters[1].node(FIRST).ok_or("the node is down")?, regions.table(1)?);
     let kept = undecided(regions, 1).pop().map(|(_, item)| item).into_iter().collect();
-    let resolved = stator_regions::anti_entropy::resolve(&node, table, kept, Resolution::Keep).await;
+    let resolved = stator_global_tables_service::anti_entropy::resolve(&node, table, kept, Resolution::Keep).await;
     resolved.map_err(|error| error.to_string())?;
     regions.await_value(0..3, "to keep", number(1)).await?;
     loop {

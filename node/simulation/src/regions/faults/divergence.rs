@@ -12,10 +12,10 @@ use crate::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
-use stator_api::Operation;
 use stator_catalog::{Change, RegionChange, ResourcePolicyChange};
+use stator_dynamodb_api::Operation;
+use stator_global_tables_service::Message;
 use stator_item::RegionId;
-use stator_regions::Message;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 

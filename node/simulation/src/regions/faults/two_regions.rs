@@ -12,9 +12,9 @@ use crate::{
     world::World,
 };
 use serde_json::Value as Json;
+use stator_assembly::AllSettings;
 use stator_catalog::anti_entropy::{ANTI_ENTROPY_FORMAT, Pass};
 use stator_format::CLUSTER_FORMAT;
-use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -10,10 +10,10 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_api::Operation as Api;
 use stator_archive::Folder;
-use stator_backups::Settings;
+use stator_backup_service::Settings;
 use stator_catalog::archive::{ArchiveChange, BackupState, ChainState, DAY_MS};
+use stator_dynamodb_api::Operation as Api;
 use stator_workloads::{
     Answer,
     backup_wire::{BackupAnswer, BackupCall, RestoreSource},

@@ -16,7 +16,7 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation as Api;
+use stator_dynamodb_api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::Item;
 use std::time::Duration;

@@ -12,10 +12,10 @@ use crate::{
     wire,
 };
 use serde_json::Value as Json;
-use stator_backups::Settings;
+use stator_assembly::AllSettings;
+use stator_backup_service::Settings;
 use stator_catalog::{Catalog, archive::Chain};
 use stator_item::NodeId;
-use stator_jobs::AllSettings;
 use stator_workloads::{
     Answer, Consistency, Failure, Item, Operation, Outcome, PageSource,
     backup_wire::{BackupAnswer, BackupCall, BackupStatus, RestoreSource},

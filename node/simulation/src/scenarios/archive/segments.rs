@@ -13,14 +13,14 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_api::Operation as Api;
 use stator_archive::{Folder, ItemChange, Keyring, Manifest, Segment, encode_changes};
-use stator_backups::{ChainKey, Settings, Store, has_diverged};
+use stator_backup_service::{ChainKey, Settings, Store, has_diverged};
 use stator_catalog::{
     JobId,
     archive::{ArchiveChange, Chain, ChainChange},
 };
 use stator_cluster::Consistency;
+use stator_dynamodb_api::Operation as Api;
 use stator_item::{PartitionId, Token};
 use stator_partition::archive::{LogProgress, ReadChanges};
 use stator_workloads::backup_wire::BackupCall;

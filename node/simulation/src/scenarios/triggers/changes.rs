@@ -12,12 +12,12 @@ use crate::{
     },
 };
 use serde_json::json;
-use stator_api::Operation;
 use stator_catalog::{
     Change, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
     MappingId, MappingSettings, ProcessingResult, ResourcePolicyChange, StartingPosition::TrimHorizon, UploadedCode,
 };
 use stator_cluster::Consistency;
+use stator_dynamodb_api::Operation;
 use stator_item::Token;
 use stator_partition::triggers::{TriggerChange, TriggerPosition};
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backups::Settings;
+use stator_backup_service::Settings;
 use stator_catalog::{
     Change, Outcome,
     export::{Export, ExportChange, ExportRequest, ExportState, ExportView, Incremental},

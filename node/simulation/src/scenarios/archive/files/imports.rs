@@ -14,8 +14,8 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation as Api;
 use stator_catalog::{TableStatus, import::Progress};
+use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Bucket, ObjectError, Objects, objects::LISTED_OBJECTS_MAX};
 use stator_import::report::gzip;
 use std::time::Duration;

@@ -16,10 +16,10 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_api::Operation as Api;
+use stator_assembly::AllSettings;
+use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Bucket, ObjectError};
 use stator_import::report::gzip;
-use stator_jobs::AllSettings;
 use stator_replica::Throttling;
 use std::{
     sync::{

@@ -1,0 +1,275 @@
+//! Decides which browser requests are allowed, and adds the CORS headers that let a page read the replies.
+//!
+//! A web page can make the browser send requests to any address, including this machine. Pages have no access key, so
+//! authentication normally stops them. With authentication disabled, `Origin` must be local or explicitly allowed, and
+//! `Host` must be a name of this node. The second rule prevents DNS rebinding, where a page points its own host name at
+//! this machine so that the browser treats page and node as the same origin.
+
+use crate::settings::{Authentication, Settings};
+use http::{HeaderMap, HeaderValue, Method, Uri, header, request};
+use stator_dynamodb_api::ApiError;
+use std::{
+    net::IpAddr,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+/// How long a browser may cache a preflight response, in seconds: two days, as in DynamoDB.
+const MAX_AGE: HeaderValue = HeaderValue::from_static("172800");
+/// The response headers that a page may read, the same as in DynamoDB.
+const EXPOSED: HeaderValue = HeaderValue::from_static("x-amzn-RequestId,x-amzn-ErrorType,x-amzn-ErrorMessage,Date");
+const ANY: HeaderValue = HeaderValue::from_static("*");
+const POST: HeaderValue = HeaderValue::from_static("POST");
+const ORIGIN: HeaderValue = HeaderValue::from_static("origin");
+/// Paths exempt from the `Host` check, because load balancers use their own names for the node. Their replies contain
+/// no secrets.
+const PROBES: [&str; 2] = ["/healthz", "/readyz"];
+/// Rejected browser requests are logged at most once per period of this length.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+/// Applies the CORS and `Host` rules to the requests of all services.
+pub(crate) struct BrowserPolicy {
+    /// Whether authentication is disabled.
+    is_auth_disabled: bool,
+    origins: Vec<String>,
+    hosts: Vec<String>,
+    /// The 1-based number of the [`WARNING_PERIOD`] in which a rejection was last logged.
+    last_warning_period: AtomicU64,
+}
+
+/// The result of checking a request against the browser policy.
+pub(crate) enum Verdict {
+    /// Pass the request on to its service.
+    Pass,
+    /// The request is a CORS preflight from an allowed origin. Answer it with success.
+    Preflight,
+    Refuse(ApiError),
+}
+
+impl BrowserPolicy {
+    pub fn new(settings: &Settings) -> BrowserPolicy {
+        BrowserPolicy {
+            is_auth_disabled: settings.authentication == Authentication::Anyone,
+            origins: settings.allowed_origins.iter().map(|origin| without_default_port(origin).to_owned()).collect(),
+            hosts: settings.allowed_hosts.iter().map(|host| without_port(host).to_owned()).collect(),
+            last_warning_period: AtomicU64::new(0),
+        }
+    }
+
+    /// Checks the request's `Origin` and `Host`. `now` is monotonic time, used to rate-limit warnings.
+    pub fn check(&self, head: &request::Parts, now: Duration) -> Verdict {
+        let origin = head.headers.get(header::ORIGIN);
+        if self.is_auth_disabled
+            && let Some(reason) = self.refusal_reason(head, origin)
+        {
+            let period = now.as_secs() / WARNING_PERIOD.as_secs() + 1;
+            if self.last_warning_period.swap(period, Ordering::Relaxed) != period {
+                tracing::warn!("{reason}");
+            }
+            return Verdict::Refuse(ApiError::AccessDenied(reason));
+        }
+        if head.method == Method::OPTIONS && origin.is_some_and(|origin| self.allows(origin)) {
+            return Verdict::Preflight;
+        }
+        Verdict::Pass
+    }
+
+    /// Returns the error message if the request's `Origin` or `Host` is not allowed.
+    fn refusal_reason(&self, head: &request::Parts, origin: Option<&HeaderValue>) -> Option<String> {
+        if let Some(origin) = origin.filter(|origin| !self.allows(origin)) {
+            let origin = String::from_utf8_lossy(origin.as_bytes());
+            return Some(format!(
+                "Authentication is disabled on this node, so it only accepts web pages from this machine, not from {origin}. To allow that origin, start the node with --allow-origin {origin}"
+            ));
+        }
+        if matches!(head.method, Method::GET | Method::HEAD) && PROBES.contains(&head.uri.path()) {
+            return None;
+        }
+        // HTTP/2 carries the host in `:authority`. Browsers always send either that or a `Host` header.
+        let sent = head.headers.get_all(header::HOST).iter().map(|host| String::from_utf8_lossy(host.as_bytes()));
+        let mut sent = sent.chain(head.uri.authority().map(|authority| authority.as_str().into()));
+        let host = sent.find(|host| !self.is_own_host(without_port(host)))?;
+        let host = without_port(&host);
+        Some(format!(
+            "Authentication is disabled on this node, so it only accepts requests to its own host names, and '{host}' is not one of them. To allow that name, start the node with --allow-host {host}"
+        ))
+    }
+
+    /// Returns whether `host` is a name of this node. With authentication disabled a node listens only on loopback, so
+    /// other IP addresses do not count.
+    fn is_own_host(&self, host: &str) -> bool {
+        is_loopback(host) || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns whether pages from `origin` may send requests.
+    fn allows(&self, origin: &HeaderValue) -> bool {
+        let listed = |allowed: &String| allowed == "*" || allowed.as_bytes() == origin.as_bytes();
+        self.origins.iter().any(listed) || (self.is_auth_disabled && is_local_origin(origin))
+    }
+
+    /// Adds the CORS headers that let an allowed page read the reply or, after a preflight, send its request.
+    pub fn add_headers(&self, request: &request::Parts, reply: &mut HeaderMap) {
+        let requested = &request.headers;
+        if !requested.get(header::ORIGIN).is_some_and(|origin| self.allows(origin)) {
+            return;
+        }
+        reply.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
+        reply.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
+        // Prevent browsers from reusing a cached reply for a different origin.
+        reply.insert(header::VARY, ORIGIN);
+        if request.method == Method::OPTIONS {
+            let method = requested.get(header::ACCESS_CONTROL_REQUEST_METHOD).cloned().unwrap_or(POST);
+            reply.insert(header::ACCESS_CONTROL_ALLOW_METHODS, method);
+            reply.insert(header::ACCESS_CONTROL_MAX_AGE, MAX_AGE);
+            if let Some(headers) = requested.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+                reply.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, headers.clone());
+            }
+        }
+    }
+}
+
+/// Returns whether the origin is `localhost` or a loopback address, with scheme `http` or `https` and any port.
+fn is_local_origin(origin: &HeaderValue) -> bool {
+    let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return false };
+    matches!(origin.scheme_str(), Some("http" | "https")) && origin.host().is_some_and(is_loopback)
+}
+
+/// Returns whether a URL host is `localhost` or a loopback address. IPv6 addresses are in brackets.
+fn is_loopback(host: &str) -> bool {
+    let inside = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let address = inside.unwrap_or(host).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
+}
+
+/// Strips the scheme's default port from an origin, as browsers do.
+fn without_default_port(origin: &str) -> &str {
+    let port = match origin.split_once("://") {
+        Some(("http", _)) => ":80",
+        Some(("https", _)) => ":443",
+        _ => return origin,
+    };
+    origin.strip_suffix(port).unwrap_or(origin)
+}
+
+fn without_port(authority: &str) -> &str {
+    match authority.rsplit_once(':') {
+        // In `[::1]` without a port, the last colon is part of the address.
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => authority,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::Request;
+
+    fn browsers(authentication: Authentication, origins: &[&str]) -> BrowserPolicy {
+        let owned = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
+        let (allowed_origins, allowed_hosts) = (owned(origins), owned(&["db.test"]));
+        BrowserPolicy::new(&Settings { authentication, allowed_origins, allowed_hosts, ..Settings::default() })
+    }
+
+    /// Returns the message with which a request is rejected, or an empty string if it is allowed.
+    fn refusal(browsers: &BrowserPolicy, path: &str, headers: &[(&str, &str)]) -> String {
+        let mut request = Request::get(path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let head = request.body(()).expect("the request should be valid").into_parts().0;
+        match browsers.check(&head, Duration::ZERO) {
+            Verdict::Refuse(ApiError::AccessDenied(reason)) => reason,
+            Verdict::Refuse(other) => panic!("{other:?}"),
+            Verdict::Pass | Verdict::Preflight => String::new(),
+        }
+    }
+
+    #[test]
+    fn without_auth_only_local_and_listed_origins_are_allowed() {
+        let open = browsers(Authentication::Anyone, &["https://a.example"]);
+        for origin in [
+            "http://localhost:4200",
+            "https://localhost",
+            "http://127.0.0.1:8000",
+            "http://[::1]:3000",
+            "https://a.example",
+        ] {
+            assert_eq!(refusal(&open, "/", &[("origin", origin)]), "", "{origin}");
+        }
+        for origin in [
+            "http://a.example",
+            "https://a.example:8443",
+            "https://localhost.a.example",
+            "https://127.0.0.1.a.example",
+            "http://10.0.0.1",
+            "chrome-extension://localhost",
+            "null",
+            "",
+        ] {
+            let reason = refusal(&open, "/", &[("host", "localhost"), ("origin", origin)]);
+            assert!(reason.ends_with(&format!("--allow-origin {origin}")), "{origin}: {reason}");
+            assert_eq!(refusal(&browsers(Authentication::Anyone, &["*"]), "/", &[("origin", origin)]), "");
+        }
+    }
+
+    #[test]
+    fn without_auth_unknown_host_header_is_rejected() {
+        let open = browsers(Authentication::Anyone, &[]);
+        for host in
+            ["localhost", "LOCALHOST:8000", "127.0.0.1:8000", "[::1]", "[::1]:8000", "127.9.9.9:8000", "DB.test:80"]
+        {
+            assert_eq!(refusal(&open, "/metrics", &[("host", host)]), "", "{host}");
+        }
+        for host in [
+            "a.example",
+            "a.example:8000",
+            "localhost.a.example",
+            "127.0.0.1.a.example",
+            "10.0.0.5:8000",
+            "",
+            "a:80:80",
+        ] {
+            for path in ["/", "/metrics", "/nodes", "/2015-03-31/functions"] {
+                assert!(refusal(&open, path, &[("host", host)]).contains("--allow-host"), "{host}");
+            }
+            assert_eq!(refusal(&open, "/healthz", &[("host", host)]), "", "health checks should accept any host name");
+        }
+        assert!(
+            refusal(&open, "http://a.example/metrics", &[]).ends_with("--allow-host a.example"),
+            "the HTTP/2 authority should be checked like a Host header"
+        );
+        assert_eq!(
+            refusal(&open, "/metrics", &[]),
+            "",
+            "a request without Host should be allowed, because browsers always send one"
+        );
+        let both = [("host", "localhost"), ("host", "a.example")];
+        assert!(refusal(&open, "/", &both).contains("--allow-host"));
+    }
+
+    #[test]
+    fn allowed_origins_ignore_a_default_port_and_allowed_hosts_ignore_any_port() {
+        let settings = Settings {
+            authentication: Authentication::Anyone,
+            allowed_origins: ["https://a.example:443", "http://b.example:80", "https://c.example:80"]
+                .map(str::to_owned)
+                .into(),
+            allowed_hosts: vec!["db.test:27012".into()],
+            ..Settings::default()
+        };
+        let open = BrowserPolicy::new(&settings);
+        for origin in ["https://a.example", "http://b.example", "https://c.example:80"] {
+            assert_eq!(refusal(&open, "/", &[("origin", origin)]), "", "{origin}");
+        }
+        assert_ne!(refusal(&open, "/", &[("origin", "https://c.example")]), "");
+        for host in ["db.test", "db.test:27012", "db.test:8000"] {
+            assert_eq!(refusal(&open, "/", &[("host", host)]), "", "{host}");
+        }
+    }
+
+    #[test]
+    fn with_auth_origin_and_host_are_not_checked() {
+        let signed = browsers(Authentication::Verify, &[]);
+        assert_eq!(refusal(&signed, "/", &[("host", "a.example"), ("origin", "https://a.example")]), "");
+    }
+}

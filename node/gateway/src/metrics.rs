@@ -1,0 +1,141 @@
+//! The gateway's Prometheus metrics.
+
+use crate::{
+    dynamodb::DynamoDb,
+    scaling::Scaling,
+    service::{CompletedRequest, Service, UNKNOWN_OPERATION},
+};
+use prometheus_client::{
+    metrics::{
+        counter::Counter,
+        family::Family,
+        gauge::Gauge,
+        histogram::{Histogram, exponential_buckets},
+    },
+    registry::Registry,
+};
+use stator_dynamodb_api::Operation;
+use stator_environment::Register;
+use std::{borrow::Cow, collections::BTreeMap};
+
+/// Metric labels, as pairs of name and value.
+type Labels<const N: usize> = [(&'static str, Cow<'static, str>); N];
+
+/// A limit that all unauthenticated connections share.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UnauthenticatedLimit {
+    Connections,
+    Memory,
+}
+
+/// Metrics about client connections.
+#[derive(Clone)]
+pub(crate) struct ConnectionMetrics {
+    pub connections: Gauge,
+    pub unauthenticated: Gauge,
+    evicted: Family<Labels<1>, Counter>,
+}
+
+impl ConnectionMetrics {
+    /// Counts an unauthenticated connection that was evicted because `limit` was exceeded.
+    pub fn record_eviction(&self, limit: UnauthenticatedLimit) {
+        let label = match limit {
+            UnauthenticatedLimit::Connections => "connections",
+            UnauthenticatedLimit::Memory => "memory",
+        };
+        self.evicted.get_or_create(&[("limit", label.into())]).inc();
+    }
+}
+
+/// All metrics of the gateway.
+pub(crate) struct Metrics {
+    requests: Family<Labels<1>, Counter>,
+    seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
+    /// The `requests` and `seconds` series of each DynamoDB operation, cached to avoid a label lookup on every request.
+    by_operation: BTreeMap<&'static str, (Counter, Histogram)>,
+    errors: Family<Labels<2>, Counter>,
+    pub connections: ConnectionMetrics,
+    pub accepted_connections: Counter,
+    pub requests_in_flight: Gauge,
+    pub waiters: Gauge,
+    pub shed_requests: Counter,
+    pub requests_over_budget: Counter,
+    pub reply_bytes: Gauge,
+    pub slow_readers: Counter,
+    pub panics: Counter,
+    pub received_bytes: Counter,
+    pub sent_bytes: Counter,
+}
+
+impl Metrics {
+    pub fn new(registry: &mut Registry) -> Metrics {
+        let registry = registry.sub_registry_with_prefix("stator_gateway");
+        let requests: Family<Labels<1>, Counter> = registry.metric("requests", "Requests that were answered");
+        let new: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
+        let seconds: Family<Labels<1>, Histogram, _> = registry.metric_of(
+            "request_seconds",
+            "Time from receiving the last byte of a request until its reply is ready to send",
+            Family::new_with_constructor(new),
+        );
+        let names = Operation::ALL.iter().map(|operation| operation.name()).chain([UNKNOWN_OPERATION]);
+        let by_operation = names.map(|name| {
+            let label = [("operation", name.into())];
+            (name, (requests.get_or_create_owned(&label), seconds.get_or_create_owned(&label)))
+        });
+        Metrics {
+            by_operation: by_operation.collect(),
+            requests,
+            seconds,
+            errors: registry.metric("errors", "Requests answered with an error, by operation and error type"),
+            connections: ConnectionMetrics {
+                connections: registry.metric("connections", "Open connections that have sent an authenticated request"),
+                unauthenticated: registry.metric(
+                    "unauthenticated_connections",
+                    "Open connections that have not yet sent an authenticated request",
+                ),
+                evicted: registry.metric(
+                    "evicted_connections",
+                    "Unauthenticated connections evicted, by the limit that was exceeded",
+                ),
+            },
+            accepted_connections: registry.metric("accepted_connections", "Connections that clients opened"),
+            requests_in_flight: registry.metric("requests_in_flight", "Requests currently being processed"),
+            waiters: registry.metric("stream_waiters", "GetRecords requests currently waiting for new stream records"),
+            shed_requests: registry
+                .metric("shed_requests", "Requests throttled because the node was at its concurrency or memory limit"),
+            requests_over_budget: registry.metric(
+                "requests_over_budget",
+                "Requests that ran one at a time because the memory budget was exhausted",
+            ),
+            reply_bytes: registry.metric("reply_bytes", "Memory reserved for replies that are being built or sent"),
+            slow_readers: registry
+                .metric("slow_readers", "Connections closed because the client stopped reading a reply"),
+            panics: registry.metric("panics", "Requests answered with 500 because their handler panicked"),
+            received_bytes: registry.metric("received_bytes", "Bytes of request bodies received, before decompression"),
+            sent_bytes: registry.metric("sent_bytes", "Bytes of reply bodies sent, after compression"),
+        }
+    }
+
+    /// Updates the metrics for a completed request.
+    pub fn completed(&self, request: &CompletedRequest<'_>) {
+        self.sent_bytes.inc_by(request.sent_bytes as u64);
+        // Prefix the service name, as in IAM actions, because several services have a TagResource operation. DynamoDB's
+        // operations were added first and have no prefix.
+        let operation = match request.service {
+            DynamoDb::NAME | Scaling::NAME => request.operation.clone(),
+            service => format!("{service}:{}", request.operation).into(),
+        };
+        let took = request.took.as_secs_f64();
+        if let Some((requests, seconds)) = self.by_operation.get(&*operation) {
+            requests.inc();
+            seconds.observe(took);
+        } else {
+            let label = [("operation", operation.clone())];
+            self.requests.get_or_create(&label).inc();
+            self.seconds.get_or_create(&label).observe(took);
+        }
+        if let Some(error) = &request.error {
+            self.errors.get_or_create(&[("operation", operation), ("error", error.clone())]).inc();
+        }
+    }
+}

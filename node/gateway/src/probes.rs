@@ -1,0 +1,85 @@
+//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery and function code downloads.
+
+use crate::{authorization::Peer, gateway::Gateway, reply, reply_body::ReplyBody};
+use http::{HeaderValue, Method, Response, StatusCode, header, request};
+use percent_encoding::percent_decode_str;
+use stator_catalog::{AcceleratorView, Catalog};
+use stator_dynamodb_api::ApiError;
+use stator_item::NodeId;
+use stator_lambda_service::CODE_PATH;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
+
+const OPEN_METRICS: HeaderValue =
+    HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
+
+impl Gateway {
+    /// Handles a request that belongs to no AWS service, such as a health check.
+    pub(crate) async fn answer_probe(&self, head: &request::Parts, peer: Peer) -> Response<ReplyBody> {
+        let refuse = || self.refuse(head, peer, ApiError::UnknownOperation);
+        if !matches!(head.method, Method::GET | Method::HEAD) {
+            return refuse();
+        }
+        let id = &self.ids.next();
+        let not_ready = |reason| reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id);
+        match head.uri.path() {
+            // Reply with the same text as DynamoDB's endpoint, because load balancers match on it.
+            "/" if !self.settings.is_starting => {
+                let catalog = self.tables.catalog();
+                let region = catalog.identity().map_or("us-east-1", |identity| &identity.region);
+                let healthy = format!("healthy: dynamodb.{region}.amazonaws.com ");
+                reply::text(StatusCode::OK, healthy, id)
+            }
+            "/healthz" => reply::text(StatusCode::OK, "ok\n", id),
+            // Load-balancing clients such as `stator-client` use this to discover all nodes from any one node.
+            "/nodes" if !self.settings.is_starting => {
+                let catalog = self.tables.catalog();
+                let nodes: Vec<&str> =
+                    AcceleratorView(&catalog).storage_nodes().map(|node| node.info.client_address.as_str()).collect();
+                reply::text(StatusCode::OK, serde_json::json!({ "nodes": nodes }).to_string(), id)
+            }
+            // Clients merge the answers of all nodes, so an isolated node must not list itself.
+            "/localnodes" => match ((self.ready)(), &self.alive) {
+                (Err(reason), _) => not_ready(reason),
+                (Ok(()), None) => refuse(),
+                (Ok(()), Some(alive)) => {
+                    let hosts = local_nodes(&self.tables.catalog(), &alive(), head.uri.query().unwrap_or_default());
+                    reply::text(StatusCode::OK, serde_json::json!(hosts).to_string(), id)
+                }
+            },
+            "/" | "/nodes" | "/readyz" => match (self.ready)() {
+                Ok(()) => reply::text(StatusCode::OK, "ready\n", id),
+                Err(reason) => not_ready(reason),
+            },
+            "/metrics" if peer.is_operator || !self.settings.metrics_for_operators_only => {
+                let mut text = String::new();
+                if prometheus_client::encoding::text::encode(&mut text, &self.registry.lock()).is_err() {
+                    return reply::text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics\n", id);
+                }
+                let mut response = reply::text(StatusCode::OK, text, id);
+                response.headers_mut().insert(header::CONTENT_TYPE, OPEN_METRICS);
+                response
+            }
+            path => match path.strip_prefix(CODE_PATH) {
+                Some(token) => self.code(token, id).await,
+                None => refuse(),
+            },
+        }
+    }
+}
+
+/// Returns the live nodes in the format of ScyllaDB's Alternator client libraries: IP addresses without ports, filtered
+/// by the query parameters `dc` (region) and `rack` (zone). Host names are omitted, because a single one makes these
+/// clients discard the whole list.
+fn local_nodes(catalog: &Catalog, alive: &BTreeSet<NodeId>, query: &str) -> BTreeSet<IpAddr> {
+    let matches_filter = |name: &str, value: &str| {
+        let filters = query.split('&').filter_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        filters.filter(|wanted| !wanted.is_empty()).all(|wanted| percent_decode_str(wanted).eq(value.bytes()))
+    };
+    let is_this_region = catalog.identity().is_some_and(|identity| matches_filter("dc", &identity.region));
+    let nodes = AcceleratorView(catalog).storage_nodes().filter(|node| is_this_region && alive.contains(&node.id));
+    let nodes = nodes.filter(|node| matches_filter("rack", &node.info.zone));
+    nodes.filter_map(|node| node.info.client_address.parse().ok()).map(|address: SocketAddr| address.ip()).collect()
+}

@@ -1,0 +1,178 @@
+//! Receives a request for any service: reads its body within limits and authenticates the caller.
+
+use crate::{
+    admission::{Permit, Reservation, shed},
+    body::{BODY_BYTES_MAX, BodyError, BodyReader, BodyTimeout, REFUSED_BYTES_MAX, RequestBody},
+    gateway::{CloseConnection, Gateway},
+    unauthenticated::ClientConnection,
+};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, request};
+use hyper::body::{Body, Incoming};
+use stator_dynamodb_api::{ApiError, sigv4::Caller};
+use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+
+/// An unauthenticated client's body of at least this size waits for memory before it is read.
+const LARGE_BODY_BYTES_MIN: usize = 1 << 20;
+/// How long a large body waits for memory. After this timeout the body is read anyway.
+const LARGE_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request that has passed authentication and admission control.
+pub(crate) struct AdmittedRequest {
+    pub body: RequestBody,
+    /// The authenticated caller, or `None` if authentication is disabled.
+    pub caller: Option<Caller>,
+    /// Counts the request as in flight.
+    _permit: Permit,
+}
+
+/// A request that has been fully read, or rejected while being read.
+pub(crate) struct ReceivedRequest {
+    /// Monotonic time at which the last byte arrived or the request was rejected.
+    pub received_at: Duration,
+    /// Whether the body was read to its end. If not, the connection cannot be used for another request.
+    pub is_fully_read: bool,
+    pub outcome: Result<AdmittedRequest, ApiError>,
+}
+
+impl Gateway {
+    /// Reads a request's body and authenticates the caller. `bytes_max` limits the body both before and after
+    /// decompression.
+    pub(crate) async fn receive(
+        &self,
+        head: &request::Parts,
+        body: Incoming,
+        bytes_max: usize,
+        client: &ClientConnection,
+    ) -> Result<ReceivedRequest, CloseConnection> {
+        let headers = self.authenticator.headers(head);
+        let claim = match self.settings.is_starting {
+            // A starting node may not have the access keys yet. This error reveals no more than `/readyz` does.
+            true => Err((self.ready)().err().map_or_else(ApiError::unavailable, ApiError::Unavailable)),
+            false => self.authenticator.claim(head, &headers, self.environment.clock.wall_ms()),
+        };
+        if let Ok(None) = claim {
+            client.mark_authenticated();
+        }
+        let mut unauthenticated_memory = client.unauthenticated_memory();
+        let clock = &self.environment.clock;
+        let has_memory =
+            client.is_authenticated() || unauthenticated_memory.grow(bytes_of(&head.headers), clock.elapsed());
+        let announced_bytes = body.size_hint().lower();
+        let uses_unauthenticated_memory = has_memory && claim.is_ok() && !client.is_authenticated();
+        let _permit =
+            if uses_unauthenticated_memory { self.large_body_permit(announced_bytes, bytes_max).await } else { None };
+        let limit = self.settings.body_timeout;
+        let timeout =
+            if client.is_authenticated() { BodyTimeout::PerChunk(limit) } else { BodyTimeout::WholeBody(limit) };
+        let reader = BodyReader::new(body, &self.environment, timeout);
+        let (is_fully_read, outcome) = match claim {
+            _ if !has_memory => (false, Err(shed(&self.metrics))),
+            // Drain the body, because many clients read the error only after they have sent the whole body.
+            Err(error) => (reader.discard(REFUSED_BYTES_MAX).await.map_err(|_| CloseConnection)?, Err(error)),
+            Ok(claim) => {
+                let mut reservation = Reservation::empty(&self.bodies);
+                // Access key ids are not secret, so the body counts as unauthenticated until its signature is verified.
+                let reserve = |bytes| {
+                    if client.is_authenticated() {
+                        reservation.grow(bytes)
+                    } else {
+                        unauthenticated_memory.grow(bytes, clock.elapsed())
+                    }
+                };
+                match reader.read(bytes_max, reserve).await {
+                    Ok(bytes) => {
+                        self.metrics.received_bytes.inc_by(bytes.len() as u64);
+                        let caller = claim.map(|claim| self.authenticator.verify_signature(&claim, &bytes)).transpose();
+                        let outcome = caller.and_then(|caller| {
+                            client.mark_authenticated();
+                            let has_memory = reservation.grow_to(bytes.len());
+                            let body = has_memory.then(|| RequestBody::new(bytes, reservation));
+                            self.admit(body.ok_or_else(|| shed(&self.metrics))?, caller)
+                        });
+                        (true, outcome)
+                    }
+                    Err(BodyError::Broken) => return Err(CloseConnection),
+                    Err(error) => (false, Err(self.body_refusal(error))),
+                }
+            }
+        };
+        let received_at = self.environment.clock.elapsed();
+        let outcome = outcome.and_then(|admitted| self.decode(admitted, &head.headers, bytes_max));
+        Ok(ReceivedRequest { received_at, is_fully_read, outcome })
+    }
+
+    /// Authenticates and admits a complete request that another region has forwarded.
+    pub(crate) fn receive_forwarded(&self, head: &request::Parts, body: Bytes) -> ReceivedRequest {
+        let received_at = self.environment.clock.elapsed();
+        let headers = self.authenticator.headers(head);
+        let claim = self.authenticator.claim(head, &headers, self.environment.clock.wall_ms());
+        let outcome = claim.and_then(|claim| {
+            let caller = claim.map(|claim| self.authenticator.verify_signature(&claim, &body)).transpose()?;
+            let mut reservation = Reservation::empty(&self.bodies);
+            let body = reservation.grow(body.len()).then(|| RequestBody::new(body, reservation));
+            let admitted = self.admit(body.ok_or_else(|| shed(&self.metrics))?, caller)?;
+            self.decode(admitted, &head.headers, BODY_BYTES_MAX)
+        });
+        ReceivedRequest { received_at, is_fully_read: true, outcome }
+    }
+
+    fn decode(
+        &self,
+        admitted: AdmittedRequest,
+        headers: &HeaderMap,
+        bytes_max: usize,
+    ) -> Result<AdmittedRequest, ApiError> {
+        let body = admitted.body.decode(headers, bytes_max).map_err(|error| self.body_refusal(error))?;
+        Ok(AdmittedRequest { body, ..admitted })
+    }
+
+    /// Waits up to [`LARGE_BODY_TIMEOUT`] until a large body fits in the memory for unauthenticated connections.
+    /// Returns `None` if the body is not large or the wait times out.
+    async fn large_body_permit(&self, announced_bytes: u64, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
+        let bytes = usize::try_from(announced_bytes).ok()?;
+        if !(LARGE_BODY_BYTES_MIN..=bytes_max).contains(&bytes) {
+            return None;
+        }
+        self.environment.timeout(LARGE_BODY_TIMEOUT, self.unauthenticated.large_body_permit(bytes)).await?.ok()
+    }
+
+    /// Returns the result for a request that is rejected before its body is read.
+    pub(crate) fn refused_unread(&self, error: ApiError) -> ReceivedRequest {
+        ReceivedRequest { received_at: self.environment.clock.elapsed(), is_fully_read: false, outcome: Err(error) }
+    }
+
+    fn body_refusal(&self, error: BodyError) -> ApiError {
+        match error {
+            BodyError::TooLarge => ApiError::RequestTooLarge,
+            BodyError::NoMemory => shed(&self.metrics),
+            BodyError::Timeout => ApiError::RequestTimeout,
+            BodyError::Broken | BodyError::Encoding => ApiError::Serialization(None),
+        }
+    }
+
+    /// Removes the loop-detection counter (the number of preceding function invocations) from the trace header, unless
+    /// a Lambda function sent the request. Any other client could forge the counter so that its writes invoke no
+    /// triggers.
+    pub(crate) fn sanitize_trace_header(&self, headers: &mut HeaderMap, caller: Option<&Caller>) {
+        let Some(trace) = headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok()) else { return };
+        if lineage::hops(trace) > 0 && !self.authenticator.may_be_function(caller) {
+            match HeaderValue::try_from(lineage::without_hops(trace)) {
+                Ok(trace) if !trace.is_empty() => drop(headers.insert(TRACE_HEADER, trace)),
+                _ => drop(headers.remove(TRACE_HEADER)),
+            }
+        }
+    }
+
+    /// Admits a request unless too many are in flight.
+    pub(crate) fn admit(&self, body: RequestBody, caller: Option<Caller>) -> Result<AdmittedRequest, ApiError> {
+        let permit = Permit::acquire(&self.requests, &self.metrics.requests_in_flight);
+        Ok(AdmittedRequest { body, caller, _permit: permit.ok_or_else(|| shed(&self.metrics))? })
+    }
+}
+
+fn bytes_of(headers: &HeaderMap) -> usize {
+    headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
+}

@@ -1,0 +1,102 @@
+//! Query and Scan for DAX clients.
+
+use super::reply::{Reply, field};
+use super::{References, settings};
+use crate::capacity::CapacityDetail;
+use crate::error_table::ApiError;
+use crate::operation::page_members::{FilterSource, PageMembers, ScanOrQuery};
+use crate::operation::{ManyItems, Paging, Query, Scan};
+use crate::reader::Members;
+use stator_catalog::TableDescription;
+use stator_dax_protocol::{PageRequest, read_attributes, write_attributes};
+use stator_item::Item;
+
+/// A paginated read (Query or Scan) that DAX clients can call.
+pub trait DaxPages: ManyItems {
+    /// Builds the operation from a DAX request, and runs all validation that does not need the partitions.
+    fn checked(request: &PageRequest, references: &References) -> Result<Self, ApiError>;
+}
+
+impl DaxPages for Query {
+    fn checked(request: &PageRequest, references: &References) -> Result<Query, ApiError> {
+        let settings = settings::read(Some(&request.table), &request.options)?;
+        let page = page(settings.members(), ScanOrQuery::Query, request, references)?;
+        Query::from_dax(settings.members(), page, request.key_condition.clone())
+    }
+}
+
+impl DaxPages for Scan {
+    fn checked(request: &PageRequest, references: &References) -> Result<Scan, ApiError> {
+        let settings = settings::read(Some(&request.table), &request.options)?;
+        let page = page(settings.members(), ScanOrQuery::Scan, request, references)?;
+        Scan::from_dax(settings.members(), page)
+    }
+}
+
+fn page(
+    members: Members<'_>,
+    operation: ScanOrQuery,
+    request: &PageRequest,
+    references: &References,
+) -> Result<PageMembers, ApiError> {
+    let options = &request.options;
+    let keys = (start_key(members, request, references)?, options.projection.clone());
+    let filter = (options.filter.clone(), FilterSource::Expression);
+    let mut page = PageMembers::with(members, operation, keys, filter)?;
+    page.returns_whole_items = true;
+    Ok(page)
+}
+
+/// Decodes the exclusive start key. For a table, DAX sends an encoded primary key. For an index, DAX sends the names
+/// and values of the table's and the index's key attributes.
+fn start_key(members: Members<'_>, request: &PageRequest, references: &References) -> Result<Option<Item>, ApiError> {
+    let Some(bytes) = &request.options.start_key else { return Ok(None) };
+    let key = match members.has("IndexName") {
+        true => read_attributes(bytes).map_err(ApiError::from),
+        false => references.key(&request.table, bytes),
+    };
+    key.map(Some).map_err(|error| ApiError::Validation(format!("The provided starting key is invalid: {error}")))
+}
+
+impl Paging {
+    /// Encodes the collected page as a DAX reply.
+    pub fn reply_to_dax(
+        &self,
+        request: &PageRequest,
+        table: &TableDescription,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), ApiError> {
+        let (count, scanned_count) = self.counts();
+        let mut fields = reply.begin_fields();
+        if self.returns_items() {
+            reply.field(&mut fields, field::ITEMS);
+            reply.array(self.items().len());
+            for item in self.items() {
+                match &request.options.projection {
+                    Some(projection) => reply.projected(item, projection)?,
+                    None => {
+                        reply.array(2);
+                        reply.keyed_item(item, &table.key)?;
+                    }
+                }
+            }
+        }
+        reply.field(&mut fields, field::COUNT);
+        reply.unsigned(count);
+        if let Some(last_key) = self.last_key_attributes(table) {
+            reply.field(&mut fields, field::LAST_EVALUATED_KEY);
+            if self.reads_index() {
+                reply.bytes(&write_attributes(&last_key));
+            } else {
+                reply.key(&last_key.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(), &table.key)?;
+            }
+        }
+        reply.field(&mut fields, field::SCANNED_COUNT);
+        reply.unsigned(scanned_count);
+        if self.capacity() != CapacityDetail::None {
+            reply.field(&mut fields, field::CONSUMED_CAPACITY);
+            reply.consumed(&request.table, &self.consumed(), table, self.capacity());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Prevents a node from running an outdated function after a change to the function was acknowledged.
+//!
+//! A node trusts its copy of the catalog only for [`LEASE`] after it asked the catalog leader for the latest revision.
+//! A change to a function is acknowledged only after all earlier leases have expired.
+
+use stator_catalog::{Catalog, Change, Outcome};
+use stator_cluster::{ChangeError, Deadline, Tables};
+use stator_environment::Environment;
+use stator_lambda_api::LambdaError;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Mutex;
+
+/// Duration of the catalog lease. Must not grow between releases, because nodes of the older release wait only this
+/// long after a change.
+const LEASE: Duration = Duration::from_millis(100);
+/// Extra time to wait after a change, because the nodes' clocks run at slightly different rates.
+const DRIFT_MARGIN: Duration = Duration::from_millis(5);
+
+/// This node's lease on its copy of the catalog.
+pub(crate) struct CatalogLease {
+    tables: Arc<dyn Tables>,
+    environment: Environment,
+    /// The lease's expiry on the monotonic clock. Locked during a renewal, so that concurrent invocations share one
+    /// request.
+    expires: Mutex<Duration>,
+}
+
+impl CatalogLease {
+    pub fn new(tables: Arc<dyn Tables>, environment: Environment) -> CatalogLease {
+        CatalogLease { tables, environment, expires: Mutex::new(Duration::ZERO) }
+    }
+
+    /// Returns a catalog that includes all function changes acknowledged before this call.
+    pub async fn catalog(&self, deadline: Deadline) -> Result<Arc<Catalog>, LambdaError> {
+        let called = self.environment.clock.elapsed();
+        let renewal = async {
+            let mut expires = self.expires.lock().await;
+            if called >= *expires {
+                let requested_at = self.environment.clock.elapsed();
+                self.tables.fresh(deadline).await?;
+                *expires = requested_at + LEASE;
+            }
+            Some(self.tables.catalog())
+        };
+        self.environment.timeout(deadline.0.saturating_sub(called), renewal).await.flatten().ok_or_else(no_leader)
+    }
+
+    /// Applies a change to the catalog, and waits until no node can start an invocation without seeing the change.
+    pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
+        let outcome = self.tables.change(change, deadline).await?;
+        // A single node need not wait, because its own copy of the catalog already has the change.
+        let has_other_nodes = self.tables.catalog().joined_nodes().count() > 1;
+        if has_other_nodes {
+            self.environment.sleep(LEASE + DRIFT_MARGIN).await;
+        }
+        Ok(outcome)
+    }
+}
+
+/// Returns the error for a request that cannot reach the catalog leader.
+pub(crate) fn no_leader() -> LambdaError {
+    LambdaError::Service(
+        "The function was not called, because this node cannot reach the catalog's leader. Try again, or use another \
+         node."
+            .to_owned(),
+    )
+}

@@ -1,0 +1,202 @@
+//! Stores function code in a system table: as chunks under the code's hash, plus one entry in a list of all uploads.
+//!
+//! Each chunk and entry records the start time of its upload. An upload writes the entry and then every chunk, even if
+//! the same code is already stored. A function version may refer to the code only after that, and at most
+//! [`UPLOAD_AGE_MS_MAX`](stator_catalog::UPLOAD_AGE_MS_MAX) after the upload started. The sweep reads the entries
+//! *before* the catalog, and deletes unreferenced chunks only if their upload started long ago. It therefore keeps the
+//! chunks of an upload in progress, and no version can refer to incomplete code.
+
+use crate::system_items::{SystemItems, number, text};
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt, stream};
+use sha2::{Digest, Sha256};
+use stator_catalog::{Catalog, FunctionCode, SystemTable, UploadedCode};
+use stator_cluster::{Consistency, Deadline};
+use stator_environment::{BoxFuture, Environment};
+use stator_expression::{Comparator, Condition, Operand, Path, Test};
+use stator_functions::{CodeError, CodeSource};
+use stator_item::{Item, Number, TableId, Value};
+use stator_lambda_api::LambdaError;
+use stator_partition::Refusal;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// URL path prefix from which clients download function code. A token follows the prefix.
+pub const CODE_PATH: &str = "/functions/code/";
+
+/// Size of a code chunk. With its key and other attributes, it stays well below the item size limit.
+const CHUNK_BYTES: usize = 350_000;
+/// Maximum number of chunks that are written or read concurrently.
+const CHUNKS_CONCURRENT_MAX: usize = 4;
+/// Maximum number of chunks per zip file, enough for the 50 MB limit.
+const CHUNKS_MAX: u64 = 200;
+/// The hash key under which the upload entries are listed. It cannot collide with a code hash.
+const ENTRIES: &str = "uploads";
+/// Number of upload entries that the garbage collection of unused code reads per page.
+const ENTRIES_PAGE: u64 = 100;
+/// Timeout for reading a function's code during a cold start.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
+
+const DATA: &str = "data";
+const CHUNK_COUNT: &str = "pieces";
+const UPLOAD_START: &str = "begun";
+
+/// Stores the zip files of all functions in a system table.
+#[derive(Clone)]
+pub struct StoredCode {
+    pub(crate) items: SystemItems,
+    pub(crate) environment: Environment,
+}
+
+impl StoredCode {
+    /// Creates a code store that uses the node's partition client and catalog access.
+    pub fn new(
+        partition_client: std::sync::Arc<dyn stator_cluster::PartitionClient>,
+        tables: std::sync::Arc<dyn stator_cluster::Tables>,
+        environment: Environment,
+    ) -> StoredCode {
+        StoredCode { items: SystemItems { partition_client, tables }, environment }
+    }
+
+    /// Stores a zip file. After this returns, a function version may refer to it.
+    pub async fn write(&self, zip: Bytes, deadline: Deadline) -> Result<UploadedCode, LambdaError> {
+        let table = self.items.table(SystemTable::FunctionCode, deadline).await?;
+        let uploaded_ms = self.environment.clock.wall_ms();
+        let hashed = zip.clone();
+        let hash = move || -> [u8; 32] { Sha256::digest(&hashed).into() };
+        let sha256 = self.environment.blocking(hash).await.ok_or_else(LambdaError::internal)?;
+        let name = hex::encode(sha256);
+        let chunks = zip.len().div_ceil(CHUNK_BYTES) as u64;
+        debug_assert!(chunks <= CHUNKS_MAX, "the zip file's size must be validated before it is stored");
+        let new_item = |data: Option<Bytes>| {
+            let mut item = Item::new();
+            item.insert(CHUNK_COUNT.to_owned(), Value::Number(Number::from_u64(chunks)));
+            item.insert(UPLOAD_START.to_owned(), Value::Number(Number::from_u64(uploaded_ms)));
+            item.extend(data.map(|data| (DATA.to_owned(), Value::Binary(data))));
+            item
+        };
+        self.items.put(table, (ENTRIES, &name), new_item(None), deadline).await?;
+        let write = |chunk: u64| {
+            let from = chunk as usize * CHUNK_BYTES;
+            let data = zip.slice(from..zip.len().min(from + CHUNK_BYTES));
+            let (name, item) = (&name, new_item(Some(data)));
+            async move { self.items.put(table, (name, &chunk_name(chunk)), item, deadline).await }
+        };
+        let mut writing = stream::iter(0..chunks).map(write).buffer_unordered(CHUNKS_CONCURRENT_MAX);
+        while let Some(written) = writing.next().await {
+            written?;
+        }
+        Ok(UploadedCode { code: FunctionCode { sha256, bytes: zip.len() as u64 }, uploaded_ms })
+    }
+
+    /// Reads the zip file with this hash. Returns `None` if it is not stored or is incomplete.
+    pub async fn read(&self, sha256: [u8; 32], deadline: Deadline) -> Result<Option<Bytes>, Refusal> {
+        let Some(table) = self.items.existing_table(SystemTable::FunctionCode) else { return Ok(None) };
+        let name = hex::encode(sha256);
+        let Some(first) = self.items.get(table, (&name, &chunk_name(0)), deadline).await? else { return Ok(None) };
+        let chunks = number(&first, CHUNK_COUNT).unwrap_or_default().min(CHUNKS_MAX);
+        let read = |chunk: u64| {
+            let name = &name;
+            async move { self.items.get(table, (name, &chunk_name(chunk)), deadline).await }
+        };
+        let rest: Vec<Option<Item>> =
+            stream::iter(1..chunks).map(read).buffered(CHUNKS_CONCURRENT_MAX).try_collect().await?;
+        let mut zip = BytesMut::new();
+        for item in std::iter::once(Some(first)).chain(rest) {
+            let Some(Value::Binary(data)) = item.as_ref().and_then(|item| item.get(DATA)) else { return Ok(None) };
+            zip.extend_from_slice(data);
+        }
+        Ok(Some(zip.freeze()))
+    }
+
+    /// Deletes code that no function version refers to and whose upload started at least `retention` ago. Returns the
+    /// number of deleted zip files. Does nothing unless this node leads the partition that holds the list of uploads.
+    pub async fn sweep(&self, retention: Duration, now_ms: u64) -> Result<usize, Refusal> {
+        let deadline = Deadline(self.environment.clock.elapsed() + SWEEP_TIMEOUT);
+        let Some(table) = self.items.existing_table(SystemTable::FunctionCode) else { return Ok(0) };
+        if !self.items.tables.leads(table, SystemItems::token(ENTRIES)) {
+            return Ok(0);
+        }
+        let before_ms = now_ms.saturating_sub(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
+        let old = self.old_entries(table, before_ms, deadline).await?;
+        // Fetch the catalog from its leader, and only after reading the entries. An older copy could lack a version
+        // that refers to one of them.
+        let Some(catalog) = self.items.tables.fresh(deadline).await else { return Ok(0) };
+        let used = referenced_hashes(&catalog);
+        let mut removed = 0;
+        for (name, chunks) in old.iter().filter(|(name, _)| !used.contains(*name)) {
+            for chunk in 0..*chunks {
+                self.items
+                    .delete(table, (name, &chunk_name(chunk)), Some(upload_started_by(before_ms)), deadline)
+                    .await?;
+            }
+            // Delete the entry last, so that the next sweep still finds partly deleted code.
+            removed += usize::from(
+                self.items.delete(table, (ENTRIES, name), Some(upload_started_by(before_ms)), deadline).await?,
+            );
+        }
+        Ok(removed)
+    }
+
+    /// Returns the hash and chunk count of each upload that started at or before `before_ms`.
+    async fn old_entries(
+        &self,
+        table: TableId,
+        before_ms: u64,
+        deadline: Deadline,
+    ) -> Result<BTreeMap<String, u64>, Refusal> {
+        let mut old = BTreeMap::new();
+        let mut after = None;
+        loop {
+            let strong = Consistency::Strong;
+            let page = self.items.query(table, ENTRIES, (None, after), ENTRIES_PAGE, strong, deadline).await?;
+            for entry in &page.items {
+                let (Some(name), Some(started_ms)) = (text(entry, SystemTable::RANGE), number(entry, UPLOAD_START))
+                else {
+                    continue;
+                };
+                if started_ms <= before_ms {
+                    old.insert(name.to_owned(), number(entry, CHUNK_COUNT).unwrap_or_default().min(CHUNKS_MAX));
+                }
+            }
+            match page.stopped {
+                None => return Ok(old),
+                stopped => after = stopped,
+            }
+        }
+    }
+}
+
+fn chunk_name(chunk: u64) -> String {
+    format!("{chunk:04}")
+}
+
+/// Returns the hashes of all code that a function version refers to.
+fn referenced_hashes(catalog: &Catalog) -> BTreeSet<String> {
+    let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
+    versions.map(|version| hex::encode(version.code.sha256)).collect()
+}
+
+/// Builds a condition that matches items whose upload started at or before `before_ms`. Items without a start time do
+/// not match.
+fn upload_started_by(before_ms: u64) -> Condition {
+    let started = Operand::Path(Path::attribute(UPLOAD_START));
+    let before = Operand::Value(Value::Number(Number::from_u64(before_ms)));
+    Condition::test(Test::Compare(Comparator::LessOrEqual, started, before))
+}
+
+impl CodeSource for StoredCode {
+    fn code(&self, sha256: [u8; 32]) -> BoxFuture<'_, Result<Bytes, CodeError>> {
+        Box::pin(async move {
+            let deadline = Deadline(self.environment.clock.elapsed() + READ_TIMEOUT);
+            match self.read(sha256, deadline).await {
+                Ok(Some(zip)) => Ok(zip),
+                Ok(None) => Err(CodeError::NotFound),
+                Err(refusal) => Err(CodeError::Unavailable(refusal.to_string())),
+            }
+        })
+    }
+}

@@ -1,0 +1,365 @@
+//! Sends the outcome of asynchronous invocations to the function's destinations.
+//!
+//! Source: AWS Lambda Developer Guide, "Capturing records of Lambda asynchronous invocations".
+
+use crate::{
+    events::{AGE_S_MAX, STEP_TIMEOUT, event_settings},
+    functions::Functions,
+    invoke::{CompletedCall, Event, function_error_header},
+    queue::{Delivery, QueueEntry},
+};
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+use stator_catalog::{Catalog, Function, LATEST, TableDescription};
+use stator_changelog::{ChangedBy, HOPS_MAX};
+use stator_cluster::{Consistency, Deadline};
+use stator_dynamodb_api::{arn::Owner, date_time};
+use stator_functions::Outcome;
+use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
+use stator_lambda_api::{
+    LambdaError, lineage,
+    operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
+};
+use stator_partition::{
+    Refusal,
+    items::{Put, WriteOptions},
+};
+use stator_policy::{Caller, Policy, Request};
+
+/// Maximum size of the `record` attribute in a destination table. Leaves space for the item's key and other attributes.
+const ITEM_RECORD_BYTES_MAX: usize = ITEM_BYTES_MAX - 1_024;
+
+/// The final outcome of an asynchronous event.
+pub(crate) enum FinalOutcome {
+    Succeeded(CompletedCall),
+    /// The function failed and has no retries left.
+    Failed(CompletedCall),
+    TooOld,
+    /// The event was dropped as a recursive loop, because too long a chain of function calls led to it.
+    RecursiveLoop,
+}
+
+impl FinalOutcome {
+    /// Returns the `requestContext.condition` value of the invocation record.
+    fn condition(&self) -> &'static str {
+        match self {
+            FinalOutcome::Succeeded(_) => "Success",
+            FinalOutcome::Failed(_) => "RetriesExhausted",
+            FinalOutcome::TooOld => "EventAgeExceeded",
+            FinalOutcome::RecursiveLoop => "RecursiveInvocation",
+        }
+    }
+}
+
+/// A finished asynchronous event with its function and its outcome.
+#[derive(Clone, Copy)]
+pub(crate) struct FinishedEvent<'a> {
+    pub queued: &'a QueueEntry,
+    pub function: &'a Function,
+    pub outcome: &'a FinalOutcome,
+}
+
+/// The final result of sending a message to a destination. A retry would not change it.
+enum DeliveryResult {
+    Delivered,
+    /// The message can never be delivered. Holds the reason.
+    Rejected(String),
+}
+
+/// Builds and delivers the messages for destinations and dead-letter targets.
+pub(crate) struct Destinations<'a> {
+    pub functions: &'a Functions,
+    pub owner: Owner,
+}
+
+impl Destinations<'_> {
+    /// Sends the outcome to the function's destinations. Returns the messages that must be queued for a retry.
+    pub async fn notify(&self, finished: FinishedEvent<'_>) -> Vec<QueueEntry> {
+        let messages = self.messages(finished);
+        if !matches!(finished.outcome, FinalOutcome::Succeeded(_)) {
+            self.report_discard(finished.queued, finished.outcome.condition(), !messages.is_empty());
+        }
+        let mut undelivered = Vec::new();
+        for message in messages {
+            if let Err(error) = self.deliver(&message).await {
+                tracing::info!(function = %message.function, request = %finished.queued.event.request_id, %error,
+                    "a destination is unavailable; its message is queued");
+                undelivered.push(message);
+            }
+        }
+        undelivered
+    }
+
+    /// Counts and logs an event that is removed from the queue without a successful invocation.
+    pub fn report_discard(&self, queued: &QueueEntry, reason: &str, has_destination: bool) {
+        self.functions.metrics.events_discarded.inc();
+        if !has_destination {
+            self.functions.metrics.events_dropped.inc();
+        }
+        tracing::warn!(function = %queued.function, request = %queued.event.request_id, reason, has_destination,
+            "discarded an asynchronous function event");
+    }
+
+    fn messages(&self, finished: FinishedEvent<'_>) -> Vec<QueueEntry> {
+        let FinishedEvent { queued, function, outcome } = finished;
+        let hops = lineage::hops(&queued.event.trace_id);
+        if hops > HOPS_MAX && !function.allows_recursion {
+            // The destination is itself part of this recursive loop, so a message to it would continue the loop.
+            return Vec::new();
+        }
+        let message = |arn: String, payload: Bytes| {
+            let trace_id = lineage::with_hops(&queued.event.trace_id, &function.name, hops.saturating_add(1));
+            let event = Event { request_id: self.functions.new_request_id(), payload, trace_id, client_context: None };
+            let role = function.latest.configuration.role.clone();
+            let mut message = QueueEntry::new(function, None, event, self.functions.environment.clock.wall_ms());
+            message.delivery = Some(Delivery { arn, role, request_id: queued.event.request_id.clone() });
+            message
+        };
+        let settings = event_settings(function, queued.qualifier.as_deref());
+        let (destination, letter_target) = match outcome {
+            FinalOutcome::Succeeded(_) => (settings.on_success, None),
+            _ => (settings.on_failure, dead_letter(function, queued.qualifier.as_deref())),
+        };
+        let record = destination.map(|arn| {
+            let is_table = matches!(Destination::parse(&arn, &self.owner), Some(Destination::Table(_)));
+            message(arn, self.record(finished, if is_table { ITEM_RECORD_BYTES_MAX } else { EVENT_PAYLOAD_BYTES_MAX }))
+        });
+        // A dead-letter target receives the original event payload instead of an invocation record.
+        let letter = letter_target.map(|arn| message(arn, queued.event.payload.clone()));
+        record.into_iter().chain(letter).collect()
+    }
+
+    /// Builds Lambda's invocation record, limited to `bytes_max` bytes.
+    fn record(&self, finished: FinishedEvent<'_>, bytes_max: usize) -> Bytes {
+        let FinishedEvent { queued, function, outcome } = finished;
+        let call = match outcome {
+            FinalOutcome::Succeeded(call) | FinalOutcome::Failed(call) => Some(call),
+            FinalOutcome::TooOld | FinalOutcome::RecursiveLoop => None,
+        };
+        let qualifier = queued.qualifier.as_deref().unwrap_or(LATEST);
+        let mut record = json!({
+            "version": "1.0",
+            "timestamp": format!("{}Z", date_time::milliseconds(self.functions.environment.clock.wall_ms())),
+            "requestContext": {
+                "requestId": queued.event.request_id,
+                "functionArn": self.owner.function_arn(&function.name, Some(qualifier)),
+                "condition": outcome.condition(),
+                "approximateInvokeCount": queued.failures + u64::from(call.is_some()),
+            },
+        });
+        let mut payloads = vec![("requestPayload", &queued.event.payload[..])];
+        if let Some(call) = call {
+            let mut response = json!({ "statusCode": 200, "executedVersion": call.version });
+            let payload = match &call.result.outcome {
+                Outcome::Succeeded { payload } => payload,
+                Outcome::Failed { kind, payload } => {
+                    response["functionError"] = function_error_header(*kind).into();
+                    payload
+                }
+            };
+            record["responseContext"] = response;
+            payloads.push(("responsePayload", &payload[..]));
+        }
+        let (text, omitted) = with_payloads(&record, &payloads, bytes_max);
+        if !omitted.is_empty() {
+            self.functions.metrics.records_truncated.inc();
+            tracing::warn!(function = %function.name, request = %queued.event.request_id, ?omitted,
+                "an invocation record is too large for its destination; payloads were left out");
+        }
+        text.into()
+    }
+
+    /// Makes one attempt to deliver a message. Returns `Ok` if it was delivered or permanently discarded, and `Err` if
+    /// it must be retried.
+    pub async fn deliver(&self, message: &QueueEntry) -> Result<(), LambdaError> {
+        let Some(delivery) = &message.delivery else { return Ok(()) };
+        let age_ms = self.functions.age.now_ms().saturating_sub(message.accepted_ms);
+        let reason = match self.send(message, delivery).await {
+            Ok(DeliveryResult::Delivered) => return Ok(()),
+            Ok(DeliveryResult::Rejected(reason)) => reason,
+            Err(error) if age_ms > u64::from(AGE_S_MAX) * 1_000 => format!("unavailable for six hours: {error}"),
+            Err(error) => {
+                self.functions.metrics.delivery_retries.inc();
+                return Err(error);
+            }
+        };
+        self.functions.metrics.delivery_failures.inc();
+        tracing::warn!(function = %message.function, request = %delivery.request_id, destination = %delivery.arn,
+            %reason, "cannot deliver an event's outcome to its destination; the message is discarded");
+        Ok(())
+    }
+
+    async fn send(&self, message: &QueueEntry, delivery: &Delivery) -> Result<DeliveryResult, LambdaError> {
+        let functions = self.functions;
+        let deadline = functions.deadline(STEP_TIMEOUT);
+        let rejected = |reason: &str| Ok(DeliveryResult::Rejected(reason.to_owned()));
+        match Destination::parse(&delivery.arn, &self.owner) {
+            Some(Destination::Function(reference)) => match functions.resolve(&reference, deadline).await {
+                Ok(function) => {
+                    let event = Event { request_id: functions.new_request_id(), ..message.event.clone() };
+                    functions.accept(&function, reference.qualifier.as_deref(), event, deadline).await?;
+                    Ok(DeliveryResult::Delivered)
+                }
+                Err(LambdaError::Refused(_)) => rejected("the function does not exist"),
+                Err(error) => Err(error),
+            },
+            Some(Destination::Table(name)) => {
+                // Refresh the catalog first, because a stale copy could lack the table or its policy.
+                functions.lease.catalog(deadline).await?;
+                let Some(table) = functions.partition_client.table(&name, deadline).await? else {
+                    return rejected("the table does not exist");
+                };
+                if !table.has_only_string_hash_key() {
+                    return rejected("the table must have a string hash key and no range key");
+                }
+                let (catalog, now_ms) = (functions.tables.catalog(), functions.environment.clock.wall_ms());
+                if functions.settings.policies_are_enforced
+                    && denies_put_item(&catalog, &table, &message.function, &delivery.role, now_ms)
+                {
+                    return rejected("the table's policy denies PutItem to the function's role");
+                }
+                match self.write_items(&table, message, &delivery.request_id, deadline).await {
+                    Ok(()) => Ok(DeliveryResult::Delivered),
+                    Err(Refusal::Invalid(reason)) => Ok(DeliveryResult::Rejected(reason)),
+                    Err(refusal) => Err(refusal.into()),
+                }
+            }
+            None => rejected("the ARN names no function or table of this cluster"),
+        }
+    }
+
+    /// Writes a message to a destination table, keyed by the event's request id so that a repeated delivery adds no
+    /// item. A dead letter that is too large for one item continues under the keys `ID#2`, `ID#3` and so on.
+    async fn write_items(
+        &self,
+        table: &TableDescription,
+        message: &QueueEntry,
+        request_id: &str,
+        deadline: Deadline,
+    ) -> Result<(), Refusal> {
+        let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
+        let count = parts.len();
+        // Write the first part last, so that a reader who sees it also finds all other parts.
+        for (index, part) in parts.into_iter().enumerate().rev() {
+            let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
+            let mut item = Item::from([
+                ("functionName".to_owned(), Value::String(message.function.clone())),
+                ("record".to_owned(), part),
+            ]);
+            if count > 1 {
+                item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
+            }
+            // Insert the key last, because its attribute may have the same name as one of the attributes above.
+            item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
+            let key = Key { hash: KeyPart::String(id), range: None };
+            let route = (table.id, key.token());
+            let by = ChangedBy::from_hops(lineage::hops(&message.event.trace_id));
+            let options = WriteOptions { by, ..WriteOptions::default() };
+            let put = Put { key, item: item_encoding(&item).into(), options };
+            self.functions.partition_client.ask(route, put, Consistency::Strong, deadline).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Functions {
+    /// Generates a random UUID for use as a request id.
+    pub(crate) fn new_request_id(&self) -> String {
+        Uuid(self.environment.random.next_u128()).to_string()
+    }
+}
+
+/// Returns whether a destination table's policy denies `PutItem` to a function. `role` is the ARN of the function's
+/// execution role.
+pub fn denies_put_item(catalog: &Catalog, table: &TableDescription, function: &str, role: &str, now_ms: u64) -> bool {
+    let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
+    // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
+    let (Ok(policy), Some(identity)) = (Policy::parse(&stored.document), catalog.identity()) else { return true };
+    let owner = Owner::from(identity);
+    let (caller, resource) = (Caller::session(&owner.account_id, role, function), owner.table_arn(&table.name));
+    // The node itself performs the write, so the request has no source address and counts as secure.
+    let action = "dynamodb:PutItem";
+    policy.denies(&Request { caller: &caller, action, resource: &resource, now_ms, is_secure: true, source: None })
+}
+
+/// Serializes the non-empty JSON object `record` with the payloads appended as fields. Payloads that do not fit in
+/// `bytes_max` become `null`, and their names are returned. JSON payloads are copied verbatim, because parsing would
+/// round their numbers. Other payloads become strings.
+fn with_payloads<'n>(record: &Json, payloads: &[(&'n str, &[u8])], bytes_max: usize) -> (String, Vec<&'n str>) {
+    /// Bytes reserved for a following payload's name and `null` value, and for the closing brace.
+    const RESERVED_BYTES: usize = 32;
+    let (mut text, mut omitted) = (record.to_string(), Vec::new());
+    text.pop();
+    for &(name, payload) in payloads {
+        text.push_str(&format!(",\"{name}\":"));
+        let value = match std::str::from_utf8(payload) {
+            Ok(json) if serde_json::from_str::<IgnoredAny>(json).is_ok() => json.to_owned(),
+            _ => Json::String(String::from_utf8_lossy(payload).into_owned()).to_string(),
+        };
+        if text.len() + value.len() + RESERVED_BYTES <= bytes_max {
+            text.push_str(&value);
+        } else {
+            text.push_str("null");
+            omitted.push(name);
+        }
+    }
+    text.push('}');
+    (text, omitted)
+}
+
+/// Splits a payload into strings of at most `bytes_max` bytes (at least 4), or into binary values if it is not UTF-8.
+fn split(payload: &Bytes, bytes_max: usize) -> Vec<Value> {
+    let Ok(mut rest) = std::str::from_utf8(payload) else {
+        return payload.chunks(bytes_max).map(|part| Value::Binary(payload.slice_ref(part))).collect();
+    };
+    let mut parts = Vec::new();
+    while rest.len() > bytes_max {
+        let end = (1..=bytes_max).rfind(|end| rest.is_char_boundary(*end)).unwrap_or(rest.len());
+        let (part, after) = rest.split_at(end);
+        parts.push(Value::String(part.to_owned()));
+        rest = after;
+    }
+    parts.push(Value::String(rest.to_owned()));
+    parts
+}
+
+/// Returns the ARN of a function version's dead-letter target.
+fn dead_letter(function: &Function, qualifier: Option<&str>) -> Option<String> {
+    use stator_catalog::ResolvedQualifier;
+    let version = match function.resolve_qualifier(qualifier.unwrap_or(LATEST))? {
+        ResolvedQualifier::Latest(version) | ResolvedQualifier::Version(_, version) => version,
+        ResolvedQualifier::Alias(alias) => function.version(alias.version)?,
+    };
+    version.configuration.dead_letter.clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invocation_record_embeds_json_payloads_verbatim_and_other_payloads_as_strings() {
+        let numbers = "[123456789012345678901234567890, 51.248178375505404]";
+        let payloads = [("a", numbers.as_bytes()), ("b", "1, \"c\": 2".as_bytes())];
+        let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 1_000);
+        assert_eq!(text, format!(r#"{{"v":1,"a":{numbers},"b":"1, \"c\": 2"}}"#));
+        assert!(omitted.is_empty());
+    }
+
+    #[test]
+    fn invocation_record_omits_only_the_oversized_payload() {
+        let large = "1".repeat(100);
+        let payloads = [("a", "2".as_bytes()), ("b", large.as_bytes())];
+        let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 100);
+        assert_eq!((text.as_str(), omitted), (r#"{"v":1,"a":2,"b":null}"#, vec!["b"]));
+    }
+
+    #[test]
+    fn splitting_a_payload_never_cuts_a_character_or_alters_invalid_utf8() {
+        let text = |part: &str| Value::String(part.to_owned());
+        assert_eq!(split(&Bytes::from("abc€d"), 4), [text("abc"), text("€d")]);
+        let binary = |part: &'static [u8]| Value::Binary(Bytes::from_static(part));
+        assert_eq!(split(&Bytes::from_static(b"abc\xffd"), 4), [binary(b"abc\xff"), binary(b"d")]);
+    }
+}

@@ -1,0 +1,241 @@
+//! The per-node service that serves the Lambda API and invokes the cluster's functions.
+
+use crate::{
+    catalog_lease::{CatalogLease, no_leader},
+    code::StoredCode,
+    concurrency::Concurrency,
+    metrics::Metrics,
+    queue::EventQueue,
+    settings::Settings,
+};
+use bytes::Bytes;
+use prometheus_client::registry::Registry;
+use stator_catalog::{Function, FunctionId, LATEST};
+use stator_cluster::{Deadline, PartitionClient, Tables};
+use stator_dynamodb_api::arn::Owner;
+use stator_environment::{AgeClock, BoxFuture, Environment, Task};
+use stator_functions::{Deployment, Invocation, InvocationResult, RunError, Runner};
+use stator_lambda_api::{FunctionReference, LambdaError};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::sync::Notify;
+
+/// Interval at which the catalog is checked for deleted or changed functions.
+const RETIRE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Executes function code.
+///
+/// Implemented by the node's [`Runner`] and by test doubles.
+pub trait FunctionRunner: Send + Sync + 'static {
+    /// Runs a function with an event. Dropping the future may abort the execution.
+    fn run(
+        &self,
+        deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>>;
+
+    /// Returns the reason why this node cannot run functions of this runtime, or `None` if it can.
+    fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>>;
+
+    /// Stops the instances of a function version, or of all versions if the ARN has no qualifier. Busy instances finish
+    /// their event first.
+    fn retire(&self, arn: &str);
+
+    /// Removes the metrics of a deleted function.
+    fn forget(&self, function: &str);
+}
+
+impl FunctionRunner for Runner {
+    fn run(
+        &self,
+        deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>> {
+        Box::pin(self.invoke(deployment, invocation))
+    }
+
+    fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>> {
+        Box::pin(self.sandbox_error_for(runtime))
+    }
+
+    fn retire(&self, arn: &str) {
+        Runner::retire(self, arn, None);
+    }
+
+    fn forget(&self, function: &str) {
+        Runner::forget(self, function);
+    }
+}
+
+/// The dependencies of [`Functions`].
+pub struct FunctionsDeps {
+    pub environment: Environment,
+    pub partition_client: Arc<dyn PartitionClient>,
+    pub tables: Arc<dyn Tables>,
+    pub runner: Arc<dyn FunctionRunner>,
+    pub settings: Settings,
+}
+
+/// The per-node service that serves the Lambda API and invokes the cluster's functions.
+pub struct Functions {
+    pub(crate) environment: Environment,
+    pub(crate) partition_client: Arc<dyn PartitionClient>,
+    pub(crate) tables: Arc<dyn Tables>,
+    pub(crate) lease: CatalogLease,
+    pub(crate) runner: Arc<dyn FunctionRunner>,
+    pub(crate) code: StoredCode,
+    pub(crate) queue: EventQueue,
+    pub(crate) concurrency: Concurrency,
+    pub(crate) metrics: Metrics,
+    pub(crate) settings: Settings,
+    /// The clock that measures the age of events. It ignores forward jumps of the wall clock, which would make events
+    /// expire early.
+    pub(crate) age: AgeClock,
+    /// Wakes the event dispatcher when an event may be due.
+    pub(crate) wake: Notify,
+    /// A weak self-reference for spawning tasks that outlive their caller.
+    me: Weak<Functions>,
+}
+
+/// Request metadata that handlers need in addition to the operation's input.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestContext<'a> {
+    /// The UUID that is returned as `x-amzn-RequestId`.
+    pub request_id: &'a str,
+    /// The `Host` header: the name under which the client reaches this node.
+    pub host: &'a str,
+    /// The `X-Amzn-Trace-Id` header, if the client sent one.
+    pub trace_id: Option<&'a str>,
+}
+
+/// The HTTP response to a Lambda API request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LambdaResponse {
+    pub status: u16,
+    /// The response headers, with lowercase names.
+    pub headers: Vec<(&'static str, String)>,
+    pub body: Bytes,
+}
+
+impl Functions {
+    /// Creates a node's function service. Call [`start`](Functions::start) afterwards to start its background tasks.
+    pub fn new(deps: FunctionsDeps, registry: &mut Registry) -> Arc<Functions> {
+        let FunctionsDeps { environment, partition_client, tables, runner, settings } = deps;
+        let code = StoredCode::new(partition_client.clone(), tables.clone(), environment.clone());
+        Arc::new_cyclic(|me| Functions {
+            queue: EventQueue { items: code.items.clone(), environment: environment.clone() },
+            code,
+            lease: CatalogLease::new(tables.clone(), environment.clone()),
+            concurrency: Concurrency::default(),
+            metrics: Metrics::new(registry),
+            age: AgeClock::new(environment.clock.clone()),
+            wake: Notify::new(),
+            me: me.clone(),
+            environment,
+            partition_client,
+            tables,
+            runner,
+            settings,
+        })
+    }
+
+    /// Starts the background tasks that process queued events, delete unused code and stop outdated instances.
+    pub fn start(self: &Arc<Functions>) -> Vec<Task> {
+        let tasks = &self.environment.tasks;
+        vec![
+            tasks.spawn("function events", Box::pin(self.clone().dispatch_events())),
+            tasks.spawn("function code", Box::pin(self.clone().sweep_code())),
+            tasks.spawn("retired functions", Box::pin(self.clone().retire_outdated_instances())),
+        ]
+    }
+
+    pub(crate) fn me(&self) -> Option<Arc<Functions>> {
+        self.me.upgrade()
+    }
+
+    /// Returns the cluster's region and account id, for building ARNs.
+    pub(crate) fn owner(&self) -> Result<Owner, LambdaError> {
+        let catalog = self.tables.catalog();
+        let identity = catalog.identity().ok_or_else(LambdaError::internal)?;
+        Ok(Owner::from(identity))
+    }
+
+    pub(crate) fn deadline(&self, time: Duration) -> Deadline {
+        Deadline(self.environment.clock.elapsed() + time)
+    }
+
+    /// Looks up a function, including all acknowledged changes. Returns `Refused` only if the catalog leader confirms
+    /// that the function or qualifier does not exist.
+    pub(crate) async fn resolve(
+        &self,
+        reference: &FunctionReference,
+        deadline: Deadline,
+    ) -> Result<Arc<Function>, LambdaError> {
+        let has = |function: &&Arc<Function>| {
+            reference.qualifier.as_deref().is_none_or(|qualifier| function.resolve_qualifier(qualifier).is_some())
+        };
+        let catalog = self.lease.catalog(deadline).await?;
+        if let Some(function) = catalog.functions().get(&reference.name).filter(has) {
+            return Ok(function.clone());
+        }
+        let newest = self.tables.fresh(deadline).await.ok_or_else(no_leader)?;
+        let found = newest.functions().get(&reference.name).filter(has).cloned();
+        found.ok_or_else(|| LambdaError::no_such_function(&reference.name, reference.qualifier.as_deref()))
+    }
+
+    /// Stops the instances of functions that were deleted or whose `$LATEST` changed. Polls the catalog, so it also
+    /// sees changes made through other nodes.
+    async fn retire_outdated_instances(self: Arc<Functions>) {
+        let mut before: BTreeMap<String, (FunctionId, u128)> = BTreeMap::new();
+        let mut seen = None;
+        loop {
+            self.environment.sleep(RETIRE_POLL_INTERVAL).await;
+            let catalog = self.tables.catalog();
+            let (Ok(owner), true) = (self.owner(), seen.replace(catalog.revision()) != Some(catalog.revision())) else {
+                continue;
+            };
+            let now: BTreeMap<String, (FunctionId, u128)> = catalog
+                .functions()
+                .iter()
+                .map(|function| (function.name.clone(), (function.id, function.latest.revision)))
+                .collect();
+            for (name, (id, revision)) in &before {
+                match now.get(name) {
+                    Some((id_now, _)) if id_now != id => self.runner.retire(&owner.function_arn(name, None)),
+                    None => {
+                        self.runner.retire(&owner.function_arn(name, None));
+                        forget_deleted(&self, name);
+                    }
+                    Some((_, revision_now)) if revision_now != revision => {
+                        self.runner.retire(&owner.function_arn(name, Some(LATEST)));
+                    }
+                    Some(_) => {}
+                }
+            }
+            before = now;
+        }
+    }
+
+    async fn sweep_code(self: Arc<Functions>) {
+        loop {
+            self.environment.sleep(self.settings.code_sweep_interval).await;
+            match self.code.sweep(self.settings.unused_code_retention, self.environment.clock.wall_ms()).await {
+                Ok(0) => {}
+                Ok(removed) => tracing::info!(removed, "deleted unused function code"),
+                Err(refusal) => tracing::debug!(%refusal, "cannot delete unused function code; will retry"),
+            }
+        }
+    }
+}
+
+/// Removes a function's metrics if the function has been deleted. Also called after each invocation, because an
+/// invocation can outlive its function and recreate the series.
+pub(crate) fn forget_deleted(functions: &Functions, name: &str) {
+    if functions.tables.catalog().functions().get(name).is_none() {
+        functions.runner.forget(name);
+        functions.metrics.forget(name);
+    }
+}

@@ -1,0 +1,263 @@
+//! Implements Invoke: chooses the function version, checks the concurrency limits, and calls the function.
+
+use crate::functions::{Functions, LambdaResponse, RequestContext, forget_deleted};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use stator_catalog::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier, TrustedAuthorities};
+use stator_changelog::HOPS_MAX;
+use stator_dynamodb_api::arn::Owner;
+use stator_functions::{CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
+use stator_lambda_api::{
+    FunctionReference, LambdaError, ThrottleReason, lineage,
+    operation::{InvocationType, Invoke},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
+
+/// Time allowed in addition to the function's timeout, for starting an instance and transferring the event and the
+/// response.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
+/// The tag (key, value) that lets a function connect to any address instead of only to Stator.
+const NETWORK_TAG: (&str, &str) = ("stator:network", "open");
+/// The payload that the function gets if the request has none.
+const NO_PAYLOAD: &[u8] = b"{}";
+
+const RECURSIVE_LOOP_MESSAGE: &str = "Lambda detected your function being invoked in a recursive loop with other AWS resources and stopped your \
+    function's invocation.";
+
+/// An event payload with the request metadata that the function receives.
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    pub request_id: String,
+    pub payload: Bytes,
+    pub trace_id: String,
+    pub client_context: Option<String>,
+}
+
+/// The result of a function call, and the version that was called.
+pub(crate) struct CompletedCall {
+    pub result: InvocationResult,
+    /// The executed version: `$LATEST` or a number.
+    pub version: String,
+}
+
+impl Functions {
+    /// Handles an Invoke request.
+    pub(crate) async fn invoke(
+        &self,
+        input: Invoke,
+        payload: &[u8],
+        context: RequestContext<'_>,
+    ) -> Result<LambdaResponse, LambdaError> {
+        input.function.check(&self.owner()?)?;
+        let deadline = self.deadline(self.settings.control_timeout);
+        let function = self.resolve(&input.function, deadline).await?;
+        let event = Event {
+            request_id: context.request_id.to_owned(),
+            payload: if payload.is_empty() { Bytes::from_static(NO_PAYLOAD) } else { Bytes::copy_from_slice(payload) },
+            trace_id: context.trace_id.map_or_else(|| self.new_trace(), str::to_owned),
+            client_context: input.client_context,
+        };
+        match input.invocation_type {
+            InvocationType::DryRun => Ok(LambdaResponse { status: 204, headers: Vec::new(), body: Bytes::new() }),
+            InvocationType::Event => {
+                self.accept(&function, input.function.qualifier.as_deref(), event, deadline).await?;
+                Ok(LambdaResponse { status: 202, headers: Vec::new(), body: Bytes::new() })
+            }
+            InvocationType::RequestResponse => {
+                let call = self.run(function, input.function.qualifier, event).await?;
+                Ok(invoke_response(call, input.with_log))
+            }
+        }
+    }
+
+    /// Calls a function with an event. The call continues if the caller stops waiting.
+    pub(crate) async fn run(
+        &self,
+        function: Arc<Function>,
+        qualifier: Option<String>,
+        event: Event,
+    ) -> Result<CompletedCall, LambdaError> {
+        let Some(me) = self.me() else { return Err(LambdaError::internal()) };
+        let (reply_to, reply) = oneshot::channel();
+        let running = async move {
+            let call = me.run_inline(&function, qualifier.as_deref(), event).await;
+            forget_deleted(&me, &function.name);
+            // The send fails only if the caller has stopped waiting.
+            let _ = reply_to.send(call);
+        };
+        self.environment.tasks.spawn("invocation", Box::pin(running));
+        reply.await.unwrap_or_else(|_| Err(LambdaError::internal()))
+    }
+
+    /// Calls a function in the current task. Dropping the future aborts the call and stops its instance.
+    pub(crate) async fn run_inline(
+        &self,
+        function: &Function,
+        qualifier: Option<&str>,
+        event: Event,
+    ) -> Result<CompletedCall, LambdaError> {
+        let owner = self.owner()?;
+        let (number, version) = self.choose_version(function, qualifier)?;
+        let catalog = self.tables.catalog();
+        let execution = self.concurrency.try_acquire(function, &catalog).map_err(|reason| {
+            self.metrics.record_throttle(&function.name);
+            LambdaError::TooManyRequests(reason)
+        })?;
+        let mut deployment = deployment(function, number, &version, &owner);
+        // Start new instances after a CA rotation. An instance keeps its credentials for life, and those derived from
+        // the old CA soon stop working.
+        deployment.revision += &format!("-{:x}", TrustedAuthorities::of(&catalog).rotated_ms().unwrap_or(0));
+        let deployment = Arc::new(deployment);
+        let version_name = deployment.version.clone();
+        let deadline = self.environment.clock.elapsed() + deployment.timeout + TIMEOUT_MARGIN;
+        let Event { request_id, payload, trace_id, client_context } = event;
+        let trace_id = self.trace_of_call(function, &trace_id)?;
+        let invocation = Invocation { request_id, payload, deadline, trace_id, client_context };
+        let outcome = self.runner.run(deployment, invocation).await;
+        drop(execution);
+        match outcome {
+            Ok(result) => Ok(CompletedCall { result, version: version_name }),
+            Err(error) => Err(to_lambda_error(error)),
+        }
+    }
+
+    /// Returns the trace id to pass to the function, with its hop count incremented.
+    ///
+    /// # Errors
+    /// Returns `RecursiveInvocation` if the chain of calls would exceed `HOPS_MAX`.
+    fn trace_of_call(&self, function: &Function, trace: &str) -> Result<String, LambdaError> {
+        let hops = lineage::hops(trace).saturating_add(1);
+        if hops > HOPS_MAX && !function.allows_recursion {
+            self.metrics.record_loop(&function.name);
+            tracing::warn!(function = %function.name, hops, "a loop of functions was stopped");
+            return Err(LambdaError::RecursiveInvocation(RECURSIVE_LOOP_MESSAGE.to_owned()));
+        }
+        Ok(lineage::with_hops(trace, &function.name, hops))
+    }
+
+    /// Resolves a qualifier to a function version. For a weighted alias, picks one of its versions at random.
+    fn choose_version(
+        &self,
+        function: &Function,
+        qualifier: Option<&str>,
+    ) -> Result<(Option<u64>, Arc<FunctionVersion>), LambdaError> {
+        let missing = || LambdaError::no_such_function(&function.name, qualifier);
+        let number = match function.resolve_qualifier(qualifier.unwrap_or(LATEST)).ok_or_else(missing)? {
+            ResolvedQualifier::Latest(_) => None,
+            ResolvedQualifier::Version(number, _) => Some(number),
+            ResolvedQualifier::Alias(alias) => pick_weighted_version(alias, self.environment.random.next_u64()),
+        };
+        Ok((number, function.version(number).ok_or_else(missing)?.clone()))
+    }
+
+    /// Generates a trace id in AWS's format.
+    pub(crate) fn new_trace(&self) -> String {
+        let seconds = self.environment.clock.wall_ms() / 1_000;
+        let random = self.environment.random.next_u128();
+        let digits = format!("{random:032x}");
+        format!("Root=1-{seconds:08x}-{};Sampled=0", digits.get(..24).unwrap_or_default())
+    }
+}
+
+/// Chooses one of an alias's versions according to their weights.
+fn pick_weighted_version(alias: &Alias, random: u64) -> Option<u64> {
+    // Use the top 53 bits, which is the precision of an `f64`.
+    let fraction = (random >> 11) as f64 / (1_u64 << 53) as f64;
+    match alias.additional {
+        Some((number, weight)) if fraction < weight => Some(number),
+        _ => alias.version,
+    }
+}
+
+/// Returns the log group of a function version, or the function's default group if `version` is `None`.
+pub fn log_group(function: &str, version: Option<&FunctionVersion>) -> String {
+    let group = version.and_then(|version| version.configuration.logging.group.clone());
+    group.unwrap_or_else(|| format!("/aws/lambda/{function}"))
+}
+
+fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersion, owner: &Owner) -> Deployment {
+    let configuration = &version.configuration;
+    let version_name = number.map_or_else(|| LATEST.to_owned(), |number| number.to_string());
+    let open_network = function.tags.get(NETWORK_TAG.0).is_some_and(|value| value == NETWORK_TAG.1);
+    Deployment {
+        arn: owner.function_arn(&function.name, Some(&version_name)),
+        name: function.name.clone(),
+        function_id: function.id.0,
+        version: version_name,
+        runtime: configuration.runtime.clone(),
+        handler: configuration.handler.clone(),
+        timeout: Duration::from_secs(u64::from(configuration.timeout_s)),
+        memory_mb: configuration.memory_mb,
+        ephemeral_mb: configuration.ephemeral_mb,
+        environment: configuration.environment.as_ref().map_or_else(BTreeMap::new, |variables| variables.0.clone()),
+        code_sha256: version.code.sha256,
+        // Include the function id, because a name can be reused. Include the network tag, because changing it does not
+        // change the version.
+        revision: format!("{:x}-{:032x}-{}", function.id.0, version.revision, u8::from(open_network)),
+        open_network,
+        log_group: log_group(&function.name, Some(version)),
+    }
+}
+
+/// Converts a runner error to the corresponding Lambda API error.
+fn to_lambda_error(error: RunError) -> LambdaError {
+    let text = error.to_string();
+    match error {
+        RunError::NoCapacity => LambdaError::TooManyRequests(ThrottleReason::Region),
+        RunError::RuntimeUnavailable { .. } => LambdaError::InvalidRuntime(text),
+        RunError::Code(CodeError::NotFound | CodeError::Invalid(_)) => LambdaError::InvalidZipFile(text),
+        RunError::Code(CodeError::Unavailable(_))
+        | RunError::Credentials(_)
+        | RunError::DeadlineExceeded
+        | RunError::Sandbox(_)
+        | RunError::Start(_) => LambdaError::Service(text),
+        RunError::Closed => LambdaError::Stopping(text),
+    }
+}
+
+fn invoke_response(call: CompletedCall, with_log: bool) -> LambdaResponse {
+    let mut headers = vec![("x-amz-executed-version", call.version)];
+    if with_log {
+        headers.push(("x-amz-log-result", STANDARD.encode(&call.result.log_tail)));
+    }
+    let body = match call.result.outcome {
+        Outcome::Succeeded { payload } => payload,
+        Outcome::Failed { kind, payload } => {
+            headers.push(("x-amz-function-error", function_error_header(kind).to_owned()));
+            payload
+        }
+    };
+    LambdaResponse { status: 200, headers, body }
+}
+
+/// Returns the value of the `X-Amz-Function-Error` header.
+pub(crate) fn function_error_header(kind: FailureKind) -> &'static str {
+    match kind {
+        FailureKind::Handled => "Handled",
+        FailureKind::Unhandled => "Unhandled",
+    }
+}
+
+/// Parses a queued event's function name and qualifier into a function reference.
+pub(crate) fn reference(name: &str, qualifier: Option<&str>) -> Option<FunctionReference> {
+    FunctionReference::parse(&match qualifier {
+        Some(qualifier) => format!("{name}:{qualifier}"),
+        None => name.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alias_weights_split_invocations_between_versions() {
+        let alias = |additional| Alias { version: Some(1), description: String::new(), additional, revision: 0 };
+        assert_eq!(pick_weighted_version(&alias(None), 0), Some(1));
+        assert_eq!(pick_weighted_version(&alias(Some((2, 0.0))), 0), Some(1));
+        assert_eq!(pick_weighted_version(&alias(Some((2, 1.0))), u64::MAX), Some(2));
+        assert_eq!(pick_weighted_version(&alias(Some((2, 0.25))), u64::MAX / 4 - (1 << 12)), Some(2));
+        assert_eq!(pick_weighted_version(&alias(Some((2, 0.25))), u64::MAX / 4 + (1 << 12)), Some(1));
+    }
+}
