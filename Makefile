@@ -14,7 +14,7 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 # each library only once.
 
 .PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
-.PHONY: test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
+.PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: packages build-packages fix fuzz release package image test-packages help
 
 run: ## Start one development node on 127.0.0.1:8000.
@@ -153,6 +153,9 @@ build-packages:
 	@setup/rust
 	@setup/switch-checkout $(CARGO_TARGET_DIR)
 	@setup/packages build
+
+generate: ## Regenerate the AWS APIs' wire layers from botocore's models and each api.toml.
+	venv=$$(setup/python) && $$venv/bin/python -B node/core/aws/generator/generate.py
 
 fix: ## Format the code and apply clippy's automatic fixes.
 	cargo fmt --all

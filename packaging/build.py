@@ -19,7 +19,7 @@ from program import ROOT, Program
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["packages", "image"])
+    parser.add_argument("artifact", choices=["packages", "image"])
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--features", default="", help="the binary's cargo features, which determine the listed crates")
     parser.add_argument("--out", type=Path, default=ROOT / "dist")
@@ -61,7 +61,7 @@ def main():
             "THIRD-PARTY-LICENSES": contents.licences(crates).encode(),
         }
         components = [contents.of_crate(crate) for crate in crates]
-        if args.what == "packages":
+        if args.artifact == "packages":
             for pack in (packages.deb, packages.wheel, packages.npm, packages.tarball):
                 move(pack(program, license_files, work, args.compression), out)
         else:

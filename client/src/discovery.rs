@@ -52,7 +52,9 @@ async fn fetch_nodes_without_timeout(address: &Address) -> Result<Option<Vec<Add
     tokio::select! {
         biased;
         answer = exchange => answer,
-        end = connection => Err(Error::unreachable(address, end.err().map_or("connection closed".into(), |e| e.to_string()))),
+        end = connection => {
+            Err(Error::unreachable(address, end.err().map_or("connection closed".into(), |e| e.to_string())))
+        }
     }
 }
 

@@ -104,12 +104,12 @@ def picture(frames):
 
     Viewers that do not support animation show a frame near the middle.
     """
-    shown = {}
+    times_by_shape = {}
     for at, rows in enumerate(frames):
         for shape in (shape for number, row in enumerate(rows) for shape in draw_row(number, row)):
-            shown.setdefault(shape, set()).add(at)
+            times_by_shape.setdefault(shape, set()).add(at)
     groups = {}
-    for shape, times in shown.items():
+    for shape, times in times_by_shape.items():
         groups.setdefault(frozenset(times), []).append(shape)
     body = []
     for times, shapes in groups.items():

@@ -1,15 +1,17 @@
 //! Fuzz targets for input from clients.
 
 use bytes::Bytes;
+use stator_aws::{
+    ErrorResponse,
+    arn::Owner,
+    sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify},
+};
 use stator_catalog::Catalog;
+use stator_commands::codec::{decode_command, encode_command};
+use stator_dax_api::control as accelerator;
 use stator_dax_protocol::{
     Framer, KeyTypes, MessageFramer, read_attributes, read_condition, read_key, read_key_condition, read_projection,
     read_update, read_value, write_key, write_value,
-};
-use stator_dynamodb_api::{
-    ErrorResponse, accelerator,
-    arn::Owner,
-    sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify},
 };
 use stator_expression::{
     Condition, KeyCondition, Kind, Placeholders, Projection, SearchCondition, SearchSchema, Update,
@@ -20,15 +22,19 @@ use stator_item::{
     row::{decode_row, encode_row, split_row},
     size::{item_size, item_size_encoded},
 };
-use stator_partition::codec::{decode_command, encode_command};
 use stator_policy::{Caller, Policy};
 use std::{collections::BTreeMap, hint::black_box};
 
-/// Fuzzes DynamoDB requests. The input is an operation name on the first line, then the body. The resulting partition
-/// commands must survive an encoding round trip.
+/// Fuzzes DynamoDB and Application Auto Scaling requests. The input is an operation name on the first line, then the
+/// body. The resulting partition commands must survive an encoding round trip.
 pub fn request(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("DynamoDB_20120810.{}", String::from_utf8_lossy(operation));
+    let _ = black_box(stator_dynamodb_control_api::fuzz::parse_any(&target, body));
+    let _ = black_box(stator_backup_api::fuzz::parse_any(&target, body));
+    let _ = black_box(stator_auto_scaling_api::fuzz::parse_any(&target, body));
+    let scaling_target = format!("AnyScaleFrontendService.{}", String::from_utf8_lossy(operation));
+    let _ = black_box(stator_auto_scaling_api::fuzz::parse_any(&scaling_target, body));
     for command in stator_dynamodb_api::fuzz::parse_any(&target, body).unwrap_or_default() {
         assert_eq!(
             decode_command(&encode_command(&command)),
@@ -56,10 +62,9 @@ pub fn lambda(input: &[u8]) {
     }
     // Every rejected request must produce an error status and a valid JSON body.
     if let Err(error) = stator_lambda_api::fuzz::parse_any((method, path, query), &headers, body) {
-        let owner =
-            stator_dynamodb_api::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
-        let wire = stator_lambda_api::LambdaErrorResponse::from_error(error, &owner);
-        assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
+        let owner = stator_aws::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
+        let wire = stator_lambda_api::LambdaError::into_response(error, &owner);
+        assert!(wire.status >= 400 && Json::parse(&wire.rest_json()).is_some(), "{wire:?}");
     }
 }
 
@@ -147,8 +152,8 @@ pub fn logs(input: &[u8]) {
     let target = format!("Logs_20140328.{}", String::from_utf8_lossy(operation));
     // Every rejected request must produce an error status and a valid JSON body.
     if let Err(error) = stator_logs_api::fuzz::parse_any(&target, body) {
-        let wire = stator_logs_api::LogsWireError::from(error);
-        assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
+        let wire = stator_aws::ErrorResponse::from(error);
+        assert!(wire.status >= 400 && Json::parse(&wire.json()).is_some(), "{wire:?}");
     }
 }
 
@@ -226,7 +231,7 @@ pub fn signature(input: &[u8]) {
     let request = SignedRequest { method, path, query, headers: &headers, body: rest };
     // The time at which the corpus inputs were signed.
     let now = Now { ms: 1_700_000_000_000, skew_ms: SKEW_MS };
-    assert!(verify(&request, &UnknownSecretKeyring, now).is_err(), "a forged signature was accepted");
+    assert!(verify(&request, "dynamodb", &UnknownSecretKeyring, now).is_err(), "a forged signature was accepted");
 }
 
 /// Parses the input as an item in DynamoDB JSON. An accepted item must survive round trips through JSON and the row
@@ -269,7 +274,7 @@ pub fn dax(input: &[u8]) {
     );
     if let Ok(Some((length, method))) = whole {
         let arguments = framer.arguments(&Bytes::copy_from_slice(&input[..length]));
-        for command in stator_dynamodb_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
+        for command in stator_dax_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
             assert_eq!(
                 decode_command(&encode_command(&command)),
                 Ok(command),

@@ -2,6 +2,7 @@
 
 use stator_catalog::{Catalog, decode_change, encode_change};
 use stator_changelog::{SequenceNumber, ShardId, decode_record, encode_record};
+use stator_commands::codec::{decode_command, decode_outcome, encode_command, encode_outcome};
 use stator_item::{
     Key, KeyPart, KeyType, Number, RowError,
     json::write_row_item_json,
@@ -9,9 +10,7 @@ use stator_item::{
     row::{Damage, decode_item, decode_row, encode_row, get_attribute, item_encoding},
     size::{item_size, item_size_encoded},
 };
-use stator_partition::codec::{
-    decode_command, decode_entry, decode_outcome, encode_command, encode_entry, encode_outcome,
-};
+use stator_partition::codec::{decode_entry, encode_entry};
 use std::str::FromStr;
 
 /// Fuzzes the row encoding. All row decoders must agree, and only the canonical encoding may be accepted.
@@ -109,6 +108,9 @@ fn check_number(input: &[u8]) {
 /// Fuzzes the decoding of partition log entries, commands and outcomes sent between nodes, catalog changes and the
 /// catalog. Non-canonical encodings are allowed, because these bytes are never used as keys.
 pub fn entry(input: &[u8]) {
+    stator_lambda_state::register();
+    stator_dax_state::register();
+    stator_backup_state::register();
     if let Ok(entry) = decode_entry(input) {
         check_round_trip(&entry, decode_entry(&encode_entry(&entry)));
     }

@@ -2,17 +2,20 @@
 
 use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, encode_change};
 use stator_changelog::{SequenceNumber, decode_record};
-use stator_dynamodb_api::{
-    fuzz::{parse_any, vector_table},
-    operation::CreateTable,
-};
-use stator_item::{Timestamp, row::decode_row};
-use stator_partition::{
-    CommandId, Effects, Entry, EntryNumber, Refusal, Reply, RowWrite,
-    codec::{encode_command, encode_entry, encode_outcome},
-    effects::{CountChange, DedupRecord, ItemEffects, StateChange},
+use stator_commands::{
+    CommandId, EntryNumber, Refusal, Reply,
+    codec::{encode_command, encode_outcome},
     items::WriteReply,
 };
+use stator_dynamodb_api::fuzz::{parse_any, vector_table};
+use stator_dynamodb_control_api::CreateTable;
+use stator_item::{Timestamp, row::decode_row};
+use stator_partition::{
+    Effects, Entry,
+    codec::encode_entry,
+    effects::{CountChange, DedupRecord, ItemEffects, StateChange},
+};
+use stator_rows::RowWrite;
 use std::{
     fs,
     path::{Path, PathBuf},

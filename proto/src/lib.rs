@@ -2,6 +2,8 @@
 //!
 //! Each service has its own file and the package `stator.<service>.v1`. Never renumber a field or reuse a field number.
 
+mod wire_names;
+
 /// Messages between two nodes of a cluster.
 pub mod link {
     tonic::include_proto!("stator.link.v1");
@@ -25,4 +27,57 @@ pub mod admin {
 /// The operator API for backups and restores.
 pub mod backups {
     tonic::include_proto!("stator.backups.v1");
+}
+
+/// Returns the name that the `.proto` files give to the method at a gRPC path.
+pub fn method_name(path: &str) -> &str {
+    let wire_name = path.rsplit('/').next().unwrap_or_default();
+    wire_names::WIRE_NAMES.iter().find(|(_, known)| *known == wire_name).map_or(wire_name, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The services and methods that earlier releases call and serve.
+    const RELEASED: &[(&str, &str)] = &[
+        ("stator.link.v1.Link", "Open"),
+        ("stator.join.v1.Join", "Join"),
+        ("stator.region.v1.Region", "Meet Call Identify"),
+        (
+            "stator.admin.v1.Admin",
+            "Status Insights FindLogs Tail ListKeys CreateKey DisableKey DeleteKey ListNodes RemoveNode \
+             JoinSecret ListJoinSecrets RevokeJoinSecret Authority RenewAuthority RegionSecret AddRegion \
+             ListRegions RemoveRegion ListConflicts ListTables AccelerateTable ClearAttributeLists Digests \
+             BeginExport ReadExport Discover",
+        ),
+        ("stator.admin.v1.Rescue", "Recover"), // vocabulary: allow
+        (
+            "stator.backups.v1.Backups",
+            concat!(
+                "CreateBackup DescribeBackup DeleteBackup ListBackups ScheduleBackups RestoreTable DescribeRestore ",
+                "CancelRestore BeginDrill CompareDrill EndDrill", // vocabulary: allow
+            ),
+        ),
+        ("stator.admin.v1.AntiEntropy", "StartVerification DescribeVerification ListDifferences ResolveDifferences"),
+    ];
+
+    #[test]
+    fn generated_clients_and_servers_use_the_paths_of_earlier_releases() {
+        for (service, methods) in RELEASED {
+            let (package, _) = service.rsplit_once('.').expect("the service name includes its package");
+            let code = std::fs::read_to_string(format!("{}/{package}.rs", env!("OUT_DIR"))).expect("read the code");
+            assert!(code.contains(&format!("SERVICE_NAME: &str = \"{service}\"")), "{service}");
+            for method in methods.split(' ') {
+                let uses = code.matches(&format!("\"/{service}/{method}\"")).count();
+                assert_eq!(uses, 2, "the client and the server must both use {service}/{method}");
+            }
+        }
+    }
+
+    #[test]
+    fn method_name_translates_wire_names() {
+        assert_eq!(method_name("/stator.admin.v1.Admin/RenewAuthority"), "RotateCa");
+        assert_eq!(method_name("/stator.admin.v1.Admin/Status"), "Status");
+    }
 }

@@ -94,7 +94,7 @@ def fill(client, lambdas):
     def index_follows():
         return [item["n"] for item in client.scan(TableName="everything", IndexName="by-g")["Items"]] == [{"N": "2"}]
 
-    clusters.wait_until(index_follows, what="the change in the global index")
+    clusters.wait_until(index_follows, description="the change in the global index")
     both = [{"Put": {"TableName": table, "Item": key("both")}} for table in ("everything", "provisioned")]
     client.transact_write_items(TransactItems=both, ClientRequestToken="once")
     lambdas.create_function(
@@ -186,7 +186,7 @@ def two_regions(number):
             regions.make_table(home, away)
             shared = {"stays": 1, "deleted at home": 1, "written in both": 1}
             write(home, shared)
-            clusters.wait_until(lambda: values(away) == shared, what="the items in the other region")
+            clusters.wait_until(lambda: values(away) == shared, description="the items in the other region")
             for region in (home, away):
                 region.proxy.cut()
             write(away, {"deleted at home": 2, "written away": 2})

@@ -19,7 +19,7 @@ sys.path.insert(0, str(HERE.parent / "python"))
 
 from conftest import create_table
 from make import pack
-from test_backup_commands import KEY, a_moment, back_up, started, wait_archived
+from test_backup_commands import KEY, point_in_time, back_up, started, wait_archived
 from test_backups import BY_G, TYPES, fill, item, items, recover
 from test_formats import FOUND, plain
 
@@ -49,7 +49,7 @@ def archive(folder, name, keys):
         moments = [found("--backup", back_up(node, "orders"))]
         client.put_item(TableName="orders", Item=item(1, **ALL_TYPES))
         client.delete_item(TableName="orders", Key={name: item(2)[name] for name in "hr"})
-        moments.append(found("--time", a_moment().isoformat()))
+        moments.append(found("--time", point_in_time().isoformat()))
         client.transact_write_items(
             TransactItems=[{"Put": {"TableName": "orders", "Item": item(n)}} for n in range(1, 12)]
         )

@@ -77,7 +77,7 @@ class Container:
 
     def first_process(self):
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
-        return int(wait_until(children.read_text, what="the container's process"))
+        return int(wait_until(children.read_text, description="the container's process"))
 
     def exec_prefix(self):
         """Returns a command prefix that runs a command in the container, like `docker exec`."""

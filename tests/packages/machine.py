@@ -91,9 +91,9 @@ class Machine:
             command = [*within(self.group), *UNSHARE, self.root, "/sbin/init"]
             self.process = subprocess.Popen(command, env=VARIABLES, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
-        self.init = int(wait_until(children.read_text, what="process 1"))
+        self.init = int(wait_until(children.read_text, description="process 1"))
         # Until systemd runs, a command would still see the host's file system.
-        wait_until(lambda: Path(f"/proc/{self.init}/comm").read_text() == "systemd\n", what="systemd")
+        wait_until(lambda: Path(f"/proc/{self.init}/comm").read_text() == "systemd\n", description="systemd")
         wait_until(
             lambda: self.run("systemctl is-active multi-user.target", check=False) == "active\n",
             120,
@@ -127,6 +127,8 @@ class Machine:
     def power_off(self):
         self.process.kill()
         self.process.wait()
-        wait_until(lambda: "populated 0" in (self.group / "cgroup.events").read_text(), what="the end of all processes")
+        wait_until(
+            lambda: "populated 0" in (self.group / "cgroup.events").read_text(), description="the end of all processes"
+        )
         for folder, _, _ in os.walk(self.group, topdown=False):
             os.rmdir(folder)

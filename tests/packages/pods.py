@@ -77,7 +77,7 @@ class Kubernetes:
         wait_until(lambda: self.passes(by, "readinessProbe"), 120, "readiness")
         self.secret(
             "stator-join",
-            secret=wait_until(lambda: self.pods[by].execute("stator", "join-secret").stdout, what="a secret"),
+            secret=wait_until(lambda: self.pods[by].execute("stator", "join-secret").stdout, description="a secret"),
         )
 
     def wait_until_healthy(self):
@@ -87,7 +87,7 @@ class Kubernetes:
             return result.returncode == 0 and sum(node["alive"] for node in json.loads(result.stdout)["nodes"]) == 3
 
         wait_until(lambda: all(map(is_healthy, self.pods.values())), 180, "HEALTHY with three nodes")
-        wait_until(lambda: all(self.passes(number, "readinessProbe") for number in self.pods), what="readiness")
+        wait_until(lambda: all(self.passes(number, "readinessProbe") for number in self.pods), description="readiness")
 
     def install(self):
         for number in (2, 1, 0):

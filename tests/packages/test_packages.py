@@ -94,7 +94,7 @@ def test_service_restarts_after_crash_and_reboot_and_purge_keeps_data(machine):
     assert "Started stator.service" in machine.run(from_guide("journalctl"))
 
     machine.run(f"kill -9 {service('MainPID')}")
-    wait_until(lambda: service("NRestarts") == "1", what="a restart")
+    wait_until(lambda: service("NRestarts") == "1", description="a restart")
     assert User(machine, "127.0.0.1", certificate, key).can_read_item()
     machine.reboot()
     assert User(machine, "127.0.0.1", certificate, key).can_read_item()

@@ -18,7 +18,7 @@ def test_pods_serve_https_and_functions(kubernetes):
 
 def test_pod_waiting_for_join_secret_can_be_stopped(kubernetes):
     pod = kubernetes.start(1)
-    wait_until(lambda: "Waiting" in pod.log.read_text(), what="the pod's waiting message")
+    wait_until(lambda: "Waiting" in pod.log.read_text(), description="the pod's waiting message")
     pod.stop()
 
 
@@ -34,7 +34,7 @@ def test_pods_rejoin_after_restart_with_new_addresses(kubernetes):
         pod.kill()
     (kubernetes.secret("stator-join") / "secret").unlink()
     kubernetes.start(1)
-    wait_until(lambda: kubernetes.passes(1, "livenessProbe"), what="the liveness probe")
+    wait_until(lambda: kubernetes.passes(1, "livenessProbe"), description="the liveness probe")
     assert not kubernetes.passes(1, "readinessProbe")
     kubernetes.start(2)
     kubernetes.start(0)
@@ -51,7 +51,7 @@ def test_first_pod_rejoins_after_losing_its_volume(kubernetes):
     # The pod must not bootstrap a new cluster, even if a failed `kubectl exec` has left the Secret empty.
     kubernetes.secret("stator-join", secret="")
     pod = kubernetes.start(0)
-    wait_until(lambda: "stator-1.stator-peers" in pod.log.read_text(), what="an attempt to join")
+    wait_until(lambda: "stator-1.stator-peers" in pod.log.read_text(), description="an attempt to join")
     pod.kill()
 
     wait_until(lambda: kubernetes.pods[1].execute("stator", "nodes", "remove", "1").returncode == 0, 120, "the removal")

@@ -31,15 +31,15 @@ def binary():
     return path
 
 
-def wait_until(predicate, seconds_max=READY_SECONDS_MAX, what="the condition"):
-    """Polls `predicate` and returns its first truthy result. `what` names the awaited event in the timeout error."""
+def wait_until(predicate, seconds_max=READY_SECONDS_MAX, description="the condition"):
+    """Polls `predicate` and returns its first truthy result. `description` names the event in the timeout error."""
     end = time.monotonic() + seconds_max
     while True:
         answer = predicate()
         if answer:
             return answer
         if time.monotonic() > end:
-            raise AssertionError(f"timed out after {seconds_max} s waiting for {what}")
+            raise AssertionError(f"timed out after {seconds_max} s waiting for {description}")
         time.sleep(0.05)
 
 
@@ -212,7 +212,7 @@ def start(cluster, seconds_max=READY_SECONDS_MAX):
         for node in cluster.nodes:
             node.wait_ready(seconds_max)
         if len(cluster.nodes) > 1:
-            wait_until(lambda: knows_all_nodes(cluster), what="a cluster of all nodes")
+            wait_until(lambda: knows_all_nodes(cluster), description="a cluster of all nodes")
     except BaseException:
         cluster.kill()
         raise

@@ -93,7 +93,7 @@ def drop_table(client, name):
         except client.exceptions.ResourceInUseException:
             return None
 
-    wait_until(try_delete, what=f"the deletion of {name}")
+    wait_until(try_delete, description=f"the deletion of {name}")
 
 
 def create_table(client, name, **more):

@@ -17,6 +17,8 @@ IMPL = re.compile(
     r"^(?:unsafe )?impl(?:<[^{]*?>)? (?:[^{]* for )?(?:dyn )?&?(?:\w+::)*(\w+)[^{]*\{\n(.*?)^\}",
     re.MULTILINE | re.DOTALL,
 )
+STRUCT = re.compile(r"^(?:pub(?:\([^)]*\))? )?struct (\w+)[^;{]*\{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
+FIELD = re.compile(r"^    (?:pub(?:\([^)]*\))? )?(?:r#)?\w+:", re.MULTILINE)
 TESTS = re.compile(r"^#\[cfg\(test\)\]\nmod \w+ \{\n.*?^\}", re.MULTILINE | re.DOTALL)
 # A function with a body of several lines. If a line ends in `;` or `}` before the body opens, there is no such body.
 FUNCTION = re.compile(
@@ -32,10 +34,10 @@ def is_test(path):
 
 
 def sources():
-    """Yields the path, relative to the repository root, and the code of each non-test source file."""
+    """Yields the path, relative to the repository root, and the code of each hand-written non-test file."""
     for path in sorted((ROOT / "node").glob("**/*.rs")):
         relative = path.relative_to(ROOT)
-        if not is_test(relative):
+        if not is_test(relative) and "generated" not in relative.parts:
             yield relative, TESTS.sub("", NO_CODE.sub(lambda found: "\n" * found[0].count("\n"), path.read_text()))
 
 
@@ -67,10 +69,22 @@ def functions_of_types():
     return count
 
 
+def fields_of_structs():
+    return Counter(
+        {
+            f"{relative}: {found[1]}": len(FIELD.findall(found[2]))
+            for relative, code in sources()
+            for found in STRUCT.finditer(code)
+        }
+    )
+
+
 def lines_of_crates():
+    """Counts the lines of production code in each crate, without comments and blank lines."""
     count = Counter()
-    for relative, lines in lines_of_files().items():
-        count[crate_of(relative)] += lines
+    for relative, code in sources():
+        if relative.parts[1] not in ("simulation", "testkit"):
+            count[crate_of(relative)] += sum(1 for line in code.splitlines() if line.strip())
     return count
 
 
@@ -80,6 +94,7 @@ def main():
         ("lines per file", lines_of_files()),
         ("lines per function", lines_of_functions()),
         ("functions per type", functions_of_types()),
+        ("fields per struct", fields_of_structs()),
     ]:
         print(f"{title}: {count.total():,} in {len(count):,}")
         for name, number in count.most_common(10):

@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 from counts import FUNCTION, NO_CODE, ROOT
@@ -62,7 +63,12 @@ def run(**commands):
         sys.exit(f"The {' and the '.join(failed)} failed.")
 
 
-def lines_of(profiles, crates):
+def is_in(source, pattern):
+    """Returns whether a file is in the folder or module that a key of `floors` names. The key may contain `*`."""
+    return fnmatchcase(source, f"{pattern}/*") or fnmatchcase(source, f"{pattern}.rs")
+
+
+def lines_of(profiles, patterns):
     """Returns {file: {line number: whether the line was executed}}."""
     merged = FOLDER / "merged.profdata"
     subprocess.run([llvm("llvm-profdata"), "merge", "--sparse", f"--output={merged}", *profiles], check=True)
@@ -79,7 +85,7 @@ def lines_of(profiles, crates):
     files = {}
     for record in subprocess.check_output(command, text=True).split("SF:")[1:]:
         source = os.path.relpath(record.partition("\n")[0], ROOT / "node")
-        if source.partition("/src/")[0] in crates:
+        if "/src/" in source and any(is_in(source, pattern) for pattern in patterns):
             files[source] = {
                 int(line): count != "0" for line, count in re.findall(r"^DA:(\d+),(\d+)", record, re.MULTILINE)
             }
@@ -134,14 +140,14 @@ def report(listed):
     for source, lines in whole.items():
         excluded = excluded_lines(source, entries)
         counted[source] = {number: is_run for number, is_run in lines.items() if number not in excluded}
-    print(f"{'':20}{'lines':>8}{'reached':>10}{'counted':>10}{'by seeds':>10}{'by all':>10}{'floor':>8}")
+    print(f"{'':36}{'lines':>8}{'reached':>10}{'counted':>10}{'by seeds':>10}{'by all':>10}{'floor':>8}")
     for crate in [*floors, ""]:
-        places = [source for source in whole if source.startswith(crate)]
+        places = [source for source in whole if not crate or is_in(source, crate)]
         lines, lines_counted = (sum(len(files[source]) for source in places) for files in (whole, counted))
         seeds = share({number: by_seeds[source][number] for number in counted[source]} for source in places)
         raw, reached = (share(files[source] for source in places) for files in (whole, counted))
         print(
-            f"{crate or 'all':20}{lines:8,}{raw:8.1f} %{lines_counted:10,}"
+            f"{crate or 'all':36}{lines:8,}{raw:8.1f} %{lines_counted:10,}"
             f"{seeds:8.1f} %{reached:8.1f} %{floors.get(crate, ''):>8}"
         )
         if reached < floors.get(crate, 0):

@@ -98,12 +98,12 @@ class Reader:
             self.repeat(command, self.localised(expected))
 
     def repeat(self, command, expected):
-        wanted = {"DEGRADED": DEGRADED, "UNAVAILABLE": UNAVAILABLE}.get(re.match(r"\w*", expected)[0], 0)
+        expected_status = {"DEGRADED": DEGRADED, "UNAVAILABLE": UNAVAILABLE}.get(re.match(r"\w*", expected)[0], 0)
         tries = []
 
         def output_matches():
             tries.append(self.run(command))
-            return tries[-1][0] == wanted and matches_output(tries[-1][1], expected)
+            return tries[-1][0] == expected_status and matches_output(tries[-1][1], expected)
 
         try:
             wait_until(output_matches, SECONDS_MAX)

@@ -38,7 +38,7 @@ def p99_ms(latencies, since, until):
     return statistics.quantiles([int(us) / 1e3 for end, us, *_ in rows if since <= int(end) / 1e6 < until], n=100)[-1]
 
 
-def cut_and_drain(home, away, args):
+def disconnect_and_drain(home, away, args):
     """Returns when the link was cut, when it was healed, when the backlog was empty, and the puts during the outage."""
     wait_until(lambda: puts(home), 600, "the first put")
     time.sleep(2 * BASELINE_SECONDS)
@@ -67,7 +67,7 @@ def one_round(args):
         command += ["--duration", f"{seconds}s", "--latencies", str(latencies), "--access-key", home.cluster.access_key]
         with subprocess.Popen(command, env=os.environ | {"AWS_SECRET_ACCESS_KEY": home.cluster.secret_key}) as bench:
             try:
-                cut, healed, drained, written = cut_and_drain(home, away, args)
+                cut, healed, drained, written = disconnect_and_drain(home, away, args)
                 assert bench.poll() is None, "the load ended before the backlog drained"
                 assert bench.wait(seconds) == 0
             finally:

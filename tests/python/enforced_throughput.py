@@ -62,11 +62,11 @@ def create_table(client, name, units):
     def is_active():
         return client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE"
 
-    clusters.wait_until(is_active, what="the table")
+    clusters.wait_until(is_active, description="the table")
     write_batch(client, name, [{"PutRequest": {"Item": item}} for item in ITEMS])
     limits = {"MaxReadRequestUnits": units, "MaxWriteRequestUnits": units}
     client.update_table(TableName=name, OnDemandThroughput=limits)
-    clusters.wait_until(is_active, what="the table's limits")
+    clusters.wait_until(is_active, description="the table's limits")
 
 
 def consumed_units(client, method, arguments):

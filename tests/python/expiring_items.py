@@ -23,7 +23,7 @@ from measuring import temporary_node, read_arguments, log, write_batch
 BATCH = 25
 WRITERS = 4
 # Ignored time at the start of each half. The items that expire in one second are deleted within 1.3 s.
-SETTLED_S = 1.5
+WARM_UP_S = 1.5
 # Writes that a half needs for a meaningful p99. On a busy host, all of its writes may be excluded.
 SAMPLES_MIN = 1_000
 # Time that `stator bench` needs to create its tables and warm up.
@@ -132,7 +132,7 @@ def read_halves(latencies, begin, monitor, arguments):
     for line in latencies.read_text().splitlines():
         ended_us, latency_us = map(int, line.split()[:2])
         half, since = divmod(ended_us / 1e6 - begin, arguments.seconds)
-        if 0 <= half < 2 * arguments.rounds and since >= SETTLED_S:
+        if 0 <= half < 2 * arguments.rounds and since >= WARM_UP_S:
             if monitor.is_undisturbed(ended_us / 1e6):
                 halves[int(half) // 2][int(half) % 2].append(latency_us / 1e3)
             else:

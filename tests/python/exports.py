@@ -19,7 +19,7 @@ def recoverable(client, name):
         described = client.describe_continuous_backups(TableName=name)["ContinuousBackupsDescription"]
         return "EarliestRestorableDateTime" in described["PointInTimeRecoveryDescription"]
 
-    wait_until(is_on, what="point-in-time recovery")
+    wait_until(is_on, description="point-in-time recovery")
     return client.describe_table(TableName=name)["Table"]["TableArn"]
 
 

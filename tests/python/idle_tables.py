@@ -101,23 +101,23 @@ def measure(cluster, seconds):
     log_state(cluster)
 
 
-def watch_recovery(cluster, groups, what):
+def watch_recovery(cluster, groups, label):
     """Prints the time from a restart until every group has a leader, and the peak number of active replicas."""
     began, most, used = time.monotonic(), 0, sum(map(cpu_seconds, pids(cluster)))
     for node in cluster.nodes:
         node.wait_ready(300)
-    log(f"{what}: ready after {time.monotonic() - began:.1f} s")
+    log(f"{label}: ready after {time.monotonic() - began:.1f} s")
     client = cluster.client(1, attempts_max=1, seconds_max=30)
     requested_at = time.monotonic()
     item = client.get_item(TableName="idle-00000", Key={"id": {"S": "one"}}, ConsistentRead=True)["Item"]
     assert item["number"]["N"] == "0"
-    log(f"{what}: a table was read after {time.monotonic() - requested_at:.2f} s")
+    log(f"{label}: a table was read after {time.monotonic() - requested_at:.2f} s")
     while led(cluster) < groups and time.monotonic() < began + 1_800:
         most = max(most, active_replicas(cluster))
         time.sleep(1)
     spent = sum(map(cpu_seconds, pids(cluster))) - used
     log(
-        f"{what}: {led(cluster)} of {groups} groups have a leader after {time.monotonic() - began:.0f} s, "
+        f"{label}: {led(cluster)} of {groups} groups have a leader after {time.monotonic() - began:.0f} s, "
         f"at most {most} replicas active, {spent:.0f} s of CPU"
     )
 

@@ -70,7 +70,7 @@ def backfill(client, projection):
 
 def drop_index(client):
     client.update_table(TableName=TABLE, GlobalSecondaryIndexUpdates=[{"Delete": {"IndexName": INDEX}}])
-    wait_until(lambda: not index_statuses(client), what="the index's deletion")
+    wait_until(lambda: not index_statuses(client), description="the index's deletion")
 
 
 def update(client, writer, stop):

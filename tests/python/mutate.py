@@ -1,4 +1,4 @@
-"""`make mutate`: mutation testing of the core crates. Each mutant must fail a test or be listed as harmless.
+"""`make mutate`: mutation testing of the pure crates. Each mutant must fail a test or be listed as harmless.
 
 cargo-mutants lists the possible mutants. Building each one separately would take most of the time, so all are written
 into one copy of the working tree, each behind a runtime switch (mutant schemata). A baseline run with no mutant enabled
@@ -23,7 +23,15 @@ from pathlib import Path
 from coverage_report import MUTANT
 
 ROOT = Path(__file__).parents[2]
-CRATES = ["partition", "catalog", "changelog", "item", "expression", "trigger"]
+# The folder of each crate, by its package name without `stator-`.
+CRATES = {
+    **{
+        crate: f"node/core/{crate}"
+        for crate in ["partition", "commands", "rows", "capacity", "catalog", "changelog", "item", "expression"]
+    },
+    "trigger": "node/services/lambda/trigger",
+    **{f"{service}-state": f"node/services/{service}/state" for service in ["lambda", "dax", "backup"]},
+}
 HARMLESS = "node/core/mutants/harmless.toml"
 # A separate target directory, so that no other build can pick up mutated artifacts.
 FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mutate"
@@ -60,13 +68,13 @@ def git(*arguments):
 
 def copy_tree():
     """Copies the working tree. Writes only the files that differ, so that cargo rebuilds only those."""
-    wanted = {
+    source_files = {
         Path(name) for name in git("ls-files", "-z", "-co", "--exclude-standard").split("\0") if (ROOT / name).is_file()
     }
     for path in list(COPY.glob("**/*")):
-        if path.is_file() and path.relative_to(COPY) not in wanted:
+        if path.is_file() and path.relative_to(COPY) not in source_files:
             path.unlink()
-    for location in wanted:
+    for location in source_files:
         path, content = COPY / location, (ROOT / location).read_bytes()
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -80,7 +88,8 @@ def list_mutants(tool, crates, *more):
     command = [tool, "mutants", "--list", "--json", "--exclude=arbitrary.rs", *packages, *more]
     mutants = json.loads(subprocess.run(command, cwd=COPY, check=True, stdout=subprocess.PIPE).stdout or "[]")
     for mutant in mutants:
-        mutant["kind"] = re.sub(r"^node/core/(\S+?):\d+:\d+", r"\1", mutant["name"])
+        crate = mutant["package"].removeprefix("stator-")
+        mutant["kind"] = crate + re.sub(r":\d+:\d+", "", mutant["name"].removeprefix(CRATES[crate]), count=1)
         mutant["line"] = (COPY / mutant["file"]).read_text().split("\n")[mutant["span"]["start"]["line"] - 1]
     return [mutant for mutant in mutants if not is_in_handwritten_mutant(mutant)]
 
@@ -196,7 +205,7 @@ class UnitTests:
     name = "unit tests"
 
     def __init__(self, crate):
-        self.package, self.folder = f"stator-{crate}", COPY / "node/core" / crate
+        self.package, self.folder = f"stator-{crate}", COPY / CRATES[crate]
 
     def build(self):
         return build(
@@ -333,7 +342,7 @@ def chosen(arguments, mutants):
             "--merge-base",
             arguments.base,
             "--",
-            "node/core",
+            *CRATES.values(),
         )
     )
     touched = {mutant["name"] for mutant in list_mutants(arguments.tool, arguments.crates, f"--in-diff={diff}")}
@@ -343,7 +352,7 @@ def chosen(arguments, mutants):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tool", required=True, help="the path of cargo-mutants")
-    parser.add_argument("--crates", nargs="+", default=CRATES, help="folders of node/core")
+    parser.add_argument("--crates", nargs="+", choices=CRATES, default=list(CRATES), help="the crates to mutate")
     parser.add_argument("--base", default="main", help="test the code changed since the merge base with this commit")
     parser.add_argument("--sample", type=int, help="test this many random mutants instead")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="random seed for --sample")

@@ -65,5 +65,5 @@ class Region:
 
     def wait_for_links(self, **regions):
         """Waits until exactly these regions are linked, each with the given reachability."""
-        wanted = {name.replace("_", "-"): reachable for name, reachable in regions.items()}
-        wait_until(lambda: self.linked() == wanted, what=f"{wanted} at {self.name}")
+        expected = {name.replace("_", "-"): reachable for name, reachable in regions.items()}
+        wait_until(lambda: self.linked() == expected, description=f"{expected} at {self.name}")

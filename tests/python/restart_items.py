@@ -42,7 +42,7 @@ def some_key(cluster):
     return {"pk": page[0]["pk"]}
 
 
-def start_again(cluster, number, key):
+def restart_node(cluster, number, key):
     node = cluster.nodes[number]
     node.kill()
     began = time.monotonic()
@@ -77,7 +77,7 @@ def main():
             load(cluster, arguments.items, arguments.item_bytes)
             key = some_key(cluster)
             for time_number in range(arguments.times):
-                start_again(cluster, time_number % arguments.nodes, key)
+                restart_node(cluster, time_number % arguments.nodes, key)
         finally:
             cluster.kill()
 

@@ -33,7 +33,8 @@ def table(cached_cluster):
     assert accelerate(cached_cluster, name).returncode == 0
     listed = {"name": name, "consistency": "fresh", "for_http": True}
     wait_until(
-        lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="an accelerated table"
+        lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes),
+        description="an accelerated table",
     )
     return name
 
@@ -66,7 +67,7 @@ def warm(cluster, table, clients):
             get(client, table, 1)
             return hits(single_node, "item") > before
 
-        wait_until(is_hit, what="a cache hit")
+        wait_until(is_hit, description="a cache hit")
 
 
 def test_cached_read_after_a_write_returns_the_new_value_on_every_node(cached_cluster, table):
@@ -123,11 +124,14 @@ def test_raising_the_consistency_level_discards_entries_cached_under_a_weaker_on
     clients = [cached_cluster.client(node=node) for node in range(3)]
     for consistency, before in (("dax", 1), ("bounded", 2), ("fresh", 3)):
         put(clients[0], table, 1, before)
-        wait_until(lambda: [get(client, table, 1) for client in clients] == [before] * 3, what="the item everywhere")
+        wait_until(
+            lambda: [get(client, table, 1) for client in clients] == [before] * 3, description="the item everywhere"
+        )
         assert accelerate(cached_cluster, table, "--consistency", consistency).returncode == 0
         listed = {"name": table, "consistency": consistency, "for_http": True}
         wait_until(
-            lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="the new level"
+            lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes),
+            description="the new level",
         )
         if consistency == "dax":
             # Fill every cache. The next write makes the entries of the other nodes stale.
@@ -141,7 +145,9 @@ def test_consistent_read_bypasses_a_stale_cache_at_dax_level(cached_cluster, tab
     put(clients[0], table, 1, 1)
     assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
     listed = {"name": table, "consistency": "dax", "for_http": True}
-    wait_until(lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="the new level")
+    wait_until(
+        lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), description="the new level"
+    )
     warm(cached_cluster, table, clients)
     put(clients[0], table, 1, 2)
     assert [get(client, table, 1) for client in clients] == [2, 1, 1]
@@ -154,7 +160,7 @@ def test_read_at_dax_level_sees_own_transactions_despite_concurrent_reads(cached
     create_table(client, other)
     assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
     listed = {"name": table, "consistency": "dax", "for_http": True}
-    wait_until(lambda: listed in cached_cluster.nodes[0].ask("tables", "list"), what="the new level")
+    wait_until(lambda: listed in cached_cluster.nodes[0].ask("tables", "list"), description="the new level")
     put(client, table, 1, 0)
     warm(cached_cluster, table, [client])
 
@@ -189,10 +195,10 @@ def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(cached_c
         batch = client.batch_execute_statement(Statements=[select])["Responses"][0]["Item"]
         return [int(item["v"]["N"]) for item in (single, batch)]
 
-    wait_until(lambda: selected() == [1, 1], what="the item")
+    wait_until(lambda: selected() == [1, 1], description="the item")
     client.execute_statement(Statement=f'UPDATE "{table}" SET v = 2 {where}')
     assert get(client, table, 1) == 2
-    wait_until(lambda: selected() == [2, 2], what="the updated item")
+    wait_until(lambda: selected() == [2, 2], description="the updated item")
 
 
 def test_recreated_table_serves_no_cached_items_of_the_deleted_table(cached_cluster, table):
@@ -200,7 +206,7 @@ def test_recreated_table_serves_no_cached_items_of_the_deleted_table(cached_clus
     put(client, table, 1, 1)
     warm(cached_cluster, table, [client])
     client.delete_table(TableName=table)
-    wait_until(lambda: table not in client.list_tables()["TableNames"], what="the deletion of the table")
+    wait_until(lambda: table not in client.list_tables()["TableNames"], description="the deletion of the table")
     create_table(client, table)
     assert accelerate(cached_cluster, table).returncode == 0
     assert get(client, table, 1) is None
@@ -211,7 +217,7 @@ def test_ttl_expiry_removes_the_item_from_every_cache(cached_cluster, table):
     put(clients[0], table, 1, int(time.time()) - 10)
     warm(cached_cluster, table, clients)
     clients[0].update_time_to_live(TableName=table, TimeToLiveSpecification={"Enabled": True, "AttributeName": "v"})
-    wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, what="expiry on all nodes")
+    wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, description="expiry on all nodes")
 
 
 @pytest.mark.parametrize("memory", ["0", "650"], ids=["no item", "one item"])

@@ -50,7 +50,7 @@ def await_delivery(region):
         (other,) = region.node.ask("regions", "list")["regions"]
         return other["reachable"] and other["waiting_changes"] == other["unknown_partitions"] == 0
 
-    wait_until(is_delivered, what=f"the delivery of the writes of {region.name}")
+    wait_until(is_delivered, description=f"the delivery of the writes of {region.name}")
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_anti_entropy_after_a_rollback_repairs_by_version_and_reports_undecided_
     home, away = start()
     for name in ("same", "updated", "deleted"):
         put(home, name, "old")
-    wait_until(lambda: verify(home)[1]["compared"] == 3, what="a watermark above the writes")
+    wait_until(lambda: verify(home)[1]["compared"] == 3, description="a watermark above the writes")
     status, report = verify(away)
     assert (status, report["result"], report["compared"]) == (0, "equal", 3)
 
@@ -98,9 +98,12 @@ def test_anti_entropy_after_a_rollback_repairs_by_version_and_reports_undecided_
     report = wait_until(lambda: completed_pass(away, after=report["pass"]), 60, "the automatic pass after startup")
     assert (report["repaired"], report["undecided"]) == (2, 3)
     assert items(away) == {"same": "old", "updated": "new"} and len(items(home)) == 5
-    shown = stator(away, "status")
-    assert shown.returncode == clusters.DEGRADED and f"table {TABLE} differs between regions in 3" in shown.stdout
-    assert "differences: 2 repaired, 3 undecided" in shown.stdout
+    status_result = stator(away, "status")
+    assert (
+        status_result.returncode == clusters.DEGRADED
+        and f"table {TABLE} differs between regions in 3" in status_result.stdout
+    )
+    assert "differences: 2 repaired, 3 undecided" in status_result.stdout
     assert away.cluster.metric(f'stator_anti_entropy_undecided_items{{table="{TABLE}"}}') == 3
     assert away.cluster.metric("stator_anti_entropy_differences_total") == 5
 
@@ -125,7 +128,7 @@ def test_anti_entropy_after_a_rollback_repairs_by_version_and_reports_undecided_
 def test_verify_with_a_region_on_the_old_format_fails_and_names_it(start):
     home, away = start("--format", "4")
     problem = "region eu-west-1 cannot answer: some of the region's nodes run an older release"
-    wait_until(lambda: problem in stator(home, "status").stdout, what="the problem in the status")
+    wait_until(lambda: problem in stator(home, "status").stdout, description="the problem in the status")
     done = stator(home, "regions", "verify", TABLE, "--timeout", "1s")
     assert done.returncode == 1 and "the pass is making no progress" in done.stderr
     assert "upgrade them first" in away.run("verify", TABLE)

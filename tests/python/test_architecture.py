@@ -1,5 +1,5 @@
-"""Checks that crate dependencies match docs/architecture.md, and that files, functions and types stay within size
-limits.
+"""Checks that crate dependencies match docs/architecture.md, and that crates, files, functions and types stay
+within size limits.
 """
 
 import re
@@ -27,13 +27,15 @@ OVERSIZED = {
 @pytest.mark.parametrize(
     ("count", "limit"),
     [
+        (counts.lines_of_crates, 8_000),
         (counts.lines_of_files, 500),
         (counts.lines_of_functions, 70),
         (counts.functions_of_types, 40),
+        (counts.fields_of_structs, 20),
     ],
     ids=lambda of: getattr(of, "__name__", None),
 )
-def test_files_functions_and_types_stay_within_size_limits(count, limit):
+def test_crates_files_functions_and_types_stay_within_size_limits(count, limit):
     measured = count()
     too_large = {name: number for name, number in measured.items() if number > OVERSIZED.get(name, limit)}
     assert not too_large, f"over the limit of {limit}: split these. `make counts` lists the largest"
@@ -41,33 +43,66 @@ def test_files_functions_and_types_stay_within_size_limits(count, limit):
     assert not within, "these are now within the limit: remove them from OVERSIZED"
 
 
-def chains():
-    """Parses each dependency chain `a, b <- c` in docs/architecture.md into a list of crate groups."""
-    text = (counts.ROOT / "docs" / "architecture.md").read_text()
-    parts = (part for line in text.splitlines() if line.startswith("    ") for part in re.split(r"\s{2,}", line))
-    return [[group.split(", ") for group in part.split(" <- ")] for part in parts if re.search(r"\w <- \w", part)]
+LAYERS = ["core", "engine", "gateway", "services"]
 
 
-def test_crate_dependencies_match_the_architecture_page():
+def crates():
+    """Maps each package under node/ to its folder, relative to node/, and its manifest."""
+    node = counts.ROOT / "node"
+    manifests = {path.parent.relative_to(node): tomllib.loads(path.read_text()) for path in node.glob("**/Cargo.toml")}
+    return {manifest["package"]["name"]: (folder, manifest) for folder, manifest in manifests.items()}
+
+
+def dependencies(*kinds):
+    """Yields the folders of each crate under node/ and of one of its dependencies there."""
+    known = crates()
+    for folder, manifest in known.values():
+        for kind in kinds:
+            yield from ((folder, known[name][0]) for name in manifest.get(kind, {}) if name in known)
+
+
+def documented_dependencies():
+    """Parses the chains `a, b <- c` in docs/architecture.md. Maps each name to all names that it may depend on."""
     may_use = {}
-    for chain in chains():
-        for before, group in zip(chain, chain[1:], strict=False):
-            for crate in group:
-                may_use.setdefault(crate, set()).update(before)
-    assert "partition" in may_use["api"]
+    for line in (counts.ROOT / "docs" / "architecture.md").read_text().splitlines():
+        if line.startswith("    ") and " <- " in line:
+            below = set()
+            for group in re.sub(r"^\s*(\w+/)?\s*", "", line).split(" <- "):
+                names = group.split(", ")
+                for name in names:
+                    may_use.setdefault(name, set()).update(below)
+                below.update(names, *(may_use[name] for name in names))
+    return may_use
 
-    def transitive_dependencies(crate):
-        direct = may_use.get(crate, set())
-        return direct.union(*(transitive_dependencies(other) for other in direct))
 
-    manifests = {path.parent.name: path for path in (counts.ROOT / "node").glob("**/Cargo.toml")}
-    core = {name for name, path in manifests.items() if path.parts[-3] == "core"}
-    for name in set(may_use) | core:
-        manifest = tomllib.loads(manifests[name].read_text())
-        used = {
-            crate.removeprefix("stator-") for crate in manifest.get("dependencies", {}) if crate.startswith("stator-")
-        }
-        # Every crate may depend on `mutants`, and a crate outside core may depend on any core crate.
-        allowed = transitive_dependencies(name) | {"mutants"} | (core if name not in core else set())
-        unexpected = (used & set(manifests)) - allowed
-        assert not unexpected, f"{name} uses {unexpected}, which docs/architecture.md does not show"
+def test_no_crate_depends_on_a_higher_layer():
+    """Includes the dependencies of tests, so that a change in a service recompiles nothing in the engine."""
+
+    def level(folder):
+        layer = "engine" if folder.parts[0] == "testkit" else folder.parts[0]
+        return LAYERS.index(layer) if layer in LAYERS else len(LAYERS)
+
+    upward = [
+        f"{user} uses {used}"
+        for user, used in dependencies("dependencies", "dev-dependencies", "build-dependencies")
+        if used.parts[0] != "testkit" and level(used) > level(user)
+    ]
+    assert not upward
+
+
+def test_dependencies_within_a_layer_match_the_architecture_page():
+    may_use = documented_dependencies()
+    assert "storage" in may_use["transactions"]
+    for user, used in dependencies("dependencies"):
+        if user.parts[0] != used.parts[0] or user.parts[0] not in LAYERS or used.name == "mutants":
+            continue
+        if user.parts[0] == "services" and (used.name != "service" or user.parts[1] == used.parts[1]):
+            continue
+        assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which docs/architecture.md does not show"
+
+
+def test_pure_crates_of_services_depend_on_nothing_that_does_io():
+    def does_io(folder):
+        return folder.parts[0] != "core" and (folder.parts[0] != "services" or folder.name in ("service", "functions"))
+
+    assert not [f"{user} uses {used}" for user, used in dependencies("dependencies") if does_io(used) > does_io(user)]

@@ -138,7 +138,7 @@ def test_delete_table_blocked_by_its_last_backup_warns_and_finishes_when_the_bac
         client.delete_table(TableName=orders)
         assert f"the deletion of table {orders} is waiting for its last backup" in warnings(node)
         stator(node, "backup", "delete", backups(node, orders)[0]["id"])
-        wait_until(lambda: orders not in client.list_tables()["TableNames"], what="the deletion")
+        wait_until(lambda: orders not in client.list_tables()["TableNames"], description="the deletion")
 
 
 @ON_ONE_NODE
@@ -178,7 +178,7 @@ def test_stalled_restore_can_be_cancelled(client, node, proxy, orders):
         client.update_continuous_backups(TableName=orders, PointInTimeRecoverySpecification=recovery)
         assert "use --time" in stator(node, "restore", orders, "--to", f"{orders}-back", exits=1)
         stator(node, "restore", orders, "--to", f"{orders}-back", "--cancel")
-        wait_until(lambda: f"{orders}-back" not in client.list_tables()["TableNames"], what="the deletion")
+        wait_until(lambda: f"{orders}-back" not in client.list_tables()["TableNames"], description="the deletion")
     assert orders not in warnings(node).replace(f"/{orders}/", "")
     check_restores(client, node, orders)
 

@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from cluster import DEGRADED, ROOT_KEY, ROOT_SECRET, wait_until
 from test_functions import lambda_client
-from test_status import create_function, deny, new_key, remote, says, stator
+from test_status import create_function, deny, new_key, remote, wait_for_verdict, stator
 from test_triggers import STREAM, create_table
 
 # Marker placed in every value that must not appear in the audit log.
@@ -31,7 +31,7 @@ def last(node, name, **members):
     def find():
         return [event for event in events(node, name) if all(event.get(key) == value for key, value in members.items())]
 
-    return wait_until(find, what=f"the event {name} {members}")[-1]
+    return wait_until(find, description=f"the event {name} {members}")[-1]
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +143,9 @@ def test_refused_requests_are_audited_over_http_and_dax(audited):
         assert "explicit deny" in last(node, name, errorCode="AccessDeniedException")["errorMessage"]
     assert last(node, "GetItem", errorCode="UnrecognizedClientException", userIdentity={"type": "Unknown"})
     assert last(node, "GetItem", errorCode="MissingAuthenticationTokenException", eventSource="dax.amazonaws.com")
-    wait_until(lambda: refused(forger) or "suppressedCount" in text(node), what="refusals that were only counted")
+    wait_until(
+        lambda: refused(forger) or "suppressedCount" in text(node), description="refusals that were only counted"
+    )
     assert last(node, "GetItem", errorCode="InvalidSignatureException")["userIdentity"]["accessKeyId"] == ROOT_KEY
 
 
@@ -193,7 +195,7 @@ def test_requests_fail_while_a_required_audit_log_is_unwritable(tmp_path):
         shutil.rmtree(data / "audit")
         (data / "audit").write_text("in the way")
         node.start().wait_ready()
-        says(node, DEGRADED, "the audit log of node 1 is not being written")
+        wait_for_verdict(node, DEGRADED, "the audit log of node 1 is not being written")
         with pytest.raises(ClientError, match="audit log"):
             create_table(cluster.client(attempts_max=1), "music")
         (data / "audit").unlink()
@@ -231,5 +233,5 @@ def test_request_is_audited_when_the_client_disconnects(audited):
         subprocess.run(call, input=b"\0\0\0\0\x08\x0a\x06tailed", capture_output=True)
         return "OutcomeUnknown" in text(node)
 
-    wait_until(is_recorded, what="the event of the cancelled request")
+    wait_until(is_recorded, description="the event of the cancelled request")
     assert last(node, "Tail", errorCode="OutcomeUnknown", requestParameters={"tableName": "tailed"})

@@ -93,7 +93,7 @@ def test_registering_a_target_moves_capacity_within_its_bounds(scaling, client, 
             (5, 2),
         ]
 
-    clusters.wait_until(observed, what="the minimum capacity on the table and the index")
+    clusters.wait_until(observed, description="the minimum capacity on the table and the index")
     (activity,) = scaling.describe_scaling_activities(ServiceNamespace="dynamodb", ResourceId=f"table/{table}")[
         "ScalingActivities"
     ]
@@ -103,7 +103,7 @@ def test_registering_a_target_moves_capacity_within_its_bounds(scaling, client, 
     def is_at_maximum():
         return client.describe_table(TableName=table)["Table"]["ProvisionedThroughput"]["WriteCapacityUnits"] == 3
 
-    clusters.wait_until(is_at_maximum, what="the maximum capacity")
+    clusters.wait_until(is_at_maximum, description="the maximum capacity")
 
 
 def test_invalid_auto_scaling_requests_are_refused(scaling, table):

@@ -41,7 +41,7 @@ def warnings(node):
     return "\n".join(node.ask("status")["warnings"])
 
 
-def a_moment():
+def point_in_time():
     """Returns a time that is after all earlier writes and before all later ones."""
     time.sleep(0.01)
     moment = datetime.datetime.now(datetime.UTC)
@@ -56,10 +56,10 @@ def wait_archived(node, table, *more, **variables):
         listed = json.loads(stator(node, "archive", "list", *more, "--table", table, "--json", **variables))
         return [one["until_ms"] for one in listed if one["kind"] == "continuous"]
 
-    written_ms = a_moment().timestamp() * 1000
+    written_ms = point_in_time().timestamp() * 1000
     # A backup puts a barrier into the table's log, which makes the node archive the changes immediately.
     stator(node, "backup", "delete", back_up(node, table))
-    wait_until(lambda: max(archived_until_ms(), default=0) >= written_ms, what="the changes in the archive")
+    wait_until(lambda: max(archived_until_ms(), default=0) >= written_ms, description="the changes in the archive")
 
 
 def started(folder, *more, keys=None):
@@ -133,7 +133,7 @@ def test_backup_can_be_created_listed_restored_and_deleted(client, node, orders)
 
 def test_restore_works_to_a_point_in_time_and_after_table_deletion(client, node, orders):
     recover(client, orders)
-    moment = a_moment()
+    moment = point_in_time()
     fill(client, orders, range(30, 40))
     stator(node, "restore", orders, "--time", moment.isoformat(), "--to", f"{orders}-then")
     assert items(client, f"{orders}-then") == numbered(30)
@@ -153,13 +153,14 @@ def test_backup_schedule_creates_and_expires_backups_and_warns_when_overdue(clus
     assert "every 1s, and each backup is kept for 2s" in stator(node, "backup", "schedule", orders, "--keep", "2s")
     first = wait_until(lambda: backups(node, orders))[0]
     assert first["kind"] == "scheduled"
-    wait_until(lambda: first["id"] not in [one["id"] for one in backups(node, orders)], what="the expiry")
+    wait_until(lambda: first["id"] not in [one["id"] for one in backups(node, orders)], description="the expiry")
     drop_table(client, orders)
     wait_until(
-        lambda: f"backup of table {orders} is late: the table no longer exists" in warnings(node), what="the warning"
+        lambda: f"backup of table {orders} is late: the table no longer exists" in warnings(node),
+        description="the warning",
     )
     assert cluster.metric(f'stator_archive_backup_overdue_seconds{{table="{orders}"}}') >= 1
-    wait_until(lambda: len(backups(node, orders)) == 1, what="the expiry of all but the last")
+    wait_until(lambda: len(backups(node, orders)) == 1, description="the expiry of all but the last")
     stator(node, "restore", orders, "--to", f"{orders}-last")
     stator(node, "backup", "schedule", orders, "--off")
     assert "is late" not in warnings(node)
@@ -205,7 +206,7 @@ def test_archive_test_restore_distinguishes_later_writes_from_items_missing_in_t
     (path,) = (node.data / "archive" / "manifests" / orders).glob("*/backup-*.json")
     drop_copy(path, 1)
     assert "not written since the restore point" in stator(node, "archive", "test-restore", orders, exits=1)
-    assert f"{orders}.stator-drill" not in client.list_tables()["TableNames"]
+    assert f"{orders}.stator-drill" not in client.list_tables()["TableNames"]  # vocabulary: allow
 
 
 @pytest.fixture(scope="module")
@@ -221,12 +222,12 @@ def surviving_archive(cluster, client, tmp_path_factory):
     recover(client, "kept")
     backup = back_up(node, "kept")
     fill(client, "kept", range(30, 40))
-    moment = a_moment()
+    moment = point_in_time()
     wait_archived(node, "kept")
     fill(client, "kept", range(40, 50))
     wait_archived(node, "kept")
     manifests = node.data / "archive" / "manifests" / "kept"
-    wait_until(lambda: len(list(manifests.glob("*/backup-*"))) == 1, what="the deletion of manifests")
+    wait_until(lambda: len(list(manifests.glob("*/backup-*"))) == 1, description="the deletion of manifests")
     for part in ("manifests", "data"):
         shutil.copytree(node.data / "archive" / part / "kept", folder / part / "kept")
     shutil.copy(node.data / "archive" / "stator-archive.json", folder)
@@ -290,7 +291,9 @@ def test_backups_work_again_in_an_empty_folder_after_the_archive_is_lost(tmp_pat
             create_table(client, table)
             recover(client, table)
         drop_table(client, "deleted")
-        wait_until(lambda: [one["status"] for one in backups(node, "deleted")] == ["AVAILABLE"], what="its last backup")
+        wait_until(
+            lambda: [one["status"] for one in backups(node, "deleted")] == ["AVAILABLE"], description="its last backup"
+        )
         # In one step, because the node keeps writing its lease there.
         (tmp_path / "archive").rename(tmp_path / "lost")
         assert "does not exist" in stator(node, "backup", "create", "stays", exits=1)
@@ -319,7 +322,7 @@ def test_key_rotation_encrypts_new_backups_with_the_new_key_and_keeps_old_ones_r
         node.arguments += ["--archive-key-file", tmp_path / "keys"]
         key_id = node.start().wait_ready().status()["archive"]["key_id"]
         fill(client, "orders", range(5, 10))
-        wait_until(lambda: key_id in stator(node, "archive", "list"), what="a copy under the new key")
+        wait_until(lambda: key_id in stator(node, "archive", "list"), description="a copy under the new key")
         back_up(node, "orders")
         assert [one["key_id"] == key_id for one in backups(node, "orders")] == [False, True]
         assert "5 items equal; 5 written" in stator(node, "archive", "test-restore", "orders", "--backup", before)
@@ -328,7 +331,7 @@ def test_key_rotation_encrypts_new_backups_with_the_new_key_and_keeps_old_ones_r
         cluster.kill()
 
 
-def cut(path):
+def truncate_file(path):
     path.write_bytes(path.read_bytes()[:-9])
 
 
@@ -340,8 +343,8 @@ def change(path):
 
 @pytest.mark.parametrize(
     ("pattern", "damage"),
-    [(pattern, damage) for pattern in ("copy-*", "log-*") for damage in (cut, change, Path.unlink)]
-    + [("chain.json", cut), ("chain.json", change)],
+    [(pattern, damage) for pattern in ("copy-*", "log-*") for damage in (truncate_file, change, Path.unlink)]
+    + [("chain.json", truncate_file), ("chain.json", change)],
 )
 def test_damaged_archive_file_fails_verify_and_restore(surviving_archive, other, tmp_path, table_name, pattern, damage):
     (node,), folder = other.nodes, shutil.copytree(surviving_archive[0], tmp_path / "archive")
@@ -356,7 +359,9 @@ def test_damaged_archive_file_fails_verify_and_restore(surviving_archive, other,
     assert "cannot be read" in stator(
         node, "archive", "restore", folder, "--table", "kept", "--to", table_name, exits=1
     )
-    wait_until(lambda: table_name not in other.client().list_tables()["TableNames"], what="the deletion of the table")
+    wait_until(
+        lambda: table_name not in other.client().list_tables()["TableNames"], description="the deletion of the table"
+    )
     if pattern == "copy-*":
         assert f"the restore into table {table_name} failed" in warnings(node)
 
@@ -367,7 +372,7 @@ def test_point_in_time_recovery_restarts_when_a_restore_finds_damaged_files(clie
     change(next((node.data / "archive" / "data" / orders).rglob("copy-*")))
     assert "SHA-256" in stator(node, "restore", orders, "--to", f"{orders}-back", exits=1)
     assert f"point-in-time recovery of table {orders} restarted at" in warnings(node)
-    wait_until(lambda: node.ask("backup", "list", orders)["windows"], what="a new window")
+    wait_until(lambda: node.ask("backup", "list", orders)["windows"], description="a new window")
     stator(node, "restore", orders, "--to", f"{orders}-again")
     assert items(client, f"{orders}-again") == numbered(30)
 

@@ -90,7 +90,7 @@ def restore(client, table_name):
         restored_tables.append(name)
         assert (description["TableStatus"], description["RestoreSummary"]["RestoreInProgress"]) == ("CREATING", True)
         assert description["RestoreSummary"].get("SourceBackupArn") == arguments.get("BackupArn")
-        wait_until(lambda: client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE", what=name)
+        wait_until(lambda: client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE", description=name)
         return name
 
     yield restore

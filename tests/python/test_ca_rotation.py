@@ -56,7 +56,7 @@ def test_ca_rotation_fails_no_writes_and_rejects_old_certificates(tmp_path):
         eu.link(us)
         us.wait_for_links(eu_west_1=True)
         create_table(us.cluster.client(), "written")
-        wait_until(lambda: voters_everywhere(us.cluster), what="three voters of every partition")
+        wait_until(lambda: voters_everywhere(us.cluster), description="three voters of every partition")
         stolen = shutil.copy(us.cluster.nodes[2].data / "tls" / "node.pem", tmp_path)
         assert all(accepts_certificate(node, stolen) for node in all_nodes)
         before = us.node.ask("ca")
@@ -65,13 +65,14 @@ def test_ca_rotation_fails_no_writes_and_rejects_old_certificates(tmp_path):
         writers = [Writer(us.cluster, "written", f"w{number}", [number]) for number in range(3)]
         for writer in writers:
             writer.start()
-        wait_until(lambda: all(len(writer.acknowledged) > 20 for writer in writers), what="writes")
+        wait_until(lambda: all(len(writer.acknowledged) > 20 for writer in writers), description="writes")
         assert "CA rotation started" in rotate_ca(us.cluster.nodes[1])
-        wait_until(lambda: all(is_rotated(node) for node in us.cluster.nodes), what="the end of the rotation")
+        wait_until(lambda: all(is_rotated(node) for node in us.cluster.nodes), description="the end of the rotation")
         assert not any(accepts_certificate(node, stolen) for node in all_nodes)
         written = [len(writer.acknowledged) for writer in writers]
         wait_until(
-            lambda: all(len(writer.acknowledged) > count for writer, count in zip(writers, written)), what="writes"
+            lambda: all(len(writer.acknowledged) > count for writer, count in zip(writers, written)),
+            description="writes",
         )
         for writer in writers:
             writer.end()
@@ -81,8 +82,8 @@ def test_ca_rotation_fails_no_writes_and_rejects_old_certificates(tmp_path):
         for node in us.cluster.nodes:
             node.stop()
             node.start().wait_ready()
-            wait_until(lambda: voters_everywhere(us.cluster), what="three voters of every partition")
-        wait_until(lambda: clusters.knows_all_nodes(us.cluster), what="a cluster of all nodes")
+            wait_until(lambda: voters_everywhere(us.cluster), description="three voters of every partition")
+        wait_until(lambda: clusters.knows_all_nodes(us.cluster), description="a cluster of all nodes")
         us.wait_for_links(eu_west_1=True)
         eu.wait_for_links(us_east_1=True)
         acknowledged = {name for writer in writers for name in writer.acknowledged}
@@ -98,13 +99,14 @@ def test_ca_rotation_waits_for_a_down_node_and_lets_a_new_node_join(tmp_path):
     try:
         clusters.start(cluster)
         first, _, down = cluster.nodes
-        wait_until(lambda: voters_everywhere(cluster) or not first.status()["partitions"], what="voters")
+        wait_until(lambda: voters_everywhere(cluster) or not first.status()["partitions"], description="voters")
         ids = {node["client_address"]: node["id"] for node in first.status()["nodes"]}
         down.kill()
         rotate_ca(first)
         pending = [ids[f"127.0.0.1:{down.port}"]]
         wait_until(
-            lambda: first.ask("ca")["rotation"]["pending_nodes"] == pending, what="only the down node to be pending"
+            lambda: first.ask("ca")["rotation"]["pending_nodes"] == pending,
+            description="only the down node to be pending",
         )
         assert first.ask("ca")["rotation"]["step"] == "trust_both"
         assert "already in progress" in rotate_ca(first)
@@ -113,11 +115,12 @@ def test_ca_rotation_waits_for_a_down_node_and_lets_a_new_node_join(tmp_path):
         late.start().wait_ready()
         cluster.nodes.append(late)
         wait_until(
-            lambda: first.ask("ca")["rotation"]["pending_nodes"] == pending, what="the new node to finish the step"
+            lambda: first.ask("ca")["rotation"]["pending_nodes"] == pending,
+            description="the new node to finish the step",
         )
         down.start().wait_ready()
-        wait_until(lambda: all(is_rotated(node) for node in cluster.nodes), what="the end of the rotation")
-        wait_until(lambda: clusters.knows_all_nodes(cluster), what="a cluster of all nodes")
+        wait_until(lambda: all(is_rotated(node) for node in cluster.nodes), description="the end of the rotation")
+        wait_until(lambda: clusters.knows_all_nodes(cluster), description="a cluster of all nodes")
         for node in cluster.nodes:
             log = node.log.read_text()
             assert "presents a certificate from the new CA" in log and "no longer trusts the old CA" in log
@@ -170,7 +173,7 @@ def test_ca_rotation_keeps_running_invocations_and_shard_iterators_valid(tmp_pat
         with ThreadPoolExecutor() as threads:
             invocation = threads.submit(call, "later")
             rotate_ca(node)
-            wait_until(lambda: is_rotated(node), what="the end of the rotation")
+            wait_until(lambda: is_rotated(node), description="the end of the rotation")
             assert len(streams.get_records(ShardIterator=iterator)["Records"]) == 1
             put("later")
             assert invocation.result() == old_key

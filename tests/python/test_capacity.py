@@ -248,7 +248,7 @@ def test_raising_capacity_ends_throttling(no_retry_client):
             return False
         return True
 
-    clusters.wait_until(is_written, what="the end of throttling")
+    clusters.wait_until(is_written, description="the end of throttling")
 
 
 def test_throttling_is_off_by_default(client):

@@ -48,7 +48,7 @@ def test_check_compares_a_global_index_with_its_table(tmp_path, count):
         is_index_complete = lambda: (
             client.scan(TableName="indexed", IndexName="by_g", Select="COUNT")["Count"] == expected
         )
-        wait_until(is_index_complete, what="the index")
+        wait_until(is_index_complete, description="the index")
         for node in reversed(cluster.nodes):
             node.stop()
         compared = [

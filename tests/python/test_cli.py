@@ -98,7 +98,7 @@ LIST_TABLES = {
 def test_shell_settings_printed_by_dev_override_stale_aws_variables(one_node, tool):
     # A node starts serving before it prints its startup banner.
     log = one_node.nodes[0].log
-    clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), what="the banner's last line")
+    clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), description="the banner's last line")
     output = log.read_text().splitlines()
     lines = "\n".join(line for line in output if line.strip().startswith(("export", "unset")))
     assert one_node.nodes[0].endpoint in lines
@@ -160,8 +160,8 @@ def test_renewed_tls_certificate_is_served_without_a_restart(tmp_path):
     cluster = clusters.started_nodes(tmp_path, 1, "--tls-cert", str(certificate), "--tls-key", str(key))
     try:
         cluster.nodes[0].start()
-        clusters.wait_until(lambda: is_served(first), what="HTTPS")
+        clusters.wait_until(lambda: is_served(first), description="HTTPS")
         second = renew()
-        clusters.wait_until(lambda: is_served(second), what="the renewed certificate")
+        clusters.wait_until(lambda: is_served(second), description="the renewed certificate")
     finally:
         cluster.kill()

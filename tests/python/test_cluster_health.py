@@ -46,7 +46,7 @@ def test_a_node_without_an_archive_degrades_the_cluster_and_a_waiting_backup_nam
             lambda: any(one["leader"] == third for one in first.status()["partitions"]), 60, "a leader on that node"
         )
         with output_of(first, tmp_path / "output", "backup", "create", "orders") as output:
-            wait_until(lambda: reason in output(), what="the reason")
+            wait_until(lambda: reason in output(), description="the reason")
 
 
 def test_restore_on_a_full_disk_reports_why_it_waits(tmp_path):
@@ -61,7 +61,7 @@ def test_restore_on_a_full_disk_reports_why_it_waits(tmp_path):
         node.start().wait_ready()
         wait_all_nodes_report(cluster, "degraded", "the disk of node 1 is nearly full")
         with output_of(node, tmp_path / "output", "restore", "orders", "--to", "copy") as output:
-            wait_until(lambda: "the disk is nearly full on node 1" in output(), what="the reason")
+            wait_until(lambda: "the disk is nearly full on node 1" in output(), description="the reason")
     finally:
         cluster.kill()
 

@@ -51,7 +51,7 @@ def wait_available(dax, name):
         statuses = [described["Status"], *(node["NodeStatus"] for node in described["Nodes"])]
         return len(described["Nodes"]) == described["TotalNodes"] and set(statuses) == {"available"} and described
 
-    return wait_until(is_available, what=f"an available cluster {name}")
+    return wait_until(is_available, description=f"an available cluster {name}")
 
 
 def refresh(dax, name):
@@ -186,7 +186,7 @@ def test_built_in_dax_cluster_lists_all_nodes(cluster, dax):
         (described,) = dax.describe_clusters(ClusterNames=["stator"])["Clusters"]
         return described["TotalNodes"] == len(cluster.nodes) and described
 
-    described = wait_until(has_all_nodes, what="a cluster of all nodes")
+    described = wait_until(has_all_nodes, description="a cluster of all nodes")
     addresses = {f"{node['Endpoint']['Address']}:{node['Endpoint']['Port']}" for node in described["Nodes"]}
     assert addresses == {node.accelerator for node in cluster.nodes}
     assert described["ClusterDiscoveryEndpoint"]["URL"] in {f"dax://{address}" for address in addresses}
@@ -198,7 +198,9 @@ def test_parameter_group_ttl_applies_to_tables_at_dax_level(three_nodes, name):
     for options in [], ["--consistency", "dax"]:
         assert accelerate(three_nodes, name, *options).returncode == 0
     listed = {"name": name, "consistency": "dax", "for_http": True}
-    wait_until(lambda: all(listed in node.ask("tables", "list") for node in three_nodes.nodes), what="the new level")
+    wait_until(
+        lambda: all(listed in node.ask("tables", "list") for node in three_nodes.nodes), description="the new level"
+    )
     dax.create_parameter_group(ParameterGroupName=name)
     value = {"ParameterName": "record-ttl-millis", "ParameterValue": "4000"}
     dax.update_parameter_group(ParameterGroupName=name, ParameterNameValues=[value])
@@ -207,7 +209,7 @@ def test_parameter_group_ttl_applies_to_tables_at_dax_level(three_nodes, name):
     # Each node has its own copy of the catalog.
     assert dax_client(three_nodes, node=0).describe_clusters(ClusterNames=[name])["Clusters"]
     put(clients[0], name, 1, 1)
-    wait_until(lambda: get(clients[0], name, 1) == 1, what="the first value")
+    wait_until(lambda: get(clients[0], name, 1) == 1, description="the first value")
     put(clients[1], name, 1, 2)
     assert get(clients[0], name, 1) == 1, "a write through another node must not invalidate the cache"
     wait_until(lambda: get(clients[0], name, 1) == 2, 10, "the expiry of the cache entry")

@@ -99,7 +99,7 @@ def test_nodes_do_not_outlive_a_demo_that_is_killed(demo):
     assert len(nodes) == 3
     os.kill(int(nodes[0]), signal.SIGSTOP)
     demo.kill()
-    wait_until(lambda: not any(map(is_running, nodes)), what="the exit of all nodes")
+    wait_until(lambda: not any(map(is_running, nodes)), description="the exit of all nodes")
 
 
 def test_demo_screen_shows_a_killed_node_and_restores_the_terminal_on_exit(folder):

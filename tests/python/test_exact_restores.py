@@ -14,7 +14,7 @@ from conftest import create_table, drop_table
 from host_faults import set_clock
 from refusals import refused
 from region import Region
-from test_backup_commands import a_moment, back_up, backups, drop_copy, numbered, started, stator, warnings
+from test_backup_commands import point_in_time, back_up, backups, drop_copy, numbered, started, stator, warnings
 from test_backups import fill, items, recover
 
 
@@ -41,7 +41,7 @@ def test_restore_to_a_time_with_clock_skew_is_refused_without_ignore_clock_skew(
     fill(client, "orders", range(1, 2))
     restart(node, "+0")
     fill(client, "orders", range(2, 5))
-    moment = a_moment()
+    moment = point_in_time()
 
     with refused("InvalidRestoreTimeException", "A clock was wrong"):
         client.restore_table_to_point_in_time(SourceTableName="orders", TargetTableName="then", RestoreDateTime=moment)
@@ -52,7 +52,7 @@ def test_restore_to_a_time_with_clock_skew_is_refused_without_ignore_clock_skew(
     assert items(client, "now") == numbered(5)
 
     archive, then = node.data / "archive", ["--time", moment.isoformat(), "--to", "then"]
-    wait_until(lambda: list(archive.glob("data/orders/*/skew-*")), what="the marker")
+    wait_until(lambda: list(archive.glob("data/orders/*/skew-*")), description="the marker")
     for command in (["restore", "orders"], ["archive", "restore", archive, "--table", "orders"]):
         assert "--ignore-clock-skew restores it anyway" in stator(node, *command, *then, exits=1)
     assert "is restored with 1 item." in stator(node, "restore", "orders", *then, "--ignore-clock-skew")
@@ -64,11 +64,13 @@ def test_a_start_with_the_clock_far_ahead_deletes_no_backup_and_warns(cluster):
     fill(client, "orders", range(3))
     recover(client, "orders")
     drop_table(client, "orders")
-    wait_until(lambda: [one["status"] for one in backups(node, "orders")] == ["AVAILABLE"], what="its last backup")
+    wait_until(
+        lambda: [one["status"] for one in backups(node, "orders")] == ["AVAILABLE"], description="its last backup"
+    )
     restart(node, "+40d")
-    wait_until(lambda: "the clock jumped forward by 40d" in warnings(node), what="the warning")
+    wait_until(lambda: "the clock jumped forward by 40d" in warnings(node), description="the warning")
     restart(node, "+0")
-    wait_until(lambda: warnings(node) == "", what="the end of the warning")
+    wait_until(lambda: warnings(node) == "", description="the end of the warning")
     assert "is restored with 3 items" in stator(node, "restore", "orders")
 
 
@@ -87,12 +89,12 @@ def test_policy_protects_the_test_restore_table_and_the_backups_of_a_deleted_tab
         with subprocess.Popen(command, stdout=subprocess.PIPE) as test_restore:
             test_restore.stdout.readline()
             test_restore.kill()
-        return "salaries.stator-drill" in client.list_tables()["TableNames"]
+        return "salaries.stator-drill" in client.list_tables()["TableNames"]  # vocabulary: allow
 
     wait_until(interrupted_test_restore_leaves_its_copy)
-    wait_until(lambda: all(table["status"] == "ACTIVE" for table in node.status()["tables"]), what="the restore")
+    wait_until(lambda: all(table["status"] == "ACTIVE" for table in node.status()["tables"]), description="the restore")
     with refused("AccessDeniedException"):
-        client.scan(TableName="salaries.stator-drill")
+        client.scan(TableName="salaries.stator-drill")  # vocabulary: allow
 
     client.delete_table(TableName="salaries")
     wait_until(lambda: "salaries" not in client.list_tables()["TableNames"])
@@ -131,7 +133,7 @@ def test_archive_test_restore_of_a_global_table_accepts_late_replication_and_det
         table = client.describe_table(TableName="orders")["Table"]
         return {table["TableStatus"], *(replica["ReplicaStatus"] for replica in table["Replicas"])} == {"ACTIVE"}
 
-    wait_until(is_replicated, what="the replica")
+    wait_until(is_replicated, description="the replica")
     home.node.stop()
     fill(away_client, "orders", range(5, 8))
     away.node.stop()
@@ -139,7 +141,7 @@ def test_archive_test_restore_of_a_global_table_accepts_late_replication_and_det
     recover(client, "orders")
     backup = back_up(home.node, "orders")
     away.node.start()
-    wait_until(lambda: items(client, "orders") == numbered(8), what="the other region's writes")
+    wait_until(lambda: items(client, "orders") == numbered(8), description="the other region's writes")
     test_restore = ["archive", "test-restore", "orders", "--backup", backup]
     assert "5 items equal; 3 written and 0 deleted since" in stator(home.node, *test_restore)
 

@@ -103,7 +103,7 @@ def refusal(call, *arguments, **more):
     return "{Code}: {Message}".format(**raised.value.response["Error"])
 
 
-def moment():
+def point_in_time():
     """Returns a time that is after all earlier writes and before all later ones."""
     time.sleep(0.05)
     now = datetime.datetime.now(datetime.UTC)
@@ -178,7 +178,7 @@ def test_export_filter_selects_items_and_attributes(one, s3, bucket):
 def test_export_works_for_a_past_time_and_while_the_table_is_deleted(nodes, s3, s3_proxy, bucket, table_name, tmp_path):
     client = nodes.client()
     arn = fill(client, table_name, [])
-    empty = moment()
+    empty = point_in_time()
     client.put_item(TableName=table_name, Item=ITEMS[-1])
     files = exported(client, s3, arn, bucket, ExportTime=empty)
     assert (files.items(), len(files.files)) == ([], 4)
@@ -301,7 +301,7 @@ def change(client, name):
                 client.delete_item(TableName=name, Key=item(key))
             else:
                 client.put_item(TableName=name, Item=item(key, version))
-        return moment()
+        return point_in_time()
 
     before = write(often=0, again=0, back=0, gone=0, still=0)
     write(often=1, passing=1, again=None, back=1)
@@ -369,7 +369,7 @@ def test_aws_cli_runs_backup_recovery_export_and_import(nodes, bucket, table_nam
         "BackupArn"
     ]
     status = ["describe-backup", "--backup-arn", backup, "--query", "BackupDescription.BackupDetails.BackupStatus"]
-    clusters.wait_until(lambda: aws(nodes, *status) == "AVAILABLE", what="the backup")
+    clusters.wait_until(lambda: aws(nodes, *status) == "AVAILABLE", description="the backup")
     aws(nodes, "restore-table-from-backup", "--backup-arn", backup, "--target-table-name", restored)
     wait_active(client, restored)
     enabled = "PointInTimeRecoveryEnabled=true"

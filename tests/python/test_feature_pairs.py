@@ -15,14 +15,14 @@ from conftest import create_table, drop_table
 from refusals import refused
 from region import Region
 from test_accelerator import accelerate, get, hits, put
-from test_backup_commands import a_moment, back_up, stator
+from test_backup_commands import point_in_time, back_up, stator
 from test_backups import BY_G, TYPES, fill, item, items, recover
 from test_export import command as export, in_folder
 from test_functions import lambda_client
 from test_global_table_safety import replicate, wait_active
 from test_global_tables import AWAY
 from test_streams import change_stream, everything, iterator, latest, shards, streams_client, text
-from test_triggers import STREAM, function, mapping, noted, notes, source  # noqa: F401
+from test_triggers import STREAM, function, mapping, recorded_events, notes, source  # noqa: F401
 
 
 @pytest.fixture(scope="module")
@@ -113,7 +113,7 @@ def enable_cache(cluster, table):
     """Serves the table's HTTP reads from the cache, at the default level `fresh`."""
     assert accelerate(cluster, table).returncode == 0
     listed = {"name": table, "consistency": "fresh", "for_http": True}
-    wait_until(lambda: listed in cluster.nodes[0].ask("tables", "list"), what="an accelerated table")
+    wait_until(lambda: listed in cluster.nodes[0].ask("tables", "list"), description="an accelerated table")
 
 
 def wait_cached(cluster, kind, read):
@@ -124,13 +124,13 @@ def wait_cached(cluster, kind, read):
         answer = read()
         return [answer] if hits(cluster, kind) > before else None
 
-    return wait_until(cached_answer, what="a cache hit")[0]
+    return wait_until(cached_answer, description="a cache hit")[0]
 
 
 def restore_in_place(client, node, table):
     """Replaces the table by its latest backup."""
     drop_table(client, table)
-    wait_until(lambda: table not in client.list_tables()["TableNames"], what="the deletion of the table")
+    wait_until(lambda: table not in client.list_tables()["TableNames"], description="the deletion of the table")
     stator(node, "restore", table)
     wait_active(client, table)
 
@@ -150,8 +150,8 @@ def test_a_trigger_filtered_by_service_identity_gets_only_ttl_deletes(client, so
     client.delete_item(TableName=table, Key=text(pk="deleted"))
     client.put_item(TableName=table, Item=text(pk="expired") | expired())
     enable_ttl(client, table)
-    wait_until(lambda: ("REMOVE", "expired") in noted(client, notes), 60, "the call for the expired item")
-    assert noted(client, notes) == [("REMOVE", "expired")]
+    wait_until(lambda: ("REMOVE", "expired") in recorded_events(client, notes), 60, "the call for the expired item")
+    assert recorded_events(client, notes) == [("REMOVE", "expired")]
 
 
 @pytest.mark.parametrize("is_global", [False, True], ids=["one region", "global table"])
@@ -165,7 +165,7 @@ def test_a_restore_to_a_time_before_expiry_has_the_expired_items(request, home, 
     written = [item(number, **expired()) for number in range(5)]
     for one in written:
         client.put_item(TableName=table_name, Item=one)
-    before_expiry = a_moment()
+    before_expiry = point_in_time()
     enable_ttl(client, table_name)
     wait_until(lambda: not items(client, table_name), 60, "the expiry of all items")
 
@@ -182,11 +182,11 @@ def test_an_incremental_export_of_a_global_table_has_its_expiries(home, away, cl
     written = [item(number, **expired()) for number in range(5)]
     for one in written:
         client.put_item(TableName=table_name, Item=one)
-    before_expiry = a_moment()
+    before_expiry = point_in_time()
     enable_ttl(client, table_name)
     wait_until(lambda: not items(client, table_name), 60, "the expiry of all items")
 
-    period = ["--from", before_expiry.isoformat(), "--time", a_moment().isoformat()]
+    period = ["--from", before_expiry.isoformat(), "--time", point_in_time().isoformat()]
     records = in_folder(tmp_path, export(home.node, table_name, "--to", tmp_path, *period)).records()
     assert [sorted(record) for record in records] == [["Keys", "Metadata", "OldImage"]] * len(written)
 
@@ -202,7 +202,7 @@ def test_a_policy_guards_the_ttl_setting_but_does_not_stop_expiry(client, table)
     with refused("AccessDeniedException", "dynamodb:DeleteItem"):
         client.delete_item(TableName=table, Key=key_of(1))
     enable_ttl(client, table)
-    wait_until(lambda: not items(client, table), what="the expiry of the item")
+    wait_until(lambda: not items(client, table), description="the expiry of the item")
 
 
 def test_indexes_show_a_committed_transaction_and_nothing_of_a_cancelled_one(client, table_name, other_table):
@@ -225,7 +225,7 @@ def test_indexes_show_a_committed_transaction_and_nothing_of_a_cancelled_one(cli
     client.transact_write_items(TransactItems=committed)
     expected = [item(0), item(1, **text(g="moved", l="moved")), item(3)]
     assert items(client, table_name, IndexName="by-l", ConsistentRead=True) == expected
-    wait_until(lambda: items(client, table_name, IndexName="by-g") == expected, what="the global index")
+    wait_until(lambda: items(client, table_name, IndexName="by-g") == expected, description="the global index")
 
 
 def test_a_trigger_gets_the_writes_of_a_committed_transaction_only(client, source, mapping, notes, other_table):
@@ -237,8 +237,8 @@ def test_a_trigger_gets_the_writes_of_a_committed_transaction_only(client, sourc
         client.transact_write_items(TransactItems=[*puts("cancelled"), failing_check(other_table, key_of(0))])
     client.transact_write_items(TransactItems=[*puts("a", "b"), {"Put": {"TableName": other_table, "Item": item(0)}}])
     client.put_item(TableName=source["TableName"], Item=text(pk="last"))
-    wait_until(lambda: ("INSERT", "last") in noted(client, notes), 60, "the call for the last write")
-    assert noted(client, notes) == [("INSERT", "a"), ("INSERT", "b"), ("INSERT", "last")]
+    wait_until(lambda: ("INSERT", "last") in recorded_events(client, notes), 60, "the call for the last write")
+    assert recorded_events(client, notes) == [("INSERT", "a"), ("INSERT", "b"), ("INSERT", "last")]
 
 
 @pytest.mark.parametrize("action", ["PutItem", "UpdateItem", "DeleteItem", "ConditionCheckItem"])
@@ -281,11 +281,11 @@ def test_backfilling_and_updating_an_index_adds_no_stream_records(client, stream
         (index,) = client.describe_table(TableName=table_name)["Table"]["GlobalSecondaryIndexes"]
         return index["IndexStatus"] == "ACTIVE"
 
-    wait_until(is_index_active, what="the backfill")
+    wait_until(is_index_active, description="the backfill")
     moved = item(0, **text(g="moved", l="moved"))
     client.put_item(TableName=table_name, Item=moved)
     expected = [moved, *map(item, range(1, 5))]
-    wait_until(lambda: items(client, table_name, IndexName="by-g") == expected, what="the global index")
+    wait_until(lambda: items(client, table_name, IndexName="by-g") == expected, description="the global index")
     records = everything(streams, latest(client, table_name))
     assert [record["eventName"] for record in records] == ["INSERT"] * 5 + ["MODIFY"]
 
@@ -303,7 +303,7 @@ def test_a_cached_index_query_follows_writes_to_the_table(cluster, client, table
     def assert_query_returns(expected):
         # Only a global index is eventually consistent.
         if index == "by-g":
-            wait_until(lambda: query() == expected, what="the global index")
+            wait_until(lambda: query() == expected, description="the global index")
         assert query() == expected
         assert wait_cached(cluster, "query", query) == expected
 
@@ -330,7 +330,7 @@ def test_streams_and_recovery_keep_their_changes_when_the_other_is_disabled(home
     fill(client, table_name, range(6, 9))
     change_stream(client, table_name, {"StreamEnabled": False})
     fill(client, table_name, range(9, 12))
-    moment = a_moment()
+    moment = point_in_time()
     fill(client, table_name, [12])
     assert items(client, restore_to(home.node, table_name, moment)) == [item(number) for number in range(12)]
 
@@ -366,7 +366,7 @@ def test_a_restore_under_the_same_name_calls_no_trigger(home, client, functions,
     table = source["TableName"]
     mapping()
     client.put_item(TableName=table, Item=text(pk="restored"))
-    wait_until(lambda: noted(client, notes), 60, "the call for the original write")
+    wait_until(lambda: recorded_events(client, notes), 60, "the call for the original write")
     back_up(home.node, table)
     restore_in_place(client, home.node, table)
     assert client.scan(TableName=table, ConsistentRead=True)["Items"] == [text(pk="restored")]
@@ -375,7 +375,7 @@ def test_a_restore_under_the_same_name_calls_no_trigger(home, client, functions,
     assert functions.list_event_source_mappings(EventSourceArn=stream)["EventSourceMappings"] == []
     functions.create_event_source_mapping(FunctionName=function, EventSourceArn=stream, StartingPosition="TRIM_HORIZON")
     client.put_item(TableName=table, Item=text(pk="later"))
-    wait_until(lambda: ("INSERT", "later") in noted(client, notes), 60, "the call for the later write")
+    wait_until(lambda: ("INSERT", "later") in recorded_events(client, notes), 60, "the call for the later write")
     calls = client.scan(TableName=notes, ConsistentRead=True)["Items"]
     sources = sorted((call["of"]["S"], call["source"]["S"]) for call in calls)
     assert sources == [("later", stream), ("restored", source["LatestStreamArn"])]
@@ -394,10 +394,10 @@ def test_writes_and_deletes_from_another_region_invalidate_the_cache(cluster, cl
     assert wait_cached(cluster, "item", read) is None
     for value in (1, 2):
         put(remote, table_name, 1, value)
-        wait_until(lambda value=value: read() == value, what="the other region's write")
+        wait_until(lambda value=value: read() == value, description="the other region's write")
         assert wait_cached(cluster, "item", read) == value
     remote.delete_item(TableName=table_name, Key={"h": {"S": "a"}, "r": {"N": "1"}})
-    wait_until(lambda: read() is None, what="the other region's delete")
+    wait_until(lambda: read() is None, description="the other region's delete")
 
 
 def test_a_table_restored_under_its_name_is_not_served_from_the_old_cache(home, cluster, client, table):

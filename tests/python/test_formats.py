@@ -92,7 +92,7 @@ def check_writable(cluster, found):
     assert item in client.scan(TableName="everything", IndexName="by-l", ConsistentRead=True)["Items"]
     in_index = key | {"g": item["g"]}
     is_indexed = lambda: in_index in client.scan(TableName="everything", IndexName="by-g")["Items"]
-    wait_until(is_indexed, what="the item in the global index")
+    wait_until(is_indexed, description="the item in the global index")
     streams = streams_client(cluster)
     (stream,) = streams.list_streams(TableName="everything")["Streams"]
     *earlier, last = plain([summary(record) for record in everything(streams, stream["StreamArn"])])
@@ -124,7 +124,7 @@ def test_regions_replicate_writes_left_unsent_by_an_earlier_release(tmp_path, ar
         regions.link(home, away)
         write(away, {"stays": 5})
         merged = found["merged"] | {"stays": 5}
-        wait_until(lambda: values(home) == values(away) == merged, what="the same items in both regions")
+        wait_until(lambda: values(home) == values(away) == merged, description="the same items in both regions")
         for region in (home, away):
             region.node.stop()
             checked(region.node)
@@ -164,7 +164,7 @@ class Client(threading.Thread):
         self.acknowledged.append([single | {"n": number}, left, right])
 
 
-def works_on(clients):
+def wait_for_progress(clients):
     """Waits until every client has made more progress, and asserts that none has failed."""
     before = [len(client.acknowledged) for client in clients]
 
@@ -173,7 +173,7 @@ def works_on(clients):
         assert not failures, failures
         return all(len(client.acknowledged) > count + 5 for client, count in zip(clients, before))
 
-    wait_until(have_progressed, what="progress of all clients")
+    wait_until(have_progressed, description="progress of all clients")
 
 
 def end_without_loss(cluster, clients):
@@ -212,19 +212,19 @@ def old_cluster(tmp_path, monkeypatch):
 def test_rolling_upgrade_under_load_fails_no_requests_and_loses_no_writes(old_cluster):
     nodes = old_cluster.nodes
     create_table(old_cluster.client(), TABLE)
-    wait_until(lambda: voters_everywhere(old_cluster), what="three voters of every partition")
+    wait_until(lambda: voters_everywhere(old_cluster), description="three voters of every partition")
     clients = [Client(old_cluster, f"client-{number}") for number in range(CLIENTS)]
     for client in clients:
         client.start()
     for node in nodes:
-        works_on(clients)
+        wait_for_progress(clients)
         assert [one.status()["format"] for one in nodes] == [2, 2, 2]
         node.stop()
-        works_on(clients)
+        wait_for_progress(clients)
         node.arguments = node.arguments[: -len(OLD_FORMAT)]
         node.start().wait_ready()
-    wait_until(lambda: [node.status()["format"] for node in nodes] == [6, 6, 6], what="the new format")
-    works_on(clients)
+    wait_until(lambda: [node.status()["format"] for node in nodes] == [6, 6, 6], description="the new format")
+    wait_for_progress(clients)
     end_without_loss(old_cluster, clients)
     check_old_release_refuses_data(nodes[-1])
 

@@ -89,7 +89,7 @@ def test_trigger_delivers_all_records_in_order_despite_node_crashes(nodes):
 
     write(0)
     wait_for(3)
-    victim = wait_until(leader, what="a leader")
+    victim = wait_until(leader, description="a leader")
     client = nodes.client(node=nodes.nodes.index(victim) - 1, attempts_max=20)  # A surviving node.
     victim.kill()
     wait_for(COUNT * len(KEYS))
@@ -145,8 +145,11 @@ def test_a_function_is_updated_and_deleted_under_load(nodes):
         assert list(dict.fromkeys(responses)) == [0, 1, 2, 3, "ResourceNotFoundException"], (
             "unexpected error or version order"
         )
-    invocation_counts = lambda: [metric(node, "functions_invocations_total", "loaded") for node in nodes.nodes]  # noqa: E731
-    wait_until(lambda: not any(invocation_counts()), what="the removal of the function's metrics")
+
+    def invocation_counts():
+        return [metric(node, "functions_invocations_total", "loaded") for node in nodes.nodes]
+
+    wait_until(lambda: not any(invocation_counts()), description="the removal of the function's metrics")
 
 
 def test_invocation_that_outlives_its_function_leaves_no_metrics(nodes):
@@ -155,15 +158,18 @@ def test_invocation_that_outlives_its_function_leaves_no_metrics(nodes):
         functions, "outliving", "import time\ndef handle(event, context):\n    time.sleep(event)\n    return event\n"
     )
     assert invoke(functions, "outliving", 0)[1] == 0
-    invocation_counts = lambda: [metric(node, "functions_invocations_total", "outliving") for node in nodes.nodes]  # noqa: E731
+
+    def invocation_counts():
+        return [metric(node, "functions_invocations_total", "outliving") for node in nodes.nodes]
+
     assert any(invocation_counts())
     with ThreadPoolExecutor(1) as pool:
         answer = pool.submit(invoke, functions, "outliving", 6)
         wait_until(lambda: nodes.metric("stator_functions_instances") > 0)
         functions.delete_function(FunctionName="outliving")
-        wait_until(lambda: not any(invocation_counts()), what="the removal of the function's metrics")
+        wait_until(lambda: not any(invocation_counts()), description="the removal of the function's metrics")
         assert answer.result()[1] == 6
-    wait_until(lambda: not any(invocation_counts()), what="the removal of the function's metrics")
+    wait_until(lambda: not any(invocation_counts()), description="the removal of the function's metrics")
 
 
 def test_deleting_a_function_revokes_its_credentials(nodes):
@@ -186,4 +192,4 @@ def test_deleting_a_function_revokes_its_credentials(nodes):
         except ClientError as error:
             return error.response["Error"]["Code"]
 
-    assert wait_until(refused, what="the revocation of the credentials") == "UnrecognizedClientException"
+    assert wait_until(refused, description="the revocation of the credentials") == "UnrecognizedClientException"

@@ -261,7 +261,7 @@ def client_of_tls_node(tmp_path):
         except EndpointConnectionError:
             return False
 
-    wait_until(is_ready, what="a node that serves HTTPS")
+    wait_until(is_ready, description="a node that serves HTTPS")
     yield client
     cluster.kill()
 
@@ -400,7 +400,7 @@ def test_async_invocation_results_are_sent_to_their_destinations(cluster, functi
             reported[item["id"]["S"]] = json.loads(item["record"]["S"])
         return len(reported) == len(sent)
 
-    wait_until(all_are_recorded, what="records of all events")
+    wait_until(all_are_recorded, description="records of all events")
     for request, by in sent.items():
         record = reported[request]
         assert record["requestContext"]["condition"] == ("Success" if by else "RetriesExhausted")
@@ -470,7 +470,7 @@ def test_accepted_async_events_survive_a_node_crash(dedicated_node, name):
         items = client.scan(TableName="records", ConsistentRead=True)["Items"]
         return {item["id"]["S"] for item in items}
 
-    wait_until(lambda: reported() == sent, seconds_max=60, what="records of all events")
+    wait_until(lambda: reported() == sent, seconds_max=60, description="records of all events")
 
 
 def test_failed_async_event_is_retried_twice_and_then_dead_lettered(dedicated_node, name):
@@ -492,7 +492,7 @@ def test_failed_async_event_is_retried_twice_and_then_dead_lettered(dedicated_no
     def dead_letter():
         return client.get_item(TableName="records", Key={"id": {"S": request}}, ConsistentRead=True).get("Item")
 
-    item = wait_until(dead_letter, seconds_max=60, what="a dead letter")
+    item = wait_until(dead_letter, seconds_max=60, description="a dead letter")
     assert json.loads(item["record"]["S"]) == "poison"
     assert f'stator_functions_errors_total{{function="{name}"}} 3' in cluster.nodes[0].metrics(), (
         "expected one attempt and two retries"
@@ -519,7 +519,7 @@ def test_function_code_is_available_on_other_nodes_after_a_crash(tmp_path, name)
             except ClientError:
                 return False
 
-        wait_until(answered, seconds_max=60, what="a response from another node")
+        wait_until(answered, seconds_max=60, description="a response from another node")
         reply = lambda_client(cluster, node=1).get_function(FunctionName=name)
         assert urllib.request.urlopen(reply["Code"]["Location"]).status == 200
     finally:

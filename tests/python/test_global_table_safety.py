@@ -10,7 +10,7 @@ import two_regions
 from cluster import REGION, wait_until
 from refusals import refused
 from region import Region
-from test_backup_commands import a_moment, stator, warnings
+from test_backup_commands import point_in_time, stator, warnings
 from test_backups import recover
 from test_global_tables import AWAY, create_replica, delete_replica, has, make_table, replicas
 
@@ -112,7 +112,7 @@ def test_documented_rollback_restores_items_in_all_regions(regions, table_name):
     recover(here, table_name)
     here.put_item(TableName=table_name, Item={"h": {"S": "wanted"}})
     stator(home.node, "backup", "create", table_name)
-    restore_time = a_moment().isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    restore_time = point_in_time().isoformat(timespec="milliseconds").replace("+00:00", "Z")
     there.delete_item(TableName=table_name, Key={"h": {"S": "wanted"}})
     there.put_item(TableName=table_name, Item={"h": {"S": "damage"}})
 
@@ -126,8 +126,10 @@ def test_documented_rollback_restores_items_in_all_regions(regions, table_name):
     for client in (here, there):
         assert has(client, table_name, "wanted") and not has(client, table_name, "damage")
     there.put_item(TableName=table_name, Item={"h": {"S": "later"}})
-    wait_until(lambda: has(here, table_name, "later"), what="replication")
-    wait_until(lambda: table_name not in warnings(home.node) + warnings(away.node), what="a status without warnings")
+    wait_until(lambda: has(here, table_name, "later"), description="replication")
+    wait_until(
+        lambda: table_name not in warnings(home.node) + warnings(away.node), description="a status without warnings"
+    )
 
 
 def test_status_warns_about_table_restored_in_only_one_region(regions, table_name):
@@ -139,16 +141,18 @@ def test_status_warns_about_table_restored_in_only_one_region(regions, table_nam
     drop(here, table_name)
     stator(home.node, "restore", table_name)
     split = f"table {table_name} is not replicated with the table of the same name in region {AWAY}"
-    wait_until(lambda: split in warnings(home.node), what="the warning about the split")
-    wait_until(lambda: split in home.node.log.read_text(), what="the warning in the log")
+    wait_until(lambda: split in warnings(home.node), description="the warning about the split")
+    wait_until(lambda: split in home.node.log.read_text(), description="the warning in the log")
 
     create_replica(here, table_name)
-    wait_until(lambda: "could not create a replica" in home.node.log.read_text(), what="a failed replica in the log")
+    wait_until(
+        lambda: "could not create a replica" in home.node.log.read_text(), description="a failed replica in the log"
+    )
 
     remove_replica(here, table_name)
     drop(away.cluster.client(), table_name)
     replicate(here, table_name)
-    wait_until(lambda: table_name not in warnings(home.node), what="a status without warnings")
+    wait_until(lambda: table_name not in warnings(home.node), description="a status without warnings")
 
 
 @pytest.mark.slow

@@ -140,7 +140,7 @@ def global_table(regions, table_name):
     home.put_item(TableName=table_name, Item={"h": {"S": "before"}})
     reply = create_replica(home, table_name)["TableDescription"]
     assert (reply["TableStatus"], reply["Replicas"]) == ("UPDATING", [])
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "ACTIVE"}, what="an active replica")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "ACTIVE"}, description="an active replica")
     return table_name
 
 
@@ -169,7 +169,7 @@ def test_replica_is_created_replicates_writes_and_is_deleted(linked, regions, gl
     assert there["StreamSpecification"]["StreamViewType"] == "NEW_AND_OLD_IMAGES"
     assert has(away, global_table, "before")
     away.put_item(TableName=global_table, Item={"h": {"S": "after"}})
-    wait_until(lambda: has(home, global_table, "after"), what="the write from the other region")
+    wait_until(lambda: has(home, global_table, "after"), description="the write from the other region")
     assert [record["Keys"]["h"]["S"] for record in records(linked[1], there)] == ["after"], (
         "items copied at replica creation must not appear in the stream"
     )
@@ -182,7 +182,7 @@ def test_replica_is_created_replicates_writes_and_is_deleted(linked, regions, gl
     assert {replica["RegionName"] for replica in scaling["Replicas"]} == {REGION, AWAY}
 
     delete_replica(home, global_table)
-    wait_until(lambda: replicas(home, global_table) is None, what="a table in one region")
+    wait_until(lambda: replicas(home, global_table) is None, description="a table in one region")
     with refused("ResourceNotFoundException"):
         away.describe_table(TableName=global_table)
     assert has(home, global_table, "after")
@@ -191,12 +191,12 @@ def test_replica_is_created_replicates_writes_and_is_deleted(linked, regions, gl
 def test_table_settings_replicate_from_either_region(regions, global_table):
     home, away = regions
 
-    def wait_for_table(client, predicate, what):
+    def wait_for_table(client, predicate, description):
         def is_ready():
             table = client.describe_table(TableName=global_table)["Table"]
             return table["TableStatus"] == "ACTIVE" and predicate(table)
 
-        wait_until(is_ready, 60, what)
+        wait_until(is_ready, 60, description)
 
     index = {
         "IndexName": "by-kind",
@@ -222,7 +222,7 @@ def test_table_settings_replicate_from_either_region(regions, global_table):
         "ExpressionAttributeValues": {":kind": {"S": "fruit"}},
     }
     for client in regions:
-        wait_until(lambda client=client: client.query(**query)["Count"] == 1, what="the item in the index")
+        wait_until(lambda client=client: client.query(**query)["Count"] == 1, description="the item in the index")
 
     expiry = {"Enabled": True, "AttributeName": "expires"}
     away.update_time_to_live(TableName=global_table, TimeToLiveSpecification=expiry)
@@ -231,7 +231,7 @@ def test_table_settings_replicate_from_either_region(regions, global_table):
             home.describe_time_to_live(TableName=global_table)["TimeToLiveDescription"]
             == {"TimeToLiveStatus": "ENABLED", "AttributeName": "expires"}
         ),
-        what="time to live",
+        description="time to live",
     )
     wait_for_table(away, lambda table: True, "a table that can be changed")
     units = {"ReadCapacityUnits": 3, "WriteCapacityUnits": 4}
@@ -275,7 +275,7 @@ def test_disassociated_replica_becomes_standalone_table_with_its_items(regions, 
     away.update_table(TableName=global_table, DisassociationProtectionEnabled=False)
     away.put_item(TableName=global_table, Item={"h": {"S": "last"}})
     disassociate()
-    wait_until(lambda: replicas(away, global_table) is None, what="a standalone table")
+    wait_until(lambda: replicas(away, global_table) is None, description="a standalone table")
     assert away.describe_table(TableName=global_table)["Table"]["TableStatus"] == "ACTIVE"
     assert has(home, global_table, "last") and has(away, global_table, "before")
     wait_until(lambda: replicas(home, global_table) is None, 60, "a table in one region")
@@ -291,7 +291,7 @@ def test_replica_can_override_read_capacity(regions, table_name):
     home.update_table(TableName=table_name, BillingMode="PROVISIONED", ProvisionedThroughput=units)
     home.get_waiter("table_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
     create_replica(home, table_name, ProvisionedThroughputOverride={"ReadCapacityUnits": 9})
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "ACTIVE"}, what="an active replica")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "ACTIVE"}, description="an active replica")
     (replica,) = home.describe_table(TableName=table_name)["Table"]["Replicas"]
     assert replica["ProvisionedThroughputOverride"] == {"ReadCapacityUnits": 9}
 
@@ -299,7 +299,7 @@ def test_replica_can_override_read_capacity(regions, table_name):
         throughput = away.describe_table(TableName=table_name)["Table"]["ProvisionedThroughput"]
         return throughput["ReadCapacityUnits"], throughput["WriteCapacityUnits"]
 
-    wait_until(lambda: capacity() == (9, 4), what="the overridden read capacity")
+    wait_until(lambda: capacity() == (9, 4), description="the overridden read capacity")
 
 
 def test_write_auto_scaling_settings_replicate_to_all_regions(linked, regions, table_name):
@@ -327,7 +327,7 @@ def test_write_auto_scaling_settings_replicate_to_all_regions(linked, regions, t
     for target, maximum in ((writes, 10), (index_writes, 20), (reads, 30)):
         here.register_scalable_target(**target, MinCapacity=5, MaxCapacity=maximum)
     create_replica(home, table_name)
-    wait_until(lambda: maxima(there) == [10, 20], what="the targets for writes")
+    wait_until(lambda: maxima(there) == [10, 20], description="the targets for writes")
     tracking = {
         "TargetValue": 60,
         "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"},
@@ -338,12 +338,12 @@ def test_write_auto_scaling_settings_replicate_to_all_regions(linked, regions, t
         PolicyType="TargetTrackingScaling",
         TargetTrackingScalingPolicyConfiguration=tracking,
     )
-    wait_until(lambda: here.describe_scaling_policies(**writes)["ScalingPolicies"], what="the policy")
+    wait_until(lambda: here.describe_scaling_policies(**writes)["ScalingPolicies"], description="the policy")
     there.deregister_scalable_target(**index_writes)
-    wait_until(lambda: maxima(here) == [10, 30], what="the target to be deregistered")
+    wait_until(lambda: maxima(here) == [10, 30], description="the target to be deregistered")
     here.delete_scaling_policy(**writes, PolicyName="sixty")
     wait_until(
-        lambda: not there.describe_scaling_policies(**writes)["ScalingPolicies"], what="the policy to be deleted"
+        lambda: not there.describe_scaling_policies(**writes)["ScalingPolicies"], description="the policy to be deleted"
     )
 
 
@@ -377,7 +377,7 @@ def test_bench_measures_replication_latency(linked, tmp_path):
 def test_create_replica_fails_if_target_region_has_table_of_same_name(regions, global_table):
     home, away = regions
     delete_replica(home, global_table)
-    wait_until(lambda: replicas(home, global_table) is None, what="a table in one region")
+    wait_until(lambda: replicas(home, global_table) is None, description="a table in one region")
     away.create_table(
         TableName=global_table,
         KeySchema=[{"AttributeName": "other", "KeyType": "HASH"}],
@@ -385,11 +385,11 @@ def test_create_replica_fails_if_target_region_has_table_of_same_name(regions, g
         BillingMode="PAY_PER_REQUEST",
     )
     create_replica(home, global_table)
-    wait_until(lambda: replicas(home, global_table) == {AWAY: "CREATION_FAILED"}, what="a replica that failed")
+    wait_until(lambda: replicas(home, global_table) == {AWAY: "CREATION_FAILED"}, description="a replica that failed")
     (replica,) = home.describe_table(TableName=global_table)["Table"]["Replicas"]
     assert "already existed as tables" in replica["ReplicaStatusDescription"]
     delete_replica(home, global_table)
-    wait_until(lambda: replicas(home, global_table) is None, what="the failed replica to be removed")
+    wait_until(lambda: replicas(home, global_table) is None, description="the failed replica to be removed")
     assert away.describe_table(TableName=global_table)["Table"]["KeySchema"][0]["AttributeName"] == "other"
 
 
@@ -398,7 +398,7 @@ def test_replica_changes_complete_after_unreachable_region_restarts(linked, regi
     make_table(home, table_name)
     node.kill()
     create_replica(home, table_name)
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "CREATING"}, what="a replica in state CREATING")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "CREATING"}, description="a replica in state CREATING")
     home.put_item(TableName=table_name, Item={"h": {"S": "meanwhile"}})
     with refused("ResourceInUseException", "The resource which you are attempting to change is in use."):
         home.delete_table(TableName=table_name)
@@ -414,9 +414,9 @@ def test_replica_changes_complete_after_unreachable_region_restarts(linked, regi
         (region,) = linked[0].nodes[0].ask("regions", "list")["regions"]
         return region["tables"] >= 1 and region["waiting_changes"] >= 3 and region["lag_ms"] > 2_000
 
-    wait_until(lag, what="the backlog and lag to be reported")
+    wait_until(lag, description="the backlog and lag to be reported")
     delete_replica(home, table_name)
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "DELETING"}, what="a replica in state DELETING")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "DELETING"}, description="a replica in state DELETING")
     node.start().wait_ready()
     wait_until(lambda: replicas(home, table_name) is None, 60, "a table in one region")
 
@@ -437,7 +437,7 @@ def test_conflicts_command_lists_same_conflicts_on_every_node(tmp_path):
         home.link(away)
         make_table(here, "both")
         create_replica(here, "both")
-        wait_until(lambda: replicas(here, "both") == {AWAY: "ACTIVE"}, what="an active replica")
+        wait_until(lambda: replicas(here, "both") == {AWAY: "ACTIVE"}, description="an active replica")
         home.cluster.kill()
         for item in items:
             there.put_item(TableName="both", Item=item)
@@ -447,7 +447,7 @@ def test_conflicts_command_lists_same_conflicts_on_every_node(tmp_path):
             here.put_item(TableName="both", Item={"h": item["h"]})
         clusters.start(away.cluster)
         first, second = home.cluster.nodes
-        wait_until(lambda: len(conflicts(first)) == 3, what="three conflicts")
+        wait_until(lambda: len(conflicts(first)) == 3, description="three conflicts")
         assert conflicts(first) == conflicts(second) and conflicts(away.node) == []
         assert [(one["lost"]["region"], one["winner"]["region"]) for one in conflicts(first)] == [(AWAY, REGION)] * 3
         assert "item" not in conflicts(first)[0]["lost"]

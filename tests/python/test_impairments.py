@@ -33,10 +33,12 @@ def third_is_impaired(cluster, reason):
 def test_node_with_stalled_disk_transfers_leadership_and_forwards_writes(three_node_cluster):
     disk = Disk(three_node_cluster.nodes[2])
     form(three_node_cluster, 3)
-    wait_until(lambda: three_node_cluster.nodes[0].status()["nodes"][2]["leaders"], what="a leader on the third node")
+    wait_until(
+        lambda: three_node_cluster.nodes[0].status()["nodes"][2]["leaders"], description="a leader on the third node"
+    )
     disk.stall(600)
     write_through(three_node_cluster, [0])
-    wait_until(lambda: third_is_impaired(three_node_cluster, "disk_stalled"), what="a leadership transfer")
+    wait_until(lambda: third_is_impaired(three_node_cluster, "disk_stalled"), description="a leadership transfer")
     write_through(three_node_cluster, [0, 1, 2])
     assert 'stator_cluster_impaired{reason="disk_stalled"} 1' in three_node_cluster.nodes[2].metrics()
 
@@ -48,13 +50,13 @@ def test_node_accepts_writes_with_wrong_clock_and_only_deletes_with_full_disk(th
         third.stop()
         set_clock(third, offset)
         third.start().wait_ready()
-        wait_until(lambda: third_is_impaired(three_node_cluster, "clock_wrong"), what="a wrong clock")
+        wait_until(lambda: third_is_impaired(three_node_cluster, "clock_wrong"), description="a wrong clock")
         write_through(three_node_cluster, [0, 1, 2])
 
     third.stop()
     third.arguments += ["--disk-reserve", "1000000GiB"]
     third.start()
-    wait_until(lambda: third_is_impaired(three_node_cluster, "disk_full") and third.status(), what="a full disk")
+    wait_until(lambda: third_is_impaired(three_node_cluster, "disk_full") and third.status(), description="a full disk")
     with pytest.raises(ClientError, match="ThrottlingException.*The disk of node 3 is nearly full"):
         write_through(three_node_cluster, [2])
     three_node_cluster.client(node=2).delete_item(TableName=TABLE, Key=KEY)

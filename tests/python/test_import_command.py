@@ -98,7 +98,7 @@ def test_killed_import_resumes_from_checkpoint(spawn_import, run, client, table,
     arguments = ["1.csv", "2.csv", "--table", table, "--header", "h,r"]
     process = spawn_import(*arguments)
     checkpoints = tmp_path / ".state" / "stator" / "imports"
-    wait_until(lambda: any(not path.suffix for path in checkpoints.glob("*")), what="a checkpoint")
+    wait_until(lambda: any(not path.suffix for path in checkpoints.glob("*")), description="a checkpoint")
     process.kill()
     process.communicate()
     client.delete_item(TableName=table, Key={"h": {"S": "first"}, "r": {"N": "1"}})
@@ -112,7 +112,7 @@ def test_import_fails_if_table_is_recreated(spawn_import, client, table, tmp_pat
     # The errors fill the pipe, so the program waits until this test reads them.
     (tmp_path / "1.csv").write_text("first,1\n" + "short\n" * 5_000)
     process = spawn_import("1.csv", "--table", table, "--header", "h,r")
-    wait_until(lambda: items(client, table), what="the item")
+    wait_until(lambda: items(client, table), description="the item")
     client.delete_table(TableName=table)
     client.get_waiter("table_not_exists").wait(TableName=table, WaiterConfig={"Delay": 1})
     create_table(client, table)

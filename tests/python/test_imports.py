@@ -434,7 +434,7 @@ def test_bulk_put_stops_on_cancellation_or_table_deletion(client, bucket, table_
     source = bucket({"in/1": line("a"), "in/2": line("b")})
     with s3_proxy.fault("error", path=f"/{source}/in/2") as fault:
         started = start_puts(client, table_name, source)
-        wait_until(lambda: fault.hits and keys(client, table_name), what="the first item")
+        wait_until(lambda: fault.hits and keys(client, table_name), description="the first item")
         assert (
             error_code(client.start_bulk_put_items, **bulk_put_request(table_name, source)) == "ResourceInUseException"
         )
@@ -476,7 +476,7 @@ def test_import_and_bulk_put_resume_mid_object_with_exact_counts_after_failover(
     imported, put = start_import(client, table_name, sources[0]), start_puts(client, f"{table_name}-puts", sources[1])
     import_when(client, imported, lambda description: description["ProcessedItemCount"] > 0)
     puts_when(client, put, lambda description: description["ProcessedItemCount"] > 0)
-    leader = wait_until(lambda: catalog_leader(cluster), what="a leader of the catalog")
+    leader = wait_until(lambda: catalog_leader(cluster), description="a leader of the catalog")
     client = cluster.client(node=cluster.nodes.index(leader) - 1, attempts_max=10)
     leader.kill()
     s3_proxy.heal()

@@ -141,7 +141,9 @@ def test_index_reflects_puts_updates_and_deletes(client, indexed):
         table = client.describe_table(TableName=indexed)["Table"]
         return {description["IndexName"]: description["ItemCount"] for description in table["GlobalSecondaryIndexes"]}
 
-    wait_until(lambda: counts() == {"by-city": 1, "by-grade": 0, "by-both": 0}, what="the item counts of the indexes")
+    wait_until(
+        lambda: counts() == {"by-city": 1, "by-grade": 0, "by-both": 0}, description="the item counts of the indexes"
+    )
     found = client.execute_statement(Statement=f'SELECT h FROM "{indexed}"."by-city" WHERE city = \'Paris\'')
     assert found["Items"] == [{"h": {"S": "a"}}]
 
@@ -308,7 +310,7 @@ def test_contributor_insights_are_configured_per_index(client, indexed):
             TableName=indexed, IndexName=name, ContributorInsightsAction="ENABLE", ContributorInsightsMode=mode
         )
         assert (reply["IndexName"], reply["ContributorInsightsStatus"]) == (name, "ENABLING")
-    wait_until(lambda: status(IndexName="by-both") == "ENABLED", what="insights of the index")
+    wait_until(lambda: status(IndexName="by-both") == "ENABLED", description="insights of the index")
     assert (status(), status(IndexName="by-grade")) == ("DISABLED", "DISABLED")
     assert listed() == [("by-both", "ACCESSED_AND_THROTTLED_KEYS"), ("by-city", "THROTTLED_KEYS")]
     rules = client.describe_contributor_insights(TableName=indexed, IndexName="by-both")["ContributorInsightsRuleList"]

@@ -110,7 +110,7 @@ def test_only_stream_with_images_reaches_quota_and_status_names_it(tmp_path):
         assert cluster.metric("stator_streams_quota_bytes") == 4 * MIB
 
         client.delete_table(TableName="images")
-        wait_until(lambda: node.ask("status")["streams"]["deleted_tables_bytes"] >= 4 * MIB, what="the deletion")
+        wait_until(lambda: node.ask("status")["streams"]["deleted_tables_bytes"] >= 4 * MIB, description="the deletion")
         assert "of it for deleted tables" in stator(node, "status")
     finally:
         cluster.kill()
@@ -126,13 +126,13 @@ def test_excess_streams_of_deleted_tables_are_evicted_empty_ones_first(tmp_path)
             if has_record:
                 client.put_item(TableName=table, Item=KEYS[0])
             client.delete_table(TableName=table)
-            wait_until(lambda: not client.list_tables()["TableNames"], what="the deletion")
+            wait_until(lambda: not client.list_tables()["TableNames"], description="the deletion")
 
         def wait_for_streams(*tables):
             def listed():
                 return {stream["TableName"] for stream in streams.list_streams()["Streams"]}
 
-            wait_until(lambda: listed() == set(tables), what=f"only the streams of {tables}")
+            wait_until(lambda: listed() == set(tables), description=f"only the streams of {tables}")
             return cluster.metric("stator_streams_deleted_tables_evicted_total")
 
         for table in ["oldest", "empty", "newer"]:
@@ -183,6 +183,8 @@ def test_transaction_on_item_with_largest_encoding_finishes_and_releases_locks(t
         # The commit decision is made in the first table, so the large items are written after the commit.
         updates = [increment("first", KEYS[0]), *(increment("indexed", key) for key in keys)]
         client.transact_write_items(TransactItems=[{"Update": update} for update in updates])
-        assert wait_until(lambda: increment_if_unlocked(keys[0]), what="the release of the locks") == {"n": {"N": "2"}}
+        assert wait_until(lambda: increment_if_unlocked(keys[0]), description="the release of the locks") == {
+            "n": {"N": "2"}
+        }
     finally:
         cluster.kill()

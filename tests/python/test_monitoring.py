@@ -56,7 +56,9 @@ def test_node_exports_every_referenced_metric(tmp_path):
     try:
         clusters.start(away.cluster)
         home.link(away)
-        clusters.wait_until(lambda: "stator_regions_up{" in home.node.metrics(), what="the first check of the region")
+        clusters.wait_until(
+            lambda: "stator_regions_up{" in home.node.metrics(), description="the first check of the region"
+        )
         # Some metrics have no series until an error has occurred.
         client, (node,) = cluster.client(), cluster.nodes
         with pytest.raises(ClientError):
@@ -72,9 +74,9 @@ def test_node_exports_every_referenced_metric(tmp_path):
         client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
         stator(node, "backup", "schedule", "orders")
         for series in ('stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'):
-            clusters.wait_until(lambda: series in node.metrics(), what=series)
+            clusters.wait_until(lambda: series in node.metrics(), description=series)
         clusters.wait_until(
-            lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), what="the first anti-entropy pass"
+            lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), description="the first anti-entropy pass"
         )
         exported = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
     finally:

@@ -63,7 +63,7 @@ def test_terraform_call_sequence_manages_replica_through_one_endpoint(clients, t
     )
     arn = wait_active(home, table_name)["TableArn"].replace(HOME, AWAY)
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
-    wait_until(lambda: replicas(home, table_name)[1] == {AWAY: "ACTIVE"}, what="an active replica")
+    wait_until(lambda: replicas(home, table_name)[1] == {AWAY: "ACTIVE"}, description="an active replica")
 
     off = {"PointInTimeRecoveryEnabled": False}
     away.update_continuous_backups(TableName=table_name, PointInTimeRecoverySpecification=off)
@@ -81,7 +81,7 @@ def test_terraform_call_sequence_manages_replica_through_one_endpoint(clients, t
     assert seen[1]["table"]["TableArn"] == arn
 
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Delete": {"RegionName": AWAY}}])
-    wait_until(lambda: replicas(home, table_name)[1] == {}, what="a table in one region")
+    wait_until(lambda: replicas(home, table_name)[1] == {}, description="a table in one region")
     with refused("ResourceNotFoundException"):
         away.describe_table(TableName=table_name)
     home.update_table(TableName=table_name, DeletionProtectionEnabled=False)
@@ -95,9 +95,9 @@ def test_cdk_call_sequence_manages_replica_through_one_endpoint(clients, table_n
     home.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(home, table_name)
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
-    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {AWAY: "ACTIVE"}), what="an active replica")
+    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {AWAY: "ACTIVE"}), description="an active replica")
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Delete": {"RegionName": AWAY}}])
-    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {}), what="a table in one region")
+    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {}), description="a table in one region")
 
 
 def test_item_requests_are_served_by_receiving_region(clients, table_name):

@@ -1,6 +1,7 @@
 """Fast checks of packaging/ and deploy/. `make test-packages` runs the full tests."""
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -45,14 +46,14 @@ def test_deployment_files_reference_current_version(file):
     assert set(re.findall(r"stator[:_](\d+\.\d+\.\d+)", (ROOT / file).read_text())) == {VERSION}
 
 
-def test_packaging_small_binary_produces_installable_packages(tmp_path):
+@pytest.mark.parametrize("url", ["", "https://git.example.com/stator"])
+def test_packaging_small_binary_produces_installable_packages(tmp_path, url):
     binary, dist = tmp_path / "small", tmp_path / "dist"
     output("g++", "-x", "c++", "-o", binary, "-", input=SMALL_PROGRAM.replace("VERSION", VERSION))
     dist.mkdir()
     (dist / "stator-0.0.1-py3-none-any.whl").touch()
-    output(
-        sys.executable, ROOT / "packaging/build.py", "packages", "--binary", binary, "--out", dist, "--compression", "1"
-    )
+    build = [ROOT / "packaging/build.py", "packages", "--binary", binary, "--out", dist, "--compression", "1"]
+    output(sys.executable, *build, env=os.environ | {"STATOR_REPOSITORY_URL": url and f"{url}/"})
     assert output("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == 5
 
     (wheel,), (deb,), (npm,), (sbom,) = (list(dist.glob(kind)) for kind in ("*.whl", "*.deb", "*.tgz", "*.cdx.json"))
@@ -64,6 +65,14 @@ def test_packaging_small_binary_produces_installable_packages(tmp_path):
         assert output(tmp_path / installed) == f"stator {VERSION} (small)\n"
     assert "libstdc++6 (>= 12)" in output("dpkg-deb", "--field", deb, "Depends")
     assert int(re.search(r"manylinux_2_(\d+)", wheel.name)[1]) >= 35
+
+    # The packages name a home page only if the builder sets one.
+    assert output("dpkg-deb", "--field", deb, "Homepage").strip() == url
+    maintainer = output("dpkg-deb", "--field", deb, "Maintainer").strip()
+    assert maintainer == "The Stator authors" + (url and f" <{url}/issues>")
+    metadata = (tmp_path / f"pip/stator-{VERSION}.dist-info/METADATA").read_text()
+    assert re.findall(r"^Home-page: (.*)", metadata, re.MULTILINE) == ([url] if url else [])
+    assert json.loads((tmp_path / "package/package.json").read_text()).get("homepage") == (url or None)
 
     crates = {component["name"] for component in json.loads(sbom.read_text())["components"]}
     assert {"openraft", "librocksdb-sys", "ring"} <= crates and not {"proptest", "bindgen", "serde_derive"} & crates

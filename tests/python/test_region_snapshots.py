@@ -60,7 +60,9 @@ def test_region_rolled_back_before_replica_creation_degrades_status_until_replic
     wait_until(lambda: problem in warnings(home.node), 60, "the warning about an idle table")
     assert fix in stator(home.node, "status", exits=DEGRADED) and problem in home.node.log.read_text()
     assert home.cluster.metric("stator_regions_failing_replicas") == 1
-    wait_until(lambda: fix in home.run("verify", TABLE, "--timeout", "2s"), what="the fix in the error of verify")
+    wait_until(
+        lambda: fix in home.run("verify", TABLE, "--timeout", "2s"), description="the fix in the error of verify"
+    )
 
     put(home, "after")
     drop(there, TABLE)
@@ -80,7 +82,7 @@ def test_copy_of_running_region_is_rejected_by_linked_region(start, tmp_path):
     copy = start("copy", REGION)
     put(copy, "of the copy")
 
-    wait_until(lambda: "stator clone" in warnings(copy.node), what="the reason in the status of the copy")
+    wait_until(lambda: "stator clone" in warnings(copy.node), description="the reason in the status of the copy")
     assert "stator clone" in copy.node.log.read_text() and "may be a copy" in away.node.log.read_text()
     assert away.cluster.metric("stator_transport_refused_region_calls_total") > 0
 
@@ -89,6 +91,6 @@ def test_copy_of_running_region_is_rejected_by_linked_region(start, tmp_path):
     assert copy.linked() == {AWAY: False}
     home.node.start().wait_ready()
     put(home, "of the original")
-    wait_until(lambda: has(there, TABLE, "of the original"), what="the write of the original")
+    wait_until(lambda: has(there, TABLE, "of the original"), description="the write of the original")
     assert not has(there, TABLE, "of the copy")
     assert away.node.ask("regions", "list")["regions"][0]["addresses"] == [home.address]

@@ -38,12 +38,12 @@ def test_two_regions_link_survive_restart_and_unlink(region):
     assert remote["addresses"] == [eu.address] and abs(remote["clock_ahead_ms"]) < 1_000
     assert re.search(r"^eu-west-1 +[0-9a-f]{8} +answers in [0-9.]+ ms", us.run("list"), re.MULTILINE)
     assert eu.link(us) == "linked with us-east-1", "linking again must succeed"
-    wait_until(lambda: us.cluster.metric('stator_regions_up{region="eu-west-1"}') == 1, what="the metric")
+    wait_until(lambda: us.cluster.metric('stator_regions_up{region="eu-west-1"}') == 1, description="the metric")
 
     # Links survive restarts.
     us.node.stop()
     eu.wait_for_links(us_east_1=False)
-    wait_until(lambda: "the region cannot be reached" in eu.node.log.read_text(), what="the warning")
+    wait_until(lambda: "the region cannot be reached" in eu.node.log.read_text(), description="the warning")
     for one in (eu, us):
         one.node.kill()
         clusters.start(one.cluster)
@@ -77,7 +77,7 @@ def test_three_regions_form_full_mesh(region):
     assert "it does not answer" in us.run("remove", "ap-south-1")
     us.wait_for_links(eu_west_1=True)
     clusters.start(ap.cluster)
-    wait_until(lambda: "it has removed the link" in ap.run("list"), what="the reason")
+    wait_until(lambda: "it has removed the link" in ap.run("list"), description="the reason")
     ap.run("remove", "us-east-1")
     assert ap.linked() == {}
 
@@ -96,7 +96,8 @@ def test_regions_add_explains_why_link_is_rejected(region):
 
     used, expired = us.secret(), us.secret("--expires", "1s")
     wait_until(
-        lambda: "not (or no longer) valid" in other.run("add", us.address, secret=expired), what="the secret to expire"
+        lambda: "not (or no longer) valid" in other.run("add", us.address, secret=expired),
+        description="the secret to expire",
     )
     assert "linked with" in eu.run("add", us.address, secret=used)
     assert "not (or no longer) valid" in other.run("add", us.address, secret=used)

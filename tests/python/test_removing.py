@@ -8,7 +8,7 @@ import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
 from test_check import checked
-from test_formats import TABLE, Client, all_nodes_by_one_name, end_without_loss, works_on
+from test_formats import TABLE, Client, all_nodes_by_one_name, end_without_loss, wait_for_progress
 from test_three_nodes import voters_everywhere
 
 KEY = {"h": {"S": "kept"}, "r": {"N": "1"}}
@@ -64,13 +64,13 @@ def test_removing_two_of_five_nodes_under_load_loses_no_writes(five_nodes, monke
     clients = [Client(five_nodes, f"client-{number}") for number in range(2)]
     for client in clients:
         client.start()
-    works_on(clients)
+    wait_for_progress(clients)
     run(first, "nodes", "remove", 2, "--no-wait")
     assert "node 3 is removed" in run(first, "nodes", "remove", 3)
     for node in five_nodes.nodes[1:3]:
         assert node.process.wait(60) == 0, "a removed node must exit with 0 so that it is not restarted"
         assert "all events are sealed" in run(node, "audit", "verify")
-    works_on(clients)
+    wait_for_progress(clients)
     end_without_loss(five_nodes, clients)
 
     five_nodes.nodes[4].kill()
@@ -85,12 +85,14 @@ def test_recover_restores_cluster_from_single_surviving_node(five_nodes):
     survivor = five_nodes.nodes[0]
     five_nodes.client().put_item(TableName=TABLE, Item=KEY)
     lags = lambda: [replica["lag"] for one in survivor.status()["partitions"] for replica in one["replicas"]]
-    wait_until(lambda: set(lags()) == {0}, what="the item on all nodes")
+    wait_until(lambda: set(lags()) == {0}, description="the item on all nodes")
     assert "nothing to recover" in run(survivor, "recover", "--lost", "2,3", status=1)
     five_nodes.kill()
     survivor.start()
     command = [clusters.binary(), "recover", "--data", survivor.data]
-    plan = wait_until(lambda: subprocess.run(command, capture_output=True, text=True).stdout, what="a recovery plan")
+    plan = wait_until(
+        lambda: subprocess.run(command, capture_output=True, text=True).stdout, description="a recovery plan"
+    )
     assert "without nodes 2 and 3" in plan and f"table {TABLE}: " in plan and "--lost 2,3" in plan, plan
     assert "no answer from nodes 2 and 3" in run(survivor, "recover", "--lost", "2", status=1)
 

@@ -70,7 +70,7 @@ def probe(node, path):
         return None, ""
 
 
-def says(node, status, words):
+def wait_for_verdict(node, status, words):
     """Waits until `stator status` exits with `status` and has `words` in its first line. Returns its output."""
 
     def matching_output():
@@ -107,21 +107,22 @@ def test_status_and_probes_report_quorum_loss_and_recovery(three_node_cluster):
     first, second, third = three_node_cluster.nodes
     client, item = three_node_cluster.client(attempts_max=1), {"TableName": "orders", "Item": {"pk": {"S": "a"}}}
     create_table(client, "orders", StreamSpecification=STREAM)
-    assert "EPOCH" not in says(first, 0, "HEALTHY: all 3 nodes")
+    assert "EPOCH" not in wait_for_verdict(first, 0, "HEALTHY: all 3 nodes")
     assert "EPOCH" in remote(first, "status", "--partitions").stdout
     assert "partitions" not in first.ask("status")
 
     client.put_item(**item)
     third.stop()
     assert not re.search("WARN|ERROR", third.log.read_text().split("stopping")[-1])
-    assert "start it again" in says(first, DEGRADED, "does not answer")
+    assert "start it again" in wait_for_verdict(first, DEGRADED, "does not answer")
     assert probe(first, "/readyz") == (200, "ready\n")
 
     second.kill()
     missing = "no majority: nodes 2 and 3 do not answer"
-    assert "table orders, the catalog" in says(first, UNAVAILABLE, missing)
+    assert "table orders, the catalog" in wait_for_verdict(first, UNAVAILABLE, missing)
     wait_until(
-        lambda: probe(first, "/readyz") == (503, f"not ready: {missing}\n"), what="/readyz to report the lost quorum"
+        lambda: probe(first, "/readyz") == (503, f"not ready: {missing}\n"),
+        description="/readyz to report the lost quorum",
     )
     assert "\nstator_node_ready 0" in first.metrics()
     with ThreadPoolExecutor(9) as pool:
@@ -132,17 +133,17 @@ def test_status_and_probes_report_quorum_loss_and_recovery(three_node_cluster):
 
     first.kill()
     first.start()
-    wait_until(lambda: probe(first, "/healthz")[0] == 200, what="/healthz to return 200")
+    wait_until(lambda: probe(first, "/healthz")[0] == 200, description="/healthz to return 200")
     status, reason = probe(first, "/readyz")
     assert status == 503 and missing in reason and "\nstator_node_ready 0" in first.metrics()
-    assert "stator recover" in says(first, UNAVAILABLE, missing)
-    assert "node 2 was at 127.0.0.1:" in wait_until(lambda: first.ask("status"), what="the socket")["summary"]
+    assert "stator recover" in wait_for_verdict(first, UNAVAILABLE, missing)
+    assert "node 2 was at 127.0.0.1:" in wait_until(lambda: first.ask("status"), description="the socket")["summary"]
     with pytest.raises(ClientError, match=missing):
         client.get_item(TableName="orders", Key=item["Item"])
 
     second.start()
     third.start()
-    says(first, 0, "HEALTHY")
+    wait_for_verdict(first, 0, "HEALTHY")
     three_node_cluster.client().put_item(**item)
     assert first.status()["node_id"] == 1
     assert not [node.log for node in three_node_cluster.nodes if "ERROR" in node.log.read_text()]
@@ -153,10 +154,10 @@ def test_status_names_failing_function_and_function_credentials_cannot_administe
     create_function(single_node, "bad")
     source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
     mapping = functions.create_event_source_mapping(FunctionName="bad", **source)["UUID"]
-    output = says(node, DEGRADED, f"function bad fails on table {stream_table['TableName']}")
+    output = wait_for_verdict(node, DEGRADED, f"function bad fails on table {stream_table['TableName']}")
     assert f"`stator logs bad --endpoint {node.endpoint}`" in output
     assert single_node.metric('stator_triggers_failing{function="bad"}') == 1
-    wait_until(lambda: "no records, please" in remote(node, "logs", "bad").stdout, what="the function's log")
+    wait_until(lambda: "no records, please" in remote(node, "logs", "bad").stdout, description="the function's log")
 
     session = json.load(functions.invoke(FunctionName="bad", Payload=b"{}")["Payload"])
     for words in (["status"], ["logs", "bad"], ["nodes", "remove", 1], ["tail", stream_table["TableName"]]):
@@ -164,17 +165,17 @@ def test_status_names_failing_function_and_function_credentials_cannot_administe
     functions.delete_function(FunctionName="bad")
     assert f"--uuid {mapping}" in remote(node, "status").stdout
     functions.delete_event_source_mapping(UUID=mapping)
-    says(node, 0, "HEALTHY")
+    wait_for_verdict(node, 0, "HEALTHY")
 
 
 def test_status_is_healthy_after_function_fix_without_new_write(single_node, stream_table):
     (node,), functions = single_node.nodes, lambda_client(single_node)
-    create_function(single_node, "mended")
+    create_function(single_node, "fixed")
     source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
-    mapping = functions.create_event_source_mapping(FunctionName="mended", **source)["UUID"]
-    says(node, DEGRADED, "function mended fails")
-    functions.update_function_code(FunctionName="mended", ZipFile=zipped(app="def handle(event, context): pass"))
-    says(node, 0, "HEALTHY")
+    mapping = functions.create_event_source_mapping(FunctionName="fixed", **source)["UUID"]
+    wait_for_verdict(node, DEGRADED, "function fixed fails")
+    functions.update_function_code(FunctionName="fixed", ZipFile=zipped(app="def handle(event, context): pass"))
+    wait_for_verdict(node, 0, "HEALTHY")
     functions.delete_event_source_mapping(UUID=mapping)
 
 
@@ -189,13 +190,15 @@ def test_status_lists_blocked_mapping_as_unfinished_work_until_deleted(single_no
         return [work for work in node.status()["work"] if work["name"] == name]
 
     try:
-        [work] = wait_until(lambda: [work for work in listed() if work["idle_ms"] > 0], what="the mapping's work")
+        [work] = wait_until(
+            lambda: [work for work in listed() if work["idle_ms"] > 0], description="the mapping's work"
+        )
         assert (work["kind"], work["state"]) == ("mapping", "running")
         assert single_node.metric('stator_work_oldest_age_seconds{kind="mapping"}') > 0
         assert re.search(r'^stator_work_stalled_seconds\{kind="mapping",work=""\} 0', node.metrics(), re.MULTILINE)
     finally:
         functions.delete_event_source_mapping(UUID=mapping)
-    wait_until(lambda: not listed(), what="the mapping to leave the work list")
+    wait_until(lambda: not listed(), description="the mapping to leave the work list")
 
 
 def test_remote_commands_enforce_same_permissions_as_api(single_node, stream_table):
@@ -250,7 +253,7 @@ def test_status_watch_over_https_reports_node_startup(tmp_path):
     try:
         assert json.loads(watch.stdout.readline())["health"] == "unknown"
         node.start()
-        wait_until(lambda: json.loads(watch.stdout.readline())["health"] == "healthy", what="the node")
+        wait_until(lambda: json.loads(watch.stdout.readline())["health"] == "healthy", description="the node")
         for host, trusted in [("127.0.0.1", other), ("localhost", own)]:
             done = stator("status", "--endpoint", f"https://{host}:{node.port}", AWS_CA_BUNDLE=trusted, **ROOT)
             assert done.returncode == 1 and "invalid peer certificate" in done.stderr
@@ -272,7 +275,9 @@ def test_shutdown_logs_no_error_for_interrupted_function(tmp_path):
             FunctionName="slow", EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
         )
         client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
-        wait_until(lambda: "at work" in stator("logs", "slow", "--data", node.data).stdout, what="the invocation")
+        wait_until(
+            lambda: "at work" in stator("logs", "slow", "--data", node.data).stdout, description="the invocation"
+        )
         node.stop()
         assert not re.search("WARN|ERROR", node.log.read_text().split("stopping")[-1])
     finally:

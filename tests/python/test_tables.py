@@ -24,7 +24,9 @@ def test_table_can_be_created_described_and_deleted(client, table_name):
     assert tags == [{"Key": "team", "Value": "blue"}]
     client.put_item(TableName=table_name, Item={"h": {"S": "a"}, "r": {"N": "1"}})
     # The count is eventually consistent, because any replica may serve it.
-    wait_until(lambda: client.describe_table(TableName=table_name)["Table"]["ItemCount"] == 1, what="the item count")
+    wait_until(
+        lambda: client.describe_table(TableName=table_name)["Table"]["ItemCount"] == 1, description="the item count"
+    )
 
     deleted = client.delete_table(TableName=table_name)["TableDescription"]
     assert deleted["TableStatus"] == "DELETING"

@@ -206,7 +206,7 @@ def test_tail_loses_no_records_when_leader_is_killed(nodes, table):
     tail.wait(1)
     own = nodes.nodes[0].status()["node_id"]
     dead = wait_until(
-        lambda: next((leader for leader in leaders() if leader not in (0, own)), None), what="another leader"
+        lambda: next((leader for leader in leaders() if leader not in (0, own)), None), description="another leader"
     )
     victim = next(node for node in nodes.nodes[1:] if node.status()["node_id"] == dead)
     victim.kill()

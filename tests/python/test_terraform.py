@@ -32,7 +32,7 @@ def wait_active(client, name):
         table = client.describe_table(TableName=name)["Table"]
         return table["TableStatus"] == "ACTIVE" and table["WarmThroughput"]["Status"] == "ACTIVE" and table
 
-    return wait_until(is_active, what=f"an active table {name}")
+    return wait_until(is_active, description=f"an active table {name}")
 
 
 def refresh(client, name):
@@ -112,7 +112,7 @@ def test_ttl_can_be_enabled_on_configured_table(client, table_name):
     wait_active(client, table_name)
     specification = {"AttributeName": "until", "Enabled": True}
     client.update_time_to_live(TableName=table_name, TimeToLiveSpecification=specification)
-    wait_until(lambda: refresh(client, table_name)["expiry"] == "ENABLED", what="time to live")
+    wait_until(lambda: refresh(client, table_name)["expiry"] == "ENABLED", description="time to live")
     state = refresh(client, table_name)
     assert (state["expiry_attribute"], state["table"]["TableStatus"]) == ("until", "ACTIVE")
     # The provider does not resend an unchanged TTL setting. A second change within an hour would be rejected.
@@ -127,7 +127,7 @@ def test_contributor_insights_can_be_enabled_changed_and_disabled(client, table)
             insights = client.describe_contributor_insights(TableName=table)
             return insights["ContributorInsightsStatus"] == status and insights
 
-        return wait_until(has_status, what=status)
+        return wait_until(has_status, description=status)
 
     wait_for("DISABLED")
     reply = client.update_contributor_insights(TableName=table, ContributorInsightsAction="ENABLE")

@@ -59,7 +59,7 @@ def test_insights_are_aggregated_from_all_nodes(three_nodes, table_name):
         items = {item["key"]["h"]["S"]: item["requests"] for item in insights["accessed_items"]}
         return items if len(items) == len(keys) else None
 
-    before = clusters.wait_until(are_all_counted, what="counts of all keys")
+    before = clusters.wait_until(are_all_counted, description="counts of all keys")
     gets = max(before.values()) - before["h3"] + 5
     for _ in range(gets):
         three_nodes.client(node=2).get_item(TableName=table_name, Key=keys[3], ConsistentRead=True)
@@ -118,8 +118,8 @@ def test_index_insights_are_counted_by_index_key(three_nodes, table_name):
             )
         return count("accessed_partition_keys", hot) == before + 3
 
-    clusters.wait_until(are_writes_counted, what="counts of writes")
-    clusters.wait_until(are_queries_counted, what="counts of queries")
+    clusters.wait_until(are_writes_counted, description="counts of writes")
+    clusters.wait_until(are_queries_counted, description="counts of queries")
     assert insights(0)["accessed_partition_keys"] == insights(2)["accessed_partition_keys"]
     client.delete_table(TableName=table_name)
 
@@ -166,7 +166,7 @@ def test_killing_one_node_loses_no_writes_and_keeps_cluster_available(own_three_
     cluster = own_three_nodes
     table = "survivors"
     create_table(cluster.client(), table)
-    clusters.wait_until(lambda: voters_everywhere(cluster), what="three voters of every partition")
+    clusters.wait_until(lambda: voters_everywhere(cluster), description="three voters of every partition")
     status = cluster.nodes[0].status()
     # Kill the node that leads the most partitions, for the largest impact. Node 0 stays up to report the status.
     leaders = {node["client_address"]: node["leaders"] for node in status["nodes"]}
@@ -174,7 +174,7 @@ def test_killing_one_node_loses_no_writes_and_keeps_cluster_available(own_three_
     writers = [Writer(cluster, table, f"w{number}", range(3)) for number in range(WRITERS)]
     for writer in writers:
         writer.start()
-    clusters.wait_until(lambda: all(len(writer.acknowledged) > 20 for writer in writers), what="writes")
+    clusters.wait_until(lambda: all(len(writer.acknowledged) > 20 for writer in writers), description="writes")
     cluster.nodes[victim].kill()
     killed_at = time.monotonic()
     before = [len(writer.acknowledged) for writer in writers]
@@ -182,7 +182,7 @@ def test_killing_one_node_loses_no_writes_and_keeps_cluster_available(own_three_
     def writes_continue():
         return all(len(writer.acknowledged) > count + 20 for writer, count in zip(writers, before))
 
-    clusters.wait_until(writes_continue, what="writes after a node was killed")
+    clusters.wait_until(writes_continue, description="writes after a node was killed")
     for writer in writers:
         writer.end()
     times = sorted(timestamp for writer in writers for timestamp in writer.times if timestamp > killed_at)
@@ -210,7 +210,7 @@ def test_all_items_survive_killing_all_nodes(tmp_path):
         client = cluster.client(node=1)
         for number in range(50):
             client.put_item(TableName=table, Item={"h": {"S": f"h{number}"}, "r": {"N": "0"}})
-        clusters.wait_until(lambda: voters_everywhere(cluster), what="three voters of every partition")
+        clusters.wait_until(lambda: voters_everywhere(cluster), description="three voters of every partition")
         cluster.kill()
         clusters.start(cluster, seconds_max=10)
         client = cluster.client(node=2, attempts_max=10)

@@ -137,7 +137,7 @@ def mapping(functions, source, function):
         functions.delete_event_source_mapping(UUID=one["UUID"])
 
 
-def noted(client, notes):
+def recorded_events(client, notes):
     items = client.scan(TableName=notes, ConsistentRead=True)["Items"]
     return sorted((item["name"]["S"], item["of"]["S"]) for item in items)
 
@@ -153,7 +153,7 @@ def test_table_changes_invoke_function(client, source, mapping, notes):
     client.put_item(TableName=name, Item={"pk": {"S": "after"}})
     client.delete_item(TableName=name, Key={"pk": {"S": "before"}})
     expected = [("INSERT", "after"), ("INSERT", "before"), ("REMOVE", "before")]
-    wait_until(lambda: noted(client, notes) == expected, 60)
+    wait_until(lambda: recorded_events(client, notes) == expected, 60)
     assert {item["source"]["S"] for item in client.scan(TableName=notes)["Items"]} == {arn}
 
 
@@ -163,7 +163,7 @@ def test_filter_criteria_pass_only_matching_records(client, source, mapping, not
     mapping(FilterCriteria={"Filters": [{"Pattern": pattern}]})
     for number, kind in enumerate(["bad", "good", "goodbye", "no good"]):
         client.put_item(TableName=name, Item={"pk": {"S": str(number)}, "kind": {"S": kind}})
-    wait_until(lambda: noted(client, notes) == [("INSERT", "1"), ("INSERT", "2")], 60)
+    wait_until(lambda: recorded_events(client, notes) == [("INSERT", "1"), ("INSERT", "2")], 60)
 
 
 def test_poison_record_is_discarded_to_failure_table(client, source, mapping, notes, table_name):
@@ -179,7 +179,7 @@ def test_poison_record_is_discarded_to_failure_table(client, source, mapping, no
         for number in range(6):
             item = {"pk": {"S": str(number)}} | ({"fails": {"BOOL": True}} if number == 3 else {})
             client.put_item(TableName=source["TableName"], Item=item)
-        wait_until(lambda: {of for _, of in noted(client, notes)} == {"0", "1", "2", "4", "5"}, 60)
+        wait_until(lambda: {of for _, of in recorded_events(client, notes)} == {"0", "1", "2", "4", "5"}, 60)
         wait_until(lambda: client.scan(TableName=sink, ConsistentRead=True)["Count"] == 1, 60)
         [discarded] = client.scan(TableName=sink)["Items"]
         assert json.loads(discarded["payload"]["S"])["dynamodb"]["Keys"] == {"pk": {"S": "3"}}
@@ -211,9 +211,8 @@ def test_discarded_record_is_sent_to_failure_function(client, functions, source,
         for name in "abc":
             item = {"pk": {"S": name}} | ({"fails": {"BOOL": True}} if name == "b" else {})
             client.put_item(TableName=source["TableName"], Item=item)
-        wait_until(
-            lambda: noted(client, notes) == [("INSERT", "a"), ("INSERT", "c"), ("RetryAttemptsExhausted", "b")], 60
-        )
+        calls = [("INSERT", "a"), ("INSERT", "c"), ("RetryAttemptsExhausted", "b")]
+        wait_until(lambda: recorded_events(client, notes) == calls, 60)
     finally:
         functions.delete_function(FunctionName=destination)
 
@@ -234,9 +233,9 @@ def test_mapping_reads_stream_with_function_role(cluster, client, functions, sou
     client.put_item(TableName=name, Item={"pk": {"S": "a"}})
     client.delete_item(TableName=name, Key={"pk": {"S": "a"}})
     if is_enforced:
-        assert ("REMOVE", "a") not in noted(client, notes)
+        assert ("REMOVE", "a") not in recorded_events(client, notes)
         client.delete_resource_policy(ResourceArn=arn)
-    wait_until(lambda: ("REMOVE", "a") in noted(client, notes), 60)
+    wait_until(lambda: ("REMOVE", "a") in recorded_events(client, notes), 60)
 
 
 def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
@@ -254,7 +253,7 @@ def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
         client.put_item(TableName=name, Item={"pk": {"S": key}})
         expected = [("INSERT", each) for each in "abc" if each <= key]
         meanwhile(expected[:-1])
-        wait_until(lambda: noted(client, notes) == expected, 90)
+        wait_until(lambda: recorded_events(client, notes) == expected, 90)
 
     write_and_wait("a", lambda _: None)
     configuration = functions.get_function(FunctionName=function)["Configuration"]
@@ -262,7 +261,7 @@ def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
 
     def recreate_function(before):
         wait_until(lambda: state()["LastProcessingResult"].startswith("PROBLEM"), 30)
-        assert noted(client, notes) == before
+        assert recorded_events(client, notes) == before
         kept = {
             member: configuration[member]
             for member in ("FunctionName", "Runtime", "Handler", "Role", "Timeout", "Environment")
@@ -273,7 +272,7 @@ def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
     switch(False)
 
     def enable(before):
-        assert noted(client, notes) == before
+        assert recorded_events(client, notes) == before
         switch(True)
 
     write_and_wait("c", enable)
@@ -289,7 +288,7 @@ def test_lineage_header_is_trusted_only_from_functions(cluster, source, mapping,
     client = cluster.client()
     client.put_item(TableName=source["TableName"], Item={"pk": {"S": "plain"}})
     expected = [("INSERT", "plain")] if len(cluster.nodes) == 1 else [("INSERT", "claims"), ("INSERT", "plain")]
-    wait_until(lambda: noted(client, notes) == expected, 60)
+    wait_until(lambda: recorded_events(client, notes) == expected, 60)
 
 
 def numbers(client, table):
@@ -340,7 +339,10 @@ def test_status_reports_trigger_lag(cluster, client, source, function, mapping, 
     wait_until(lambda: lag() == 0, 60)
     client.put_item(TableName=source["TableName"], Item={"pk": {"S": "a"}, "fails": {"BOOL": True}})
     wait_until(lambda: lag() > 1_000, 60)
-    ages = lambda: [age for node in cluster.nodes for age in metric(node, "triggers_age_seconds", function)]  # noqa: E731
+
+    def ages():
+        return [age for node in cluster.nodes for age in metric(node, "triggers_age_seconds", function)]
+
     wait_until(lambda: max(ages()) > 1, 20)
 
 

@@ -46,7 +46,9 @@ def change(client, table, enabled, attribute="expires"):
 
 
 def wait_for_status(client, table, expected):
-    wait_until(lambda: status(client, table)["TimeToLiveStatus"] == expected, what=f"time to live to be {expected}")
+    wait_until(
+        lambda: status(client, table)["TimeToLiveStatus"] == expected, description=f"time to live to be {expected}"
+    )
 
 
 def create(client, **more):
@@ -82,7 +84,7 @@ def wait_for_remaining(client, table, expected):
         return hashes(client, table) == sorted(expected)
 
     wait_until(
-        only_expected_remain, seconds_max=DELETION_TIMEOUT_SECONDS, what=f"only {expected} to be left in {table}"
+        only_expected_remain, seconds_max=DELETION_TIMEOUT_SECONDS, description=f"only {expected} to be left in {table}"
     )
 
 
@@ -104,7 +106,7 @@ def test_status_reports_expiry_lag(ttl_client, nodes):
     def lag(table):
         return {one["name"]: one for one in nodes.nodes[0].status()["tables"]}[table]["lags_ms"].get("expiry")
 
-    wait_until(lambda: lag(name) == 0, what="an empty expiry backlog")
+    wait_until(lambda: lag(name) == 0, description="an empty expiry backlog")
     assert lag(plain) is None
 
 
@@ -238,10 +240,12 @@ def test_expiry_updates_streams_indexes_and_item_count(ttl_client, nodes):
     assert entries(**local, values={":h": {"S": "gone"}, ":l": {"S": "x"}}) == 0
     assert entries(**local, values={":h": {"S": "kept"}, ":l": {"S": "x"}}) == 1
     anywhere = {"IndexName": "anywhere", "KeyConditionExpression": "l = :l"}
-    wait_until(lambda: entries(**anywhere, values={":l": {"S": "x"}}) == 1, what="the global index to be updated")
+    wait_until(
+        lambda: entries(**anywhere, values={":l": {"S": "x"}}) == 1, description="the global index to be updated"
+    )
     wait_until(
         lambda: ttl_client.describe_table(TableName=table)["Table"]["ItemCount"] == 1,
-        what="the item count to be updated",
+        description="the item count to be updated",
     )
     removed = [record for record in records(nodes, ttl_client, table) if record["eventName"] == "REMOVE"]
     assert len(removed) == 4
@@ -289,9 +293,10 @@ def test_metrics_report_expired_items_and_backlog(ttl_client, nodes):
     wait_for_remaining(ttl_client, table, [])
     assert nodes.metric("stator_expiry_items_expired_total") >= before + 5
     wait_until(
-        lambda: nodes.metric('stator_consumers_changes_pending{consumer="expiry"}') == 0, what="an empty expiry backlog"
+        lambda: nodes.metric('stator_consumers_changes_pending{consumer="expiry"}') == 0,
+        description="an empty expiry backlog",
     )
-    wait_until(lambda: nodes.metric('stator_consumers_lag_seconds{consumer="expiry"}') == 0, what="no lag")
+    wait_until(lambda: nodes.metric('stator_consumers_lag_seconds{consumer="expiry"}') == 0, description="no lag")
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -313,7 +318,7 @@ def test_items_expired_during_downtime_are_deleted_after_restart(tmp_path, count
         wait_until(
             lambda: nodes.metric("stator_expiry_items_expired_total") == 1,
             seconds_max=DELETION_TIMEOUT_SECONDS,
-            what="the expired item to be deleted",
+            description="the expired item to be deleted",
         )
         wait_for_remaining(client, table, ["later"])
     finally:

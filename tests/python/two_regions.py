@@ -51,7 +51,7 @@ def link(home, away):
     assert output == f"linked with {away.name}", output
     for region, other in ((home, away), (away, home)):
         route = f"the route from {region.name} to {other.name} through the proxy"
-        clusters.wait_until(lambda: region.contacts()[:1] == [other.address], what=route)
+        clusters.wait_until(lambda: region.contacts()[:1] == [other.address], description=route)
 
 
 @contextlib.contextmanager
@@ -80,4 +80,4 @@ def make_table(home, away):
         replicas = database.describe_table(TableName=TABLE)["Table"].get("Replicas", [])
         return [replica["ReplicaStatus"] for replica in replicas] == ["ACTIVE"]
 
-    clusters.wait_until(is_active, what=f"the table's replica in {away.name}")
+    clusters.wait_until(is_active, description=f"the table's replica in {away.name}")

@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BATCH_KEYS: usize = 100;
 /// One in this many writes increments the writer's counter instead of putting an item.
-const COUNTER_EVERY: u64 = 4;
+const COUNTER_PERIOD: u64 = 4;
 
 /// A group of running writers, and the record of their writes.
 pub struct Ledger {
@@ -175,7 +175,7 @@ impl Writer {
             }
             let client = &self.clients[node];
             let is_answered =
-                if index % COUNTER_EVERY == 0 { self.count(client).await } else { self.put(client, index).await };
+                if index % COUNTER_PERIOD == 0 { self.count(client).await } else { self.put(client, index).await };
             if !is_answered {
                 node = (node + 1) % self.clients.len();
                 time::sleep(RETRY_DELAY).await;

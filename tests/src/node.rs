@@ -1,23 +1,12 @@
 //! A `stator` process that a test can stop, kill, pause and restart.
 
-use crate::{deadline::eventually, http, program};
-use rustix::process::{Pid, Signal, kill_process};
+use crate::{ROOT_KEY, ROOT_SECRET, deadline::eventually, http, program};
+use stator_launcher::{NodeSettings, Process, Signal, free_address};
 use std::{
-    fs::{self, OpenOptions},
-    net::{Ipv4Addr, TcpListener, UdpSocket},
+    ffi::OsString,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU16, Ordering},
-    },
+    process::ExitStatus,
 };
-
-/// Ports for test nodes. They are below the ephemeral range, so that an outgoing connection cannot take the port of a
-/// stopped node.
-const PORTS: std::ops::Range<u16> = 11_000..32_000;
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 /// The addresses on which a node listens.
 #[derive(Clone, Debug)]
@@ -28,20 +17,9 @@ pub struct Ports {
     pub peers: String,
 }
 
-/// Reserves two loopback TCP ports for the lifetime of this process, even while the node that listens on them is down.
-/// The process holds the UDP ports with the same numbers, which makes other tests skip them.
+/// Reserves two loopback TCP ports for the lifetime of this process.
 pub fn free_ports() -> Ports {
-    let port_count = PORTS.end - PORTS.start;
-    let begin = (std::process::id() % u32::from(port_count)) as u16;
-    let mut free = (0..port_count).filter_map(|_| {
-        let step = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + (u32::from(begin) * 7 + u32::from(step)).rem_euclid(u32::from(port_count)) as u16;
-        let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
-        Some(format!("127.0.0.1:{port}"))
-    });
-    let mut next = || free.next().expect("some port is free");
+    let next = || free_address().expect("some port is free");
     Ports { clients: next(), peers: next() }
 }
 
@@ -52,15 +30,16 @@ pub struct Node {
     /// Command prefix for running the node, for example in another network namespace.
     wrapper: Vec<String>,
     arguments: Vec<String>,
-    log: PathBuf,
-    child: Option<Child>,
+    /// The process of the latest start.
+    process: Option<Process>,
+    /// The exit status of that process, once its exit has been detected.
+    exit: Option<ExitStatus>,
 }
 
 impl Node {
-    /// Creates a node without starting it. `arguments` are appended after the data directory and the listen addresses.
+    /// Creates a node without starting it. `arguments` are passed in addition to the data directory and the ports.
     pub fn new(data: PathBuf, ports: Ports, arguments: Vec<String>) -> Node {
-        let log = data.with_extension("log");
-        Node { data, ports, wrapper: Vec::new(), arguments, log, child: None }
+        Node { data, ports, wrapper: Vec::new(), arguments, process: None, exit: None }
     }
 
     pub fn wrapped(mut self, wrapper: Vec<String>) -> Node {
@@ -79,22 +58,14 @@ impl Node {
 
     /// Spawns `stator start` for this node, without waiting until it is ready.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "the node is already running");
-        let program = program::path();
-        let mut command = match self.wrapper.split_first() {
-            None => Command::new(program),
-            Some((wrapper, arguments)) => {
-                let mut command = Command::new(wrapper);
-                command.args(arguments).arg(program);
-                command
-            }
-        };
-        program::without_settings(&mut command);
-        command.arg("start").arg("--data").arg(&self.data);
-        command.args(["--listen", &self.ports.clients, "--peer-listen", &self.ports.peers]).args(&self.arguments);
-        let log = OpenOptions::new().create(true).append(true).open(&self.log).expect("open the node's log file");
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("duplicate the log file handle")).stderr(log);
-        self.child = Some(command.spawn().expect("spawn stator"));
+        assert!(!self.is_running(), "the node is already running");
+        let wrapper = self.wrapper.iter().map(OsString::from);
+        let mut command = stator_launcher::command(wrapper.chain([program::path().into_os_string()]));
+        command.arg("start").args(&self.arguments);
+        let Ports { clients, peers } = &self.ports;
+        let settings = NodeSettings { data: &self.data, clients, peers, root_key: (ROOT_KEY, ROOT_SECRET) };
+        self.process.insert(Process::node(command, settings)).start().expect("spawn stator");
+        self.exit = None;
     }
 
     /// Waits until the node reports that it is ready.
@@ -112,20 +83,18 @@ impl Node {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.as_mut().is_some_and(|child| child.try_wait().expect("poll the node process").is_none())
+        let Some(process) = &mut self.process else { return false };
+        self.exit = self.exit.or(process.exit_status());
+        process.pid().is_some()
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the node is running").id()
+        self.process.as_ref().and_then(Process::pid).expect("the node is running")
     }
 
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // The process may already have exited. SIGKILL also works on a paused process.
-            let _ = child.kill();
-            child.wait().expect("wait for the node process");
-        }
+        self.process.iter_mut().for_each(Process::kill);
     }
 
     pub fn pause(&self) {
@@ -145,15 +114,13 @@ impl Node {
 
     /// Waits for the process to exit, and returns its exit status.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        let child = self.child.as_mut().expect("the node was started");
-        let status = eventually("the node to exit", || child.try_wait().expect("poll the node process"));
-        self.child = None;
-        status
+        eventually("the node to exit", || (!self.is_running()).then_some(()));
+        self.exit.expect("the node was started and not killed")
     }
 
     /// Returns the node's complete log output since its first start.
     pub fn log_output(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        self.process.as_ref().map(Process::log).unwrap_or_default()
     }
 
     /// Returns the output of `stator status --json`, or `None` if the node does not respond or is still starting.
@@ -168,20 +135,12 @@ impl Node {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("PIDs are positive");
-        kill_process(pid, signal).expect("signal the node process");
+        self.process.as_ref().expect("the node was started").signal(signal).expect("signal the node process");
     }
 
     pub(crate) fn show_log(&self) {
-        let output = self.log_output();
-        let lines: Vec<&str> = output.lines().collect();
-        let last = lines.get(lines.len().saturating_sub(20)..).unwrap_or_default();
-        eprintln!("--- last log lines of {}:\n{}", self.data.display(), last.join("\n"));
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
+        if let Some(process) = &self.process {
+            eprintln!("--- last log lines of {}:\n{}", self.data.display(), process.log_tail(20));
+        }
     }
 }

@@ -5,17 +5,9 @@ use std::{env, path::PathBuf, process::Command};
 
 /// Returns a command for the `stator` binary, with the caller's `STATOR_*` environment variables removed.
 pub fn stator(arguments: &[&str]) -> Command {
-    let mut command = Command::new(path());
-    without_settings(&mut command);
-    command.args(arguments);
+    let mut command = stator_launcher::command([path()]);
+    command.args(arguments).env("STATOR_ROOT_ACCESS_KEY", ROOT_KEY).env("STATOR_ROOT_SECRET_KEY", ROOT_SECRET);
     command
-}
-
-pub(crate) fn without_settings(command: &mut Command) {
-    for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("STATOR_")) {
-        command.env_remove(name);
-    }
-    command.env("STATOR_ROOT_ACCESS_KEY", ROOT_KEY).env("STATOR_ROOT_SECRET_KEY", ROOT_SECRET);
 }
 
 /// Returns the path in `STATOR_BINARY`, or else the `stator` binary from the same build.

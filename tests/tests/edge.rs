@@ -196,11 +196,12 @@ fn many_idle_connections_use_little_memory() {
     let count: u64 = if is_slow_allowed() { 10_000 } else { 1_000 };
     let limit = getrlimit(Resource::Nofile);
     // The node inherits this limit, so it covers both ends of every connection.
-    let wanted = limit.maximum.map_or(count + 500, |maximum| maximum.min(count + 500));
-    setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum })
+    let files_max = limit.maximum.map_or(count + 500, |maximum| maximum.min(count + 500));
+    setrlimit(Resource::Nofile, Rlimit { current: Some(files_max), maximum: limit.maximum })
         .expect("the soft limit does not exceed the hard limit");
-    if wanted < count + 500 {
-        let _ = writeln!(std::io::stderr(), "skipped: {count} idle connections (only {wanted} open files are allowed)");
+    if files_max < count + 500 {
+        let _ =
+            writeln!(std::io::stderr(), "skipped: {count} idle connections (only {files_max} open files are allowed)");
         return;
     }
     let dev = Dev::start();

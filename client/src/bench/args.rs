@@ -43,7 +43,8 @@ pub struct BenchArgs {
     pub workloads: Vec<Workload>,
 
     /// Number of connections, each with one request in flight
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=CONNECTIONS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 64)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=CONNECTIONS_MAX))]
     pub connections: u64,
 
     /// Number of load generator threads
@@ -51,7 +52,8 @@ pub struct BenchArgs {
     pub threads: u64,
 
     /// Number of items to load
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(COLLECTION_ITEMS..=100_000_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(COLLECTION_ITEMS..=100_000_000_000))]
     pub items: u64,
 
     /// Item size in bytes as DynamoDB computes it, including the key and attribute names
@@ -145,18 +147,9 @@ fn item_bytes(text: &str) -> Result<usize, String> {
 
 /// Parses a duration such as `10s`, `500ms` or `2m`, up to one day. A number without a unit means seconds.
 fn duration(text: &str) -> Result<Duration, String> {
-    const DAY_MS: u64 = 86_400_000;
-    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let unit_ms = match text.get(digits.len()..) {
-        Some("ms") => 1,
-        Some("" | "s") => 1_000,
-        Some("m") => 60_000,
-        _ => return Err("expected a duration such as 10s, 500ms or 2m".into()),
-    };
-    match digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms)) {
-        Some(ms) if ms <= DAY_MS => Ok(Duration::from_millis(ms)),
-        _ => Err("expected a duration such as 10s, 500ms or 2m, of at most one day".into()),
-    }
+    let duration = text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)).ok();
+    let duration = duration.filter(|duration| *duration <= Duration::from_secs(86_400));
+    duration.ok_or_else(|| "expected a duration such as 10s, 500ms or 2m, of at most one day".into())
 }
 
 fn table_prefix(text: &str) -> Result<String, String> {
@@ -197,7 +190,7 @@ mod tests {
             "bench --workloads put,put",
             "bench --workloads replication-latency",
             "bench --duration 0s",
-            "bench --duration 1h",
+            "bench --duration 1x",
             "bench --duration 2000m",
             "bench --items 99",
             "bench --item-bytes 63",

@@ -21,8 +21,8 @@ use http_body_util::Full;
 const PREFIX: &str = "stator-bench/";
 /// The first key that sorts after all keys starting with `PREFIX`.
 const PREFIX_END: &str = "stator-bench0";
-/// Field numbers of `PutRequest` (key, value), `RangeRequest` (key, range_end, serializable) and `DeleteRangeRequest` (key,
-/// range_end).
+/// Field numbers of `PutRequest` (key, value), `RangeRequest` (key, range_end, serializable) and `DeleteRangeRequest`
+/// (key, range_end).
 const KEY: u8 = 1;
 const VALUE: u8 = 2;
 const RANGE_END: u8 = 2;

@@ -2,9 +2,10 @@
 //! and as JSON.
 
 use super::{peer::SUBJECT, tally::Tally, workload::Workload};
+use comfy_table::{CellAlignment, Table, presets::ASCII_MARKDOWN};
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 /// The result of running one workload against one database in one round.
 #[derive(Clone, Debug, Serialize)]
@@ -278,28 +279,13 @@ pub fn table(summaries: &[Summary]) -> String {
 /// Formats `rows` as a table whose first row is the header. The first two columns are left-aligned, and the numeric
 /// ones are right-aligned.
 fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
-    let mut widths = [0; COLUMNS];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let mut text = String::new();
-    for (number, row) in rows.iter().enumerate() {
-        for (column, (cell, width)) in row.iter().zip(widths).enumerate() {
-            let padded = if column < 2 { format!("| {cell:<width$} ") } else { format!("| {cell:>width$} ") };
-            text.push_str(&padded);
-        }
-        text.push_str("|\n");
-        if number == 0 {
-            for (column, width) in widths.iter().enumerate() {
-                let (dashes, end) = ("-".repeat(width + 1), if column < 2 { "-" } else { ":" });
-                write!(text, "|{dashes}{end}").expect("writing to a String cannot fail");
-            }
-            text.push_str("|\n");
-        }
-    }
-    text
+    let mut table = Table::new();
+    table.load_style(ASCII_MARKDOWN).set_header(&rows[0]).add_rows(&rows[1..]);
+    table.column_iter_mut().skip(2).for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    format!(
+        "{table}
+"
+    )
 }
 
 #[cfg(test)]

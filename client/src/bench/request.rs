@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{Address, Error};
 use fastrand::Rng;
-use stator_dynamodb_api::sigv4::Signer;
+use stator_aws::sigv4::Signer;
 use std::{fmt::Write, ops::RangeInclusive, sync::Arc};
 
 /// Length of `{"UnprocessedItems":{}}` plus a margin. A longer BatchWriteItem reply lists unprocessed items.
@@ -58,11 +58,11 @@ impl Payloads {
     const SPARE_BYTES: usize = 64 * 1024;
 
     pub fn new(item_bytes: usize) -> Payloads {
-        const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let mut random = Rng::with_seed(0x5742_70d7);
-        let letter = |_| char::from(LETTERS[random.usize(..64)]);
-        let letters: String = (0..item_bytes + Self::SPARE_BYTES).map(letter).collect();
-        Payloads(letters.into())
+        let character = |_| char::from(ALPHABET[random.usize(..64)]);
+        let text: String = (0..item_bytes + Self::SPARE_BYTES).map(character).collect();
+        Payloads(text.into())
     }
 
     /// Returns a random slice of `length` bytes. `length` must not exceed the item size.
@@ -221,7 +221,8 @@ impl DynamoRequests {
         let (table, strong) = (&self.tables.collections, read == ReadConsistency::Strong);
         let values = format!(r#"{{":p":{{"S":"user{collection:012}"}}}}"#);
         format!(
-            r#"{{"TableName":"{table}","KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{values},"Limit":{limit},"ConsistentRead":{strong}}}"#
+            "{{\"TableName\":\"{table}\",\"KeyConditionExpression\":\"pk = :p\",\
+             \"ExpressionAttributeValues\":{values},\"Limit\":{limit},\"ConsistentRead\":{strong}}}"
         )
     }
 
@@ -268,7 +269,8 @@ impl DynamoRequests {
         let table = &self.tables.items;
         let payload = self.payloads.random_slice(self.item_bytes - ITEM_OVERHEAD_BYTES, &mut self.random);
         format!(
-            r#"{{"TableName":"{table}","Key":{{"pk":{{"S":"user{key:012}"}}}},"UpdateExpression":"SET v = :v","ExpressionAttributeValues":{{":v":{{"S":"{payload}"}}}}}}"#
+            "{{\"TableName\":\"{table}\",\"Key\":{{\"pk\":{{\"S\":\"user{key:012}\"}}}},\
+             \"UpdateExpression\":\"SET v = :v\",\"ExpressionAttributeValues\":{{\":v\":{{\"S\":\"{payload}\"}}}}}}"
         )
     }
 

@@ -1,7 +1,7 @@
 //! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
 
 use crate::Address;
-use stator_dynamodb_api::sigv4::{SignedRequest, Signer};
+use stator_aws::sigv4::{SignedRequest, Signer};
 use std::io::Write;
 
 const CONTENT: &str = "application/x-amz-json-1.0";
@@ -25,8 +25,8 @@ impl SignedRequests {
             ("host", address.as_str().as_bytes()),
             ("x-amz-target", target.as_bytes()),
         ];
-        let parts = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-        let signature = self.signer.sign(&parts, now_ms);
+        let signed = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
+        let signature = self.signer.sign(&signed, now_ms);
         self.wire.clear();
         for text in [
             "POST / HTTP/1.1\r\nhost: ",

@@ -15,7 +15,7 @@ use clap::{Parser, ValueEnum};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use stator_dynamodb_api::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify};
+use stator_aws::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify};
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Parser)]
@@ -49,7 +49,7 @@ fn verified(request: &Request<Bytes>) -> bool {
         headers: &headers,
         body: request.body(),
     };
-    verify(&signed, &OneKey, Now { ms: now_ms(), skew_ms: SKEW_MS }).is_ok()
+    verify(&signed, "dynamodb", &OneKey, Now { ms: now_ms(), skew_ms: SKEW_MS }).is_ok()
 }
 
 /// State of the fake database: its tables, and the number of requests for each operation.

@@ -57,7 +57,8 @@ pub struct RunArgs {
     #[arg(long, default_value_t = 6, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=200))]
     pub clients: u64,
     /// Workload steps per second, in total across all clients
-    #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    #[arg(long, default_value_t = 200, value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
     /// Random seed for the fault schedule and the clients' operations
     #[arg(long, value_name = "NUMBER")]
@@ -82,7 +83,8 @@ pub struct RunArgs {
     pub keep: bool,
     /// Use these running DynamoDB-compatible endpoints instead of starting nodes. Only faults between the database and
     /// its clients are then available
-    #[arg(long, value_name = "URLS", value_delimiter = ',', conflicts_with_all = ["nodes", "system", "stator", "network"])]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["nodes", "system", "stator", "network"])]
     pub endpoint: Vec<String>,
     /// Test another database, whose nodes are described in this TOML file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "stator", "network"])]
@@ -106,18 +108,10 @@ pub enum NetworkChoice {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid duration {text:?}: expected a value such as 90s, 2m or 1h");
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| invalid())?;
-    let seconds = match text.get(digits.len()..).unwrap_or_default() {
-        "s" | "" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        _ => return Err(invalid()),
-    };
-    match number.checked_mul(seconds) {
-        Some(seconds @ 1..=604_800) => Ok(Duration::from_secs(seconds)),
-        _ => Err(format!("{text:?}: the duration must be between one second and one week")),
+    match text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)) {
+        Ok(duration) if (1..=604_800).contains(&duration.as_secs()) => Ok(duration),
+        Ok(_) => Err(format!("{text:?}: the duration must be between one second and one week")),
+        Err(_) => Err(format!("invalid duration {text:?}: expected a value such as 90s, 2m or 1h")),
     }
 }
 
@@ -159,7 +153,7 @@ mod tests {
         let seconds = |text| duration(text).map(|duration| duration.as_secs());
         let good = [("90s", 90), ("2m", 120), ("1h", 3_600), ("7", 7)];
         assert!(good.iter().all(|(text, expected)| seconds(text) == Ok(*expected)));
-        for bad in ["", "s", "2x", "-1s", "0s", "1.5m", "99999999999999999999s", "8000h"] {
+        for bad in ["", "s", "2x", "-1s", "0s", "500ms", "99999999999999999999s", "8000h"] {
             assert!(seconds(bad).is_err(), "{bad}");
         }
     }

@@ -16,13 +16,15 @@ use crate::{
     error::Error,
     leftovers::RunDirectory,
     namespace::Bridge,
-    process::{LaunchSpec, Process, state},
+    process::{LOG_TAIL_LINES, state},
     sdk::AccessKey,
 };
 use serde_json::Value;
+use stator_launcher::{NodeSettings, Process, free_address};
 use stator_links::{Callers, Links, Proxy};
 use std::{
     collections::BTreeMap,
+    os::unix::process::CommandExt,
     path::PathBuf,
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -52,6 +54,13 @@ pub struct Node {
     /// False if the node has been removed from the cluster, or has not joined yet.
     pub is_member: bool,
     _proxies: Vec<Proxy>,
+}
+
+impl Node {
+    /// Returns whether the node has no start command, because it was already running before the run.
+    fn is_unmanaged(&self) -> bool {
+        self.process.command.get_program().is_empty()
+    }
 }
 
 pub struct Cluster {
@@ -107,10 +116,11 @@ impl Cluster {
         if let Some(system) = &self.external {
             return Err(Error::Cluster(format!("cannot add a node to {}", system.name)));
         }
+        let reserve = || free_address().map_err(Error::io("reserve a port"));
         let (clients, peers) = match &self.bridge {
             Some(bridge) if index < NODES_MAX => (bridge.address(index, 8000), bridge.address(index, 8100)),
             Some(_) => return Err(Error::Cluster("cannot add a node: all network namespaces are in use".to_owned())),
-            None => (plan::free_address()?, plan::free_address()?),
+            None => (reserve()?, reserve()?),
         };
         let mut proxies = Vec::new();
         let (mut client_address, mut peer_address) = (clients.clone(), peers.clone());
@@ -127,11 +137,8 @@ impl Cluster {
         command.push(self.plan.program.display().to_string());
         command.extend(self.plan.arguments.iter().cloned());
         let pairs = [
-            ("--data", data.display().to_string()),
             ("--archive", self.directory.path().join("archive").display().to_string()),
-            ("--listen", clients.clone()),
             ("--advertise", client_address.clone()),
-            ("--peer-listen", peers),
             ("--peer-advertise", peer_address.clone()),
         ];
         command.extend(pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
@@ -150,13 +157,12 @@ impl Cluster {
                 command.extend(["--join-secret-file".to_owned(), path.display().to_string()]);
             }
         }
-        let mut environment = self.environment.clone();
-        environment.extend(self.plan.environment_of(self.directory.path(), index)?);
-        environment.push(("STATOR_ROOT_ACCESS_KEY".to_owned(), self.key.id.clone()));
-        environment.push(("STATOR_ROOT_SECRET_KEY".to_owned(), self.key.secret.clone()));
-        let recipe = LaunchSpec { command, environment, log: data.with_extension("log") };
+        let mut command = stator_launcher::command(command);
+        command.envs(self.environment.clone()).envs(self.plan.environment_of(self.directory.path(), index)?);
+        let root_key = (self.key.id.as_str(), self.key.secret.as_str());
+        let process = Process::node(command, NodeSettings { data: &data, clients: &clients, peers: &peers, root_key });
         self.nodes.push(Node {
-            process: Process::new(recipe),
+            process,
             data,
             listen: clients,
             client_address,
@@ -183,11 +189,12 @@ impl Cluster {
     pub fn launch(&mut self, index: usize) -> Result<(), Error> {
         let node = &mut self.nodes[index];
         node.is_member = true;
-        if node.process.spec.command.is_empty() {
-            // The node was started externally and is already running.
+        if node.is_unmanaged() {
             return Ok(());
         }
-        let pid = node.process.start()?;
+        // Use a separate process group, so that terminal signals such as Ctrl-C do not reach the node.
+        let program = node.process.command.process_group(0).get_program().display().to_string();
+        let pid = node.process.start().map_err(Error::io(format!("start {program}")))?;
         self.register_process(index, pid)
     }
 
@@ -221,8 +228,8 @@ impl Cluster {
             if is_ready {
                 return Ok(());
             }
-            let (name, log_tail) = (index + 1, node.process.log_tail());
-            if !node.process.spec.command.is_empty() && !node.process.is_running() {
+            let (name, log_tail) = (index + 1, node.process.log_tail(LOG_TAIL_LINES));
+            if !node.is_unmanaged() && !node.process.is_running() {
                 return Err(Error::Cluster(format!("node {name} exited unexpectedly; last log lines:\n{log_tail}")));
             }
             if Instant::now() >= deadline {
@@ -381,7 +388,7 @@ fn unhealthy_reason(status: &Value, nodes_count: usize) -> Option<String> {
     if (nodes.len(), alive) != (nodes_count, nodes_count) {
         return Some(format!("{alive} of {} nodes are alive, {nodes_count} were started", nodes.len()));
     }
-    let replicas_wanted = if nodes_count >= 3 { 3 } else { nodes_count };
+    let expected_replicas = if nodes_count >= 3 { 3 } else { nodes_count };
     for partition in status["partitions"].as_array().unwrap_or(&none) {
         let replicas = partition["replicas"].as_array().unwrap_or(&none);
         let is_good = |replica: &&Value| {
@@ -389,9 +396,9 @@ fn unhealthy_reason(status: &Value, nodes_count: usize) -> Option<String> {
                 && replica["lag"].as_u64().is_some_and(|lag| lag <= LAG_MAX)
         };
         let good = replicas.iter().filter(is_good).count();
-        if partition["leader"].is_null() || replicas.len() != replicas_wanted || good != replicas_wanted {
+        if partition["leader"].is_null() || replicas.len() != expected_replicas || good != expected_replicas {
             return Some(format!(
-                "partition {} has {good} of {replicas_wanted} replicas ({} in total), leader {}",
+                "partition {} has {good} of {expected_replicas} replicas ({} in total), leader {}",
                 partition["id"],
                 replicas.len(),
                 partition["leader"]

@@ -6,7 +6,7 @@ use crate::{
     disk::{DiskControl, DiskMode},
     error::Error,
     faketime::ClockControl,
-    process::state,
+    process::{LOG_TAIL_LINES, state},
     record::FinalChecks,
 };
 use rustix::process::Signal;
@@ -33,7 +33,7 @@ pub async fn heal_all(cluster: &mut Cluster) -> Result<(), Error> {
         }
         let process = &mut cluster.nodes[node_index].process;
         if process.pid().and_then(state) == Some('T') {
-            process.signal(Signal::CONT)?;
+            process.signal(Signal::CONT).map_err(Error::io("signal a node"))?;
         }
     }
     let dead: Vec<usize> =
@@ -139,7 +139,7 @@ async fn stop_and_check(cluster: &mut Cluster, results: &mut FinalChecks) {
             results.findings.push(format!(
                 "node {} exited with {status} after SIGTERM; last log lines:\n{}",
                 node_index + 1,
-                process.log_tail()
+                process.log_tail(LOG_TAIL_LINES)
             ));
         }
     }

@@ -13,7 +13,8 @@ pub fn xml(record: &RunRecord) -> String {
     let (failures, errors) = (count(Verdict::Invalid), count(Verdict::Unknown));
     let seconds = record.duration_us as f64 / 1e6;
     let mut xml = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"stator-chaos\" tests=\"{}\" failures=\"{failures}\" \
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"stator-chaos\" tests=\"{}\" \
+         failures=\"{failures}\" \
          errors=\"{errors}\" time=\"{seconds:.1}\">\n",
         checks.len()
     );

@@ -215,9 +215,8 @@ mod tests {
             if before != after {
                 continue;
             }
-            sh(
-                "dd if=/dev/zero of=kept bs=4096 count=1 conv=notrunc,fsync 2>/dev/null; printf later | dd of=kept bs=5 conv=notrunc 2>/dev/null",
-            );
+            sh("dd if=/dev/zero of=kept bs=4096 count=1 conv=notrunc,fsync 2>/dev/null; printf later | dd of=kept \
+                 bs=5 conv=notrunc 2>/dev/null");
         }
         assert!(kept_old && kept_new, "the unsynced write should be kept for some seeds and lost for others");
     }

@@ -27,15 +27,15 @@ pub(crate) fn escape(text: &str) -> String {
 
 const STYLE: &str = "
 :root { color-scheme: light dark; --ink: #1b1f24; --paper: #fff; --faint: #6a737d; --line: #d8dee4; --soft: #f4f6f8;
-  --good: #1a7f37; --bad: #c3222f; --doubt: #9a6700; --fault: #c3222f; }
+  --good: #1a7f37; --bad: #c3222f; --warning: #9a6700; --fault: #c3222f; }
 @media (prefers-color-scheme: dark) { :root { --ink: #e6edf3; --paper: #0d1117; --faint: #8b949e; --line: #30363d;
-  --soft: #161b22; --good: #3fb950; --bad: #ff7b72; --doubt: #d29922; --fault: #ff7b72; } }
+  --soft: #161b22; --good: #3fb950; --bad: #ff7b72; --warning: #d29922; --fault: #ff7b72; } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper); max-width: 68rem;
   margin: 2rem auto; padding: 0 1rem; }
 h1 { font-size: 1.6rem; } h2 { font-size: 1.15rem; margin-top: 2.2rem; }
 table { border-collapse: collapse; width: 100%; font-size: .9rem; } td, th { text-align: left; vertical-align: top;
   padding: .3rem .6rem; border-bottom: 1px solid var(--line); } td.number, th.number { text-align: right; }
-.valid { color: var(--good); } .invalid { color: var(--bad); } .unknown { color: var(--doubt); }
+.valid { color: var(--good); } .invalid { color: var(--bad); } .unknown { color: var(--warning); }
 .verdict { font-weight: 600; } code, pre { font: 13px/1.45 ui-monospace, monospace; }
 pre { background: var(--soft); padding: .8rem; overflow-x: auto; white-space: pre-wrap; overflow-wrap: anywhere; }
 .faint { color: var(--faint); } svg { width: 100%; height: auto; background: var(--soft); }
@@ -80,7 +80,10 @@ fn summary(page: &mut String, record: &RunRecord) {
     let seconds = record.duration_us as f64 / 1e6;
     let _ = write!(
         page,
-        "<p>{} workload{} against {}, for {seconds:.0} s: {} operations succeeded, {} had no effect, {} have an unknown outcome. {} faults were injected.</p>\n<pre>{}</pre>\n<p class=\"faint\">Seed {}, stator-chaos {}. The seed determines the fault schedule and the clients' operations, but not the timing of the processes.</p>\n",
+        "<p>{} workload{} against {}, for {seconds:.0} s: {} operations succeeded, {} had no effect, {} have an \
+         unknown outcome. {} faults were injected.</p>\n<pre>{}</pre>\n<p class=\"faint\">Seed {}, stator-chaos {}. \
+         The seed determines the fault schedule and the clients' operations, but not the timing of the \
+         processes.</p>\n",
         record.workload_results.len(),
         if record.workload_results.len() == 1 { "" } else { "s" },
         escape(&record.cluster),
@@ -135,7 +138,11 @@ fn violations(page: &mut String, record: &RunRecord) {
 
 fn faults_table(page: &mut String, record: &RunRecord) {
     page.push_str(
-        "<h2>Faults and client availability</h2>\n<p class=\"faint\">Measured from the start of a fault until five seconds after it was healed, or until the next fault started. A 100 ms interval counts as available if any operation succeeded in it.</p>\n<table><tr><th>fault</th><th class=\"number\">start (s)</th><th class=\"number\">duration (s)</th><th>effect</th><th class=\"number\">available</th><th class=\"number\">longest gap</th><th class=\"number\">p50</th><th class=\"number\">p99</th></tr>\n",
+        "<h2>Faults and client availability</h2>\n<p class=\"faint\">Measured from the start of a fault until five \
+         seconds after it was healed, or until the next fault started. A 100 ms interval counts as available if any \
+         operation succeeded in it.</p>\n<table><tr><th>fault</th><th class=\"number\">start (s)</th><th \
+         class=\"number\">duration (s)</th><th>effect</th><th class=\"number\">available</th><th \
+         class=\"number\">longest gap</th><th class=\"number\">p50</th><th class=\"number\">p99</th></tr>\n",
     );
     for (index, fault) in record.faults.iter().enumerate() {
         let found = during(fault, record.faults.get(index + 1), record.duration_us, &record.events);
@@ -146,7 +153,8 @@ fn faults_table(page: &mut String, record: &RunRecord) {
         };
         let _ = writeln!(
             page,
-            "<tr><td>{}<br><span class=\"faint\">{}</span></td><td class=\"number\">{:.1}</td><td class=\"number\">{:.1}</td>\
+            "<tr><td>{}<br><span class=\"faint\">{}</span></td><td class=\"number\">{:.1}</td><td \
+             class=\"number\">{:.1}</td>\
              <td>{effect}</td>{}</tr>",
             escape(&fault.name),
             escape(&fault.description),

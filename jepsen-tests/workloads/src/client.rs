@@ -400,7 +400,7 @@ pub enum Answer {
     /// `ConditionalCheckFailedException`, or `DuplicateItemException` for a PartiQL INSERT.
     ConditionFailed,
     /// `ValidationException` for an item that is too large or has an index key of the wrong type.
-    #[serde(rename = "UnfitItem")]
+    #[serde(rename = "UnfitItem")] // vocabulary: allow
     InvalidItem,
     /// The result of a batch: the items that were read, and the items or keys that were left unprocessed.
     Batch {

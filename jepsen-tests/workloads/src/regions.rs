@@ -31,7 +31,7 @@ const SETTLE_DELAY: Duration = Duration::from_secs(3);
 /// apart than this.
 const CLOCK_SKEW_US: u64 = 2_000_000;
 /// Maximum number of differing items listed in a violation message.
-const SHOWN_MAX: usize = 5;
+const EXAMPLES_MAX: usize = 5;
 
 pub struct Regions {
     table: String,
@@ -139,8 +139,8 @@ impl Workload for Regions {
             }
         }
         if !different.is_empty() {
-            let shown = different[..different.len().min(SHOWN_MAX)].join("; ");
-            let explanation = format!("{} items differ, for example {shown}", different.len());
+            let examples = different[..different.len().min(EXAMPLES_MAX)].join("; ");
+            let explanation = format!("{} items differ, for example {examples}", different.len());
             result.add_violation("the regions converge", explanation, vec![home.at, away.at]);
         }
         result

@@ -268,10 +268,10 @@ fn check_images(observed: &ObservedStream<'_>, result: &mut CheckResult) {
 
 fn check_writes(history: &[Event], table: &str, observed: &ObservedStream<'_>, result: &mut CheckResult) {
     let value_of = |item: &Item, value: Option<i64>| Some((text(item, "pk")?.to_owned(), value?));
-    let mut shown: BTreeMap<(String, i64), Vec<usize>> = BTreeMap::new();
+    let mut records_by_value: BTreeMap<(String, i64), Vec<usize>> = BTreeMap::new();
     for (record, at) in observed.records.values() {
         if let Some(value) = record.new.as_ref().and_then(|new| value_of(new, number(new, "v"))) {
-            shown.entry(value).or_default().push(*at);
+            records_by_value.entry(value).or_default().push(*at);
         }
     }
     for (at, event) in history.iter().enumerate() {
@@ -279,7 +279,7 @@ fn check_writes(history: &[Event], table: &str, observed: &ObservedStream<'_>, r
         let mut found: Vec<Vec<usize>> = Vec::new();
         for (write, outcome) in writes::of(event).into_iter().filter(|(write, _)| write.table() == table) {
             let Some(value) = value_of(&writes::key(&write), writes::sets(&write, "v")) else { continue };
-            let records = shown.remove(&value).unwrap_or_default();
+            let records = records_by_value.remove(&value).unwrap_or_default();
             if !(usize::from(outcome == WriteOutcome::Done)..=usize::from(outcome.may_have_effect()))
                 .contains(&records.len())
             {
@@ -299,7 +299,7 @@ fn check_writes(history: &[Event], table: &str, observed: &ObservedStream<'_>, r
             );
         }
     }
-    for ((pk, value), at) in shown {
+    for ((pk, value), at) in records_by_value {
         result.add_violation(COMPLETE, format!("the stream has value {value} for {pk}, which was never written"), at);
     }
 }

@@ -248,9 +248,9 @@ mod tests {
 
     #[test]
     fn deletion_before_expiry_time_is_a_violation() {
-        let gone_by = |second| [event(0, 9, put()), with_latest_s(second, event(10, 19, read(None)))];
-        assert_valid(&expiries(), &gone_by(100));
-        assert_violation(&expiries(), &gone_by(99));
+        let absent_at = |second| [event(0, 9, put()), with_latest_s(second, event(10, 19, read(None)))];
+        assert_valid(&expiries(), &absent_at(100));
+        assert_violation(&expiries(), &absent_at(99));
     }
 
     #[test]

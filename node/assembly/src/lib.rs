@@ -1,19 +1,17 @@
-//! Starts all background jobs of a node. The server binary and the simulation both use this list, so neither can miss a
-//! job.
+//! The one list of a node's services: their catalog sections, request handlers and background jobs. The server binary
+//! and the simulation both use it, so neither can miss a service.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod monitor;
+pub mod gateway;
 
 use prometheus_client::registry::Registry;
-use stator_backup_service::Archive;
+use stator_backup_service::{Archive, ErrorLog};
 use stator_cluster::Node;
+use stator_jobs::Jobs;
 use stator_lambda_service::Invoker;
 use stator_transactions::Recovery;
 use std::sync::Arc;
-
-pub use monitor::MONITOR_INTERVAL;
-pub use stator_controllers::ErrorLog;
 
 /// The settings of all crates that make up a node and its background jobs.
 #[derive(Clone, Debug)]
@@ -22,8 +20,11 @@ pub struct AllSettings {
     pub replica: stator_replica::Settings,
     pub cluster: stator_cluster::Settings,
     pub transactions: stator_transactions::Settings,
-    pub consumers: stator_consumers::Settings,
-    pub controllers: stator_controllers::Settings,
+    pub jobs: stator_jobs::Settings,
+    pub dynamodb: stator_dynamodb_service::JobSettings,
+    pub global_tables: stator_global_tables_service::JobSettings,
+    pub auto_scaling: stator_auto_scaling_service::JobSettings,
+    pub lambda: stator_lambda_service::JobSettings,
 }
 
 impl Default for AllSettings {
@@ -38,10 +39,21 @@ impl Default for AllSettings {
             replica: stator_replica::Settings::default(),
             cluster: stator_cluster::Settings::default(),
             transactions: stator_transactions::Settings::default(),
-            consumers: stator_consumers::Settings::default(),
-            controllers: stator_controllers::Settings::default(),
+            jobs: stator_jobs::Settings::default(),
+            dynamodb: stator_dynamodb_service::JobSettings::default(),
+            global_tables: stator_global_tables_service::JobSettings::default(),
+            auto_scaling: stator_auto_scaling_service::JobSettings::default(),
+            lambda: stator_lambda_service::JobSettings::default(),
         }
     }
+}
+
+/// Enables this process to decode the catalog sections of all services. Must be called before a node is opened or a
+/// catalog is read. Idempotent.
+pub fn register_catalog_sections() {
+    stator_lambda_state::register();
+    stator_dax_state::register();
+    stator_backup_state::register();
 }
 
 /// Starts a node's background jobs. They stop when the node closes.
@@ -53,7 +65,11 @@ pub fn start(
     registry: &mut Registry,
 ) {
     node.run("transactions", Recovery::new(node.clone(), settings.transactions.clone(), registry).run());
-    stator_controllers::start(node, &settings.controllers, archive, log, registry);
-    monitor::start(node, invoker.clone(), registry);
-    stator_consumers::start(node, &settings.consumers, invoker, archive, registry);
+    let mut jobs = Jobs::start(node, &settings.jobs, registry);
+    stator_dynamodb_service::start_jobs(&mut jobs, &settings.dynamodb, registry);
+    stator_global_tables_service::start_jobs(&mut jobs, &settings.global_tables, registry);
+    stator_auto_scaling_service::start_jobs(&jobs, &settings.auto_scaling);
+    stator_backup_service::start_jobs(&mut jobs, archive, log, registry);
+    stator_lambda_service::start_jobs(&mut jobs, &settings.lambda, invoker, registry);
+    jobs.start_monitor(registry);
 }

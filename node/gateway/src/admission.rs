@@ -3,7 +3,7 @@
 
 use crate::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
-use stator_dynamodb_api::ApiError;
+use stator_aws::Error;
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
@@ -18,7 +18,7 @@ const HEADROOM_BYTES_MAX: usize = 1 << 20;
 const SMALL_PARSED_BYTES_MAX: usize = 1 << 20;
 
 /// A limit on the bytes or requests that can be reserved at the same time.
-pub(crate) struct Budget {
+pub struct Budget {
     reserved: AtomicUsize,
     max: usize,
 }
@@ -41,7 +41,7 @@ impl Budget {
 }
 
 /// A reserved part of a budget, released when dropped.
-pub(crate) struct Reservation {
+pub struct Reservation {
     budget: Arc<Budget>,
     amount: usize,
 }
@@ -86,7 +86,7 @@ impl Drop for Reservation {
 }
 
 /// A slot for one request or connection in a budget. A gauge tracks how many permits are held.
-pub(crate) struct Permit {
+pub struct Permit {
     _reservation: Reservation,
     gauge: Gauge,
 }
@@ -109,9 +109,9 @@ impl Drop for Permit {
 }
 
 /// Counts a request as shed, and returns the throttling error for it.
-pub(crate) fn shed(metrics: &Metrics) -> ApiError {
+pub fn shed(metrics: &Metrics) -> Error {
     metrics.shed_requests.inc();
-    ApiError::Throttled("The node has too many requests in progress. Retry the request later.".into())
+    Error::Throttled("The node has too many requests in progress. Retry the request later.".into())
 }
 
 #[cfg(test)]

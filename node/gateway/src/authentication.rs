@@ -3,29 +3,45 @@
 use crate::settings::Authentication;
 use http::request;
 use parking_lot::Mutex;
-use stator_cluster::Tables;
-use stator_dax_protocol::Authorization;
-use stator_dynamodb_api::{
-    ApiError,
+use stator_aws::{
+    Error,
     sigv4::{self, Caller, Claim, Credential, Keyring, SignedRequest, SigningKey, SigningKeyCache},
 };
+use stator_catalog::Catalog;
+use stator_cluster::Tables;
 use stator_environment::Clock;
-use stator_lambda_api::{Session, SessionKey};
 use std::sync::Arc;
 
 /// Capacity of the signing key cache, which has one entry per access key, day and region in use.
 const SIGNING_KEYS_MAX: usize = 1_000;
 
+/// Temporary credentials that a service has issued for a role, such as those of a Lambda function.
+pub struct Session {
+    pub credential: Credential,
+    pub role_arn: String,
+    /// The role session name, which is the last part of the caller's ARN.
+    pub name: String,
+}
+
+/// Returns the session of an access key id at a time in milliseconds since the Unix epoch, or `None` if there is no
+/// valid one.
+pub type OpenSession = fn(&Catalog, &str, u64) -> Option<Session>;
+
 /// Verifies the Signature Version 4 of requests.
-pub(crate) struct Authenticator {
+pub struct Authenticator {
     authentication: Authentication,
     keys: CatalogKeys,
 }
 
 impl Authenticator {
-    pub fn new(authentication: Authentication, tables: Arc<dyn Tables>, clock: Arc<dyn Clock>) -> Authenticator {
+    pub(crate) fn new(
+        authentication: Authentication,
+        tables: Arc<dyn Tables>,
+        clock: Arc<dyn Clock>,
+        sessions: Vec<OpenSession>,
+    ) -> Authenticator {
         let derived = Mutex::new(SigningKeyCache::new(SIGNING_KEYS_MAX));
-        Authenticator { authentication, keys: CatalogKeys { tables, clock, derived } }
+        Authenticator { authentication, keys: CatalogKeys { tables, clock, sessions, derived } }
     }
 
     /// Returns the request's headers in the form needed to verify its signature. Empty if authentication is disabled.
@@ -46,34 +62,28 @@ impl Authenticator {
 
     /// Returns the caller identity that the request claims, or `None` if authentication is disabled. Checks everything
     /// except the signature, which needs the body.
-    pub fn claim<'h>(
+    pub(crate) fn claim<'h>(
         &self,
         head: &'h request::Parts,
         headers: &'h [(&'h str, &'h [u8])],
-        wall_ms: u64,
-    ) -> Result<Option<Claim<'h>>, ApiError> {
+        signing_name: &str,
+    ) -> Result<Option<Claim<'h>>, Error> {
         if self.authentication == Authentication::Anyone {
             return Ok(None);
         }
-        let now = sigv4::Now { ms: wall_ms, skew_ms: sigv4::SKEW_MS };
-        sigv4::claim(&without_body(head, headers), &self.keys, now).map(Some)
+        sigv4::claim(&without_body(head, headers), signing_name, &self.keys, self.keys.now()).map(Some)
     }
 
-    /// Authenticates a DAX connection, and returns its caller and credential. Returns `None` if authentication is
-    /// disabled.
-    pub fn authorize_connection(
+    /// Authenticates a connection of a protocol that signs once per connection, and returns its caller and credential.
+    /// Returns `None` if authentication is disabled.
+    pub fn authenticate_connection(
         &self,
-        given: &Authorization,
-        wall_ms: u64,
-    ) -> Result<Option<(Caller, Credential)>, ApiError> {
-        if self.authentication == Authentication::Anyone {
-            return Ok(None);
-        }
-        let now = sigv4::Now { ms: wall_ms, skew_ms: sigv4::SKEW_MS };
-        sigv4::authorize_connection(given, &self.keys, now).map(Some)
+        signature: &sigv4::DetachedSignature<'_>,
+    ) -> Result<Option<(Caller, Credential)>, Error> {
+        self.is_enabled().then(|| sigv4::authorize_connection(signature, &self.keys, self.keys.now())).transpose()
     }
 
-    /// Returns whether the credential that authorized a connection is still valid.
+    /// Returns whether the credential that authenticated a connection is still valid.
     pub fn is_still_valid(&self, caller: &Caller, credential: &Credential) -> bool {
         sigv4::is_still_valid(caller, credential, &self.keys)
     }
@@ -92,14 +102,12 @@ impl Authenticator {
     }
 
     /// Verifies the signature over the body as it was sent, and returns the caller.
-    pub fn verify_signature(&self, claim: &Claim<'_>, body: &[u8]) -> Result<Caller, ApiError> {
+    pub(crate) fn verify_signature(&self, claim: &Claim<'_>, body: &[u8]) -> Result<Caller, Error> {
         claim.verify_signature(body, &self.keys)
     }
 
-    /// Returns whether a Lambda function may have sent the request: it was signed with a function's session
-    /// credentials, or authentication is disabled.
-    pub fn may_be_function(&self, verified: Option<&Caller>) -> bool {
-        verified.is_none_or(|caller| self.keys.session(&caller.access_key).is_some())
+    pub(crate) fn session(&self, catalog: &Catalog, access_key: &str) -> Option<Session> {
+        self.keys.session(catalog, access_key)
     }
 }
 
@@ -113,20 +121,21 @@ fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]
     }
 }
 
-/// Looks up access keys in the catalog and in Lambda function sessions, and caches their derived signing keys.
+/// Looks up access keys in the catalog and in the services' sessions, and caches their derived signing keys.
 struct CatalogKeys {
     tables: Arc<dyn Tables>,
     clock: Arc<dyn Clock>,
+    sessions: Vec<OpenSession>,
     derived: Mutex<SigningKeyCache>,
 }
 
 impl CatalogKeys {
-    fn session(&self, access_key: &str) -> Option<Session> {
-        let catalog = self.tables.catalog();
-        let now_ms = self.clock.wall_ms();
-        let session = SessionKey::of(&catalog, now_ms)?.open(access_key, now_ms)?;
-        // A session becomes invalid when its function is deleted.
-        catalog.functions().iter().any(|function| function.id == session.function).then_some(session)
+    fn now(&self) -> sigv4::Now {
+        sigv4::Now { ms: self.clock.wall_ms(), skew_ms: sigv4::SKEW_MS }
+    }
+
+    fn session(&self, catalog: &Catalog, access_key: &str) -> Option<Session> {
+        self.sessions.iter().find_map(|open| open(catalog, access_key, self.clock.wall_ms()))
     }
 }
 
@@ -134,9 +143,7 @@ impl Keyring for CatalogKeys {
     fn credential(&self, access_key: &str) -> Option<Credential> {
         let catalog = self.tables.catalog();
         let Some(key) = catalog.access_keys().get(access_key) else {
-            let session = self.session(access_key)?;
-            let session_token = Some(session.token.into());
-            return Some(Credential { secret: session.secret.into(), session_token, disabled: false });
+            return self.session(&catalog, access_key).map(|session| session.credential);
         };
         Some(Credential { secret: key.secret.0.clone(), session_token: None, disabled: key.disabled })
     }

@@ -10,7 +10,7 @@ use stator_environment::Environment;
 use std::{io::Read, time::Duration};
 
 /// Default maximum size of a request body, both before and after decompression. This is DynamoDB's limit.
-pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
+pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The body of a rejected request is drained up to this size, so that the client receives the error response.
 pub(crate) const REFUSED_BYTES_MAX: usize = 1 << 20;
 /// Minimum sustained upload rate for unauthenticated clients. At this rate the largest body, a function's code, takes
@@ -18,7 +18,7 @@ pub(crate) const REFUSED_BYTES_MAX: usize = 1 << 20;
 const BYTES_PER_SECOND_MIN: u32 = 128 << 10;
 
 /// A complete request body. Its size counts against the memory budget for as long as this value exists.
-pub(crate) struct RequestBody {
+pub struct RequestBody {
     pub bytes: Bytes,
     /// The original bytes, if the body was sent compressed.
     compressed: Option<Bytes>,
@@ -136,7 +136,7 @@ impl RequestBody {
     }
 
     /// Decompresses the body according to its `Content-Encoding`. The result may have at most `bytes_max` bytes.
-    pub fn decode(mut self, headers: &HeaderMap, bytes_max: usize) -> Result<RequestBody, BodyError> {
+    pub(crate) fn decode(mut self, headers: &HeaderMap, bytes_max: usize) -> Result<RequestBody, BodyError> {
         let Some(encoding) = headers.get(header::CONTENT_ENCODING) else { return Ok(self) };
         let encoding = encoding.as_bytes();
         if encoding.is_empty() || encoding.eq_ignore_ascii_case(b"identity") {
@@ -174,9 +174,8 @@ mod tests {
     use futures::{StreamExt, stream};
     use http_body_util::{Full, StreamBody};
     use hyper::body::Frame;
-    use stator_environment::Clock;
+    use stator_testkit::{TestClock, environment};
     use std::{convert::Infallible, io::Write, sync::Arc};
-    use tokio::time::Instant;
 
     fn received(bytes: impl Into<Bytes>, budget: usize) -> RequestBody {
         RequestBody::new(bytes.into(), Reservation::empty(&Budget::new(budget)))
@@ -231,19 +230,6 @@ mod tests {
         assert_eq!(read_with_budget(BODY_BYTES_MAX + 1, &budget).await.err(), Some(BodyError::TooLarge));
     }
 
-    /// A clock that follows Tokio's time, which tests can pause and fast-forward.
-    struct RuntimeClock(Instant);
-
-    impl Clock for RuntimeClock {
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        fn elapsed(&self) -> Duration {
-            self.0.elapsed()
-        }
-    }
-
     /// Reads a body of `count` chunks of `length` bytes, which arrive `seconds` apart. Returns the total length.
     async fn read_in_chunks(
         count: usize,
@@ -251,7 +237,7 @@ mod tests {
         seconds: u64,
         timeout: fn(Duration) -> BodyTimeout,
     ) -> Result<usize, BodyError> {
-        let environment = Environment { clock: Arc::new(RuntimeClock(Instant::now())), ..Environment::system() };
+        let environment = environment(TestClock::starting_at(0, Duration::ZERO));
         let chunks = stream::iter(0..count).then(move |_| async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             Ok::<_, Infallible>(Frame::data(Bytes::from(vec![1; length])))

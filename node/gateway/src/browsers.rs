@@ -7,7 +7,7 @@
 
 use crate::settings::{Authentication, Settings};
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request};
-use stator_dynamodb_api::ApiError;
+use stator_aws::Error;
 use std::{
     net::IpAddr,
     sync::atomic::{AtomicU64, Ordering},
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
     Pass,
     /// The request is a CORS preflight from an allowed origin. Answer it with success.
     Preflight,
-    Refuse(ApiError),
+    Refuse(Error),
 }
 
 impl BrowserPolicy {
@@ -66,7 +66,7 @@ impl BrowserPolicy {
             if self.last_warning_period.swap(period, Ordering::Relaxed) != period {
                 tracing::warn!("{reason}");
             }
-            return Verdict::Refuse(ApiError::AccessDenied(reason));
+            return Verdict::Refuse(Error::AccessDenied(reason));
         }
         if head.method == Method::OPTIONS && origin.is_some_and(|origin| self.allows(origin)) {
             return Verdict::Preflight;
@@ -79,7 +79,8 @@ impl BrowserPolicy {
         if let Some(origin) = origin.filter(|origin| !self.allows(origin)) {
             let origin = String::from_utf8_lossy(origin.as_bytes());
             return Some(format!(
-                "Authentication is disabled on this node, so it only accepts web pages from this machine, not from {origin}. To allow that origin, start the node with --allow-origin {origin}"
+                "Authentication is disabled on this node, so it only accepts web pages from this machine, not from \
+                 {origin}. To allow that origin, start the node with --allow-origin {origin}"
             ));
         }
         if matches!(head.method, Method::GET | Method::HEAD) && PROBES.contains(&head.uri.path()) {
@@ -91,7 +92,8 @@ impl BrowserPolicy {
         let host = sent.find(|host| !self.is_own_host(without_port(host)))?;
         let host = without_port(&host);
         Some(format!(
-            "Authentication is disabled on this node, so it only accepts requests to its own host names, and '{host}' is not one of them. To allow that name, start the node with --allow-host {host}"
+            "Authentication is disabled on this node, so it only accepts requests to its own host names, and '{host}' \
+             is not one of them. To allow that name, start the node with --allow-host {host}"
         ))
     }
 
@@ -178,7 +180,7 @@ mod tests {
         }
         let head = request.body(()).expect("the request should be valid").into_parts().0;
         match browsers.check(&head, Duration::ZERO) {
-            Verdict::Refuse(ApiError::AccessDenied(reason)) => reason,
+            Verdict::Refuse(Error::AccessDenied(reason)) => reason,
             Verdict::Refuse(other) => panic!("{other:?}"),
             Verdict::Pass | Verdict::Preflight => String::new(),
         }

@@ -6,15 +6,18 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     #[error(
-        "cannot read the TLS certificate {path}: {reason}. --tls-cert must be a PEM file with the server certificate and any intermediate CA certificates"
+        "cannot read the TLS certificate {path}: {reason}. --tls-cert must be a PEM file with the server certificate \
+         and any intermediate CA certificates"
     )]
     Certificate { path: PathBuf, reason: String },
     #[error(
-        "cannot read the TLS key {path}: {reason}. --tls-key must be a PEM file with the certificate's unencrypted private key"
+        "cannot read the TLS key {path}: {reason}. --tls-key must be a PEM file with the certificate's unencrypted \
+         private key"
     )]
     Key { path: PathBuf, reason: String },
     #[error(
-        "the TLS certificate {certificate} and the key {key} cannot be used: {reason}. Check that the key matches the certificate"
+        "the TLS certificate {certificate} and the key {key} cannot be used: {reason}. Check that the key matches the \
+         certificate"
     )]
     Pair { certificate: PathBuf, key: PathBuf, reason: String },
 }

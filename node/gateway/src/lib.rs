@@ -1,61 +1,66 @@
-//! The client-facing server for HTTP and DAX. It authenticates and parses each request, sends commands through the
-//! partition client, and encodes the reply.
+//! The client-facing server. It serves HTTP and TLS, and passes each request through one pipeline: admission,
+//! authentication, authorization, execution by a service, audit and metrics.
+//!
+//! The gateway knows no service. Each one implements [`Service`] and is listed in [`Services`]. A service with its own
+//! transport implements only [`Handler`] and uses the items in [`transport`]. See `docs/design/services.md`.
 //!
 //! Guarantees: every complete request is answered, with status 500 after a panic. Requests are limited in number,
 //! memory and time, and those over a limit are throttled before any work is done. Secrets and item data never reach the
-//! log. This crate does not depend on replicas or storage.
+//! log.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod accelerator;
-mod admin;
 mod admission;
-mod archive;
 mod audit;
 mod authentication;
 mod authorization;
 mod body;
 mod browsers;
-mod control;
-mod dax;
-mod dynamodb;
 mod error;
-mod fan_out;
-mod forwarding;
 mod gateway;
-mod items;
-mod json;
-mod lambda;
-mod logs;
 mod metrics;
-mod other_services;
+mod pipeline;
 mod probes;
 mod receive;
-mod replica_policies;
-mod reply;
+pub mod reply;
 mod reply_body;
 mod reply_memory;
 mod request_id;
 mod request_memory;
-mod resource_policies;
-mod scaling;
 mod serve;
 mod service;
 mod settings;
-mod statements;
-mod streams;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod transaction_retries;
-mod transactions;
 mod unauthenticated;
 
-pub use admin::{ADMIN_REQUEST_BYTES_MAX, ADMIN_TARGET_PREFIX, AdminOperation, Administrator};
-pub use authorization::Rights;
+pub use audit::{Allowlist, Category, parameter_name};
+pub use authentication::{OpenSession, Session};
+pub use authorization::{ANY_RESOURCE, Action, Peer, Resource};
+pub use body::BODY_BYTES_MAX;
 pub use error::GatewayError;
-pub use gateway::{Gateway, GatewayDeps, LiveNodes, ReadinessCheck};
+pub use gateway::{Gateway, GatewayDeps};
+pub use pipeline::Call;
+pub use probes::{LiveNodes, Probes, ReadinessCheck};
+pub use reply_body::ReplyBody;
+pub use reply_memory::{PAGE_BYTES_MAX, PendingReply, ReplyMemory, wait_for_end_of_overdraft};
+pub use request_id::RequestId;
+pub use request_memory::RequestMemory;
 pub use serve::Port;
+pub use service::{ErrorReply, Handler, Service, Services, is_json, target};
 pub use settings::{Authentication, Settings};
-pub use stator_lambda_api::CODE_BODY_BYTES_MAX;
 pub use tls::{Tls, TlsSettings, provider};
+
+/// The parts of the pipeline that a server for a protocol other than HTTP needs.
+pub mod transport {
+    pub use crate::{
+        admission::{Reservation, shed},
+        audit::AuditGuard,
+        body::RequestBody,
+        pipeline::{CompletedRequest, UNKNOWN_OPERATION, execute},
+        receive::ReceivedRequest,
+        serve::configure_socket,
+        unauthenticated::ClientConnection,
+    };
+}

@@ -1,10 +1,6 @@
 //! The gateway's Prometheus metrics.
 
-use crate::{
-    dynamodb::DynamoDb,
-    scaling::Scaling,
-    service::{CompletedRequest, Service, UNKNOWN_OPERATION},
-};
+use crate::pipeline::{CompletedRequest, UNKNOWN_OPERATION};
 use prometheus_client::{
     metrics::{
         counter::Counter,
@@ -14,7 +10,6 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use stator_dynamodb_api::Operation;
 use stator_environment::Register;
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -48,13 +43,13 @@ impl ConnectionMetrics {
 }
 
 /// All metrics of the gateway.
-pub(crate) struct Metrics {
+pub struct Metrics {
     requests: Family<Labels<1>, Counter>,
     seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
-    /// The `requests` and `seconds` series of each DynamoDB operation, cached to avoid a label lookup on every request.
+    /// The `requests` and `seconds` series of the preregistered operations, cached to avoid a label lookup.
     by_operation: BTreeMap<&'static str, (Counter, Histogram)>,
     errors: Family<Labels<2>, Counter>,
-    pub connections: ConnectionMetrics,
+    pub(crate) connections: ConnectionMetrics,
     pub accepted_connections: Counter,
     pub requests_in_flight: Gauge,
     pub waiters: Gauge,
@@ -68,7 +63,8 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub fn new(registry: &mut Registry) -> Metrics {
+    /// Registers the metrics. The series of `operations` exist from the start.
+    pub(crate) fn new(registry: &mut Registry, operations: &[&'static str]) -> Metrics {
         let registry = registry.sub_registry_with_prefix("stator_gateway");
         let requests: Family<Labels<1>, Counter> = registry.metric("requests", "Requests that were answered");
         let new: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
@@ -77,7 +73,7 @@ impl Metrics {
             "Time from receiving the last byte of a request until its reply is ready to send",
             Family::new_with_constructor(new),
         );
-        let names = Operation::ALL.iter().map(|operation| operation.name()).chain([UNKNOWN_OPERATION]);
+        let names = operations.iter().copied().chain([UNKNOWN_OPERATION]);
         let by_operation = names.map(|name| {
             let label = [("operation", name.into())];
             (name, (requests.get_or_create_owned(&label), seconds.get_or_create_owned(&label)))
@@ -117,13 +113,11 @@ impl Metrics {
     }
 
     /// Updates the metrics for a completed request.
-    pub fn completed(&self, request: &CompletedRequest<'_>) {
+    pub(crate) fn completed(&self, request: &CompletedRequest<'_>) {
         self.sent_bytes.inc_by(request.sent_bytes as u64);
-        // Prefix the service name, as in IAM actions, because several services have a TagResource operation. DynamoDB's
-        // operations were added first and have no prefix.
-        let operation = match request.service {
-            DynamoDb::NAME | Scaling::NAME => request.operation.clone(),
-            service => format!("{service}:{}", request.operation).into(),
+        let operation = match request.has_metric_prefix {
+            true => format!("{}:{}", request.service, request.operation).into(),
+            false => request.operation.clone(),
         };
         let took = request.took.as_secs_f64();
         if let Some((requests, seconds)) = self.by_operation.get(&*operation) {

@@ -1,35 +1,63 @@
-//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery and function code downloads.
+//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery and the services' downloads.
 
 use crate::{authorization::Peer, gateway::Gateway, reply, reply_body::ReplyBody};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
+use prometheus_client::registry::Registry;
+use stator_aws::Error;
 use stator_catalog::{AcceleratorView, Catalog};
-use stator_dynamodb_api::ApiError;
+use stator_cluster::NoMajority;
 use stator_item::NodeId;
-use stator_lambda_service::CODE_PATH;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
+    sync::Arc,
 };
 
 const OPEN_METRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 
+/// A callback that returns `Ok` if the node is ready to serve, or else the reason why it is not.
+pub type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
+
+/// A callback that returns the nodes seen recently, including this node.
+pub type LiveNodes = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
+
+/// The sources of the node's health and metrics.
+pub struct Probes {
+    /// The readiness check behind `/readyz`.
+    pub ready: ReadinessCheck,
+    /// The source of live nodes for `/localnodes`. `None` disables that endpoint.
+    pub alive: Option<LiveNodes>,
+    /// Returns the missing nodes if a Raft group has lost its majority. All services name these nodes in their errors.
+    pub no_majority: Option<Box<dyn Fn() -> Option<NoMajority> + Send + Sync>>,
+    /// The metrics served at `/metrics`. The gateway registers its own metrics here too.
+    pub registry: Mutex<Registry>,
+}
+
+impl Probes {
+    /// Returns probes that serve only readiness and metrics.
+    pub fn new(ready: ReadinessCheck, registry: Registry) -> Probes {
+        Probes { ready, alive: None, no_majority: None, registry: Mutex::new(registry) }
+    }
+}
+
 impl Gateway {
     /// Handles a request that belongs to no AWS service, such as a health check.
     pub(crate) async fn answer_probe(&self, head: &request::Parts, peer: Peer) -> Response<ReplyBody> {
-        let refuse = || self.refuse(head, peer, ApiError::UnknownOperation);
+        let refuse = || self.refuse(head, peer, Error::UnknownOperation);
         if !matches!(head.method, Method::GET | Method::HEAD) {
             return refuse();
         }
         let id = &self.ids.next();
         let not_ready = |reason| reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id);
         match head.uri.path() {
-            // Reply with the same text as DynamoDB's endpoint, because load balancers match on it.
+            // Reply with the same text as AWS's endpoint, because load balancers match on it.
             "/" if !self.settings.is_starting => {
                 let catalog = self.tables.catalog();
                 let region = catalog.identity().map_or("us-east-1", |identity| &identity.region);
-                let healthy = format!("healthy: dynamodb.{region}.amazonaws.com ");
+                let healthy = format!("healthy: {}.{region}.amazonaws.com ", self.services.default_name);
                 reply::text(StatusCode::OK, healthy, id)
             }
             "/healthz" => reply::text(StatusCode::OK, "ok\n", id),
@@ -41,7 +69,7 @@ impl Gateway {
                 reply::text(StatusCode::OK, serde_json::json!({ "nodes": nodes }).to_string(), id)
             }
             // Clients merge the answers of all nodes, so an isolated node must not list itself.
-            "/localnodes" => match ((self.ready)(), &self.alive) {
+            "/localnodes" => match ((self.probes.ready)(), &self.probes.alive) {
                 (Err(reason), _) => not_ready(reason),
                 (Ok(()), None) => refuse(),
                 (Ok(()), Some(alive)) => {
@@ -49,21 +77,21 @@ impl Gateway {
                     reply::text(StatusCode::OK, serde_json::json!(hosts).to_string(), id)
                 }
             },
-            "/" | "/nodes" | "/readyz" => match (self.ready)() {
+            "/" | "/nodes" | "/readyz" => match (self.probes.ready)() {
                 Ok(()) => reply::text(StatusCode::OK, "ready\n", id),
                 Err(reason) => not_ready(reason),
             },
             "/metrics" if peer.is_operator || !self.settings.metrics_for_operators_only => {
                 let mut text = String::new();
-                if prometheus_client::encoding::text::encode(&mut text, &self.registry.lock()).is_err() {
+                if prometheus_client::encoding::text::encode(&mut text, &self.probes.registry.lock()).is_err() {
                     return reply::text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics\n", id);
                 }
                 let mut response = reply::text(StatusCode::OK, text, id);
                 response.headers_mut().insert(header::CONTENT_TYPE, OPEN_METRICS);
                 response
             }
-            path => match path.strip_prefix(CODE_PATH) {
-                Some(token) => self.code(token, id).await,
+            path => match self.services.routes.iter().find_map(|route| route.serve_download(self, path, id)) {
+                Some(download) => download.await,
                 None => refuse(),
             },
         }
@@ -76,7 +104,7 @@ impl Gateway {
 fn local_nodes(catalog: &Catalog, alive: &BTreeSet<NodeId>, query: &str) -> BTreeSet<IpAddr> {
     let matches_filter = |name: &str, value: &str| {
         let filters = query.split('&').filter_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        filters.filter(|wanted| !wanted.is_empty()).all(|wanted| percent_decode_str(wanted).eq(value.bytes()))
+        filters.filter(|expected| !expected.is_empty()).all(|expected| percent_decode_str(expected).eq(value.bytes()))
     };
     let is_this_region = catalog.identity().is_some_and(|identity| matches_filter("dc", &identity.region));
     let nodes = AcceleratorView(catalog).storage_nodes().filter(|node| is_this_region && alive.contains(&node.id));

@@ -7,10 +7,9 @@ use crate::{
     unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, request};
+use http::{HeaderMap, request};
 use hyper::body::{Body, Incoming};
-use stator_dynamodb_api::{ApiError, sigv4::Caller};
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_aws::{Error, sigv4::Caller};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
@@ -20,7 +19,7 @@ const LARGE_BODY_BYTES_MIN: usize = 1 << 20;
 const LARGE_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request that has passed authentication and admission control.
-pub(crate) struct AdmittedRequest {
+pub struct AdmittedRequest {
     pub body: RequestBody,
     /// The authenticated caller, or `None` if authentication is disabled.
     pub caller: Option<Caller>,
@@ -29,12 +28,12 @@ pub(crate) struct AdmittedRequest {
 }
 
 /// A request that has been fully read, or rejected while being read.
-pub(crate) struct ReceivedRequest {
+pub struct ReceivedRequest {
     /// Monotonic time at which the last byte arrived or the request was rejected.
     pub received_at: Duration,
     /// Whether the body was read to its end. If not, the connection cannot be used for another request.
     pub is_fully_read: bool,
-    pub outcome: Result<AdmittedRequest, ApiError>,
+    pub outcome: Result<AdmittedRequest, Error>,
 }
 
 impl Gateway {
@@ -42,16 +41,16 @@ impl Gateway {
     /// decompression.
     pub(crate) async fn receive(
         &self,
-        head: &request::Parts,
-        body: Incoming,
+        (head, body): (&request::Parts, &mut Incoming),
+        signing_name: &str,
         bytes_max: usize,
         client: &ClientConnection,
     ) -> Result<ReceivedRequest, CloseConnection> {
         let headers = self.authenticator.headers(head);
         let claim = match self.settings.is_starting {
             // A starting node may not have the access keys yet. This error reveals no more than `/readyz` does.
-            true => Err((self.ready)().err().map_or_else(ApiError::unavailable, ApiError::Unavailable)),
-            false => self.authenticator.claim(head, &headers, self.environment.clock.wall_ms()),
+            true => Err((self.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)),
+            false => self.authenticator.claim(head, &headers, signing_name),
         };
         if let Ok(None) = claim {
             client.mark_authenticated();
@@ -104,11 +103,11 @@ impl Gateway {
         Ok(ReceivedRequest { received_at, is_fully_read, outcome })
     }
 
-    /// Authenticates and admits a complete request that another region has forwarded.
-    pub(crate) fn receive_forwarded(&self, head: &request::Parts, body: Bytes) -> ReceivedRequest {
+    /// Authenticates and admits a complete request that did not arrive on a listener.
+    pub fn receive_complete(&self, head: &request::Parts, body: Bytes, signing_name: &str) -> ReceivedRequest {
         let received_at = self.environment.clock.elapsed();
         let headers = self.authenticator.headers(head);
-        let claim = self.authenticator.claim(head, &headers, self.environment.clock.wall_ms());
+        let claim = self.authenticator.claim(head, &headers, signing_name);
         let outcome = claim.and_then(|claim| {
             let caller = claim.map(|claim| self.authenticator.verify_signature(&claim, &body)).transpose()?;
             let mut reservation = Reservation::empty(&self.bodies);
@@ -124,7 +123,7 @@ impl Gateway {
         admitted: AdmittedRequest,
         headers: &HeaderMap,
         bytes_max: usize,
-    ) -> Result<AdmittedRequest, ApiError> {
+    ) -> Result<AdmittedRequest, Error> {
         let body = admitted.body.decode(headers, bytes_max).map_err(|error| self.body_refusal(error))?;
         Ok(AdmittedRequest { body, ..admitted })
     }
@@ -140,36 +139,32 @@ impl Gateway {
     }
 
     /// Returns the result for a request that is rejected before its body is read.
-    pub(crate) fn refused_unread(&self, error: ApiError) -> ReceivedRequest {
+    pub(crate) fn refused_unread(&self, error: Error) -> ReceivedRequest {
         ReceivedRequest { received_at: self.environment.clock.elapsed(), is_fully_read: false, outcome: Err(error) }
     }
 
-    fn body_refusal(&self, error: BodyError) -> ApiError {
+    fn body_refusal(&self, error: BodyError) -> Error {
         match error {
-            BodyError::TooLarge => ApiError::RequestTooLarge,
+            BodyError::TooLarge => Error::RequestTooLarge,
             BodyError::NoMemory => shed(&self.metrics),
-            BodyError::Timeout => ApiError::RequestTimeout,
-            BodyError::Broken | BodyError::Encoding => ApiError::Serialization(None),
-        }
-    }
-
-    /// Removes the loop-detection counter (the number of preceding function invocations) from the trace header, unless
-    /// a Lambda function sent the request. Any other client could forge the counter so that its writes invoke no
-    /// triggers.
-    pub(crate) fn sanitize_trace_header(&self, headers: &mut HeaderMap, caller: Option<&Caller>) {
-        let Some(trace) = headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok()) else { return };
-        if lineage::hops(trace) > 0 && !self.authenticator.may_be_function(caller) {
-            match HeaderValue::try_from(lineage::without_hops(trace)) {
-                Ok(trace) if !trace.is_empty() => drop(headers.insert(TRACE_HEADER, trace)),
-                _ => drop(headers.remove(TRACE_HEADER)),
-            }
+            BodyError::Timeout => Error::RequestTimeout,
+            BodyError::Broken | BodyError::Encoding => Error::Serialization(None),
         }
     }
 
     /// Admits a request unless too many are in flight.
-    pub(crate) fn admit(&self, body: RequestBody, caller: Option<Caller>) -> Result<AdmittedRequest, ApiError> {
-        let permit = Permit::acquire(&self.requests, &self.metrics.requests_in_flight);
-        Ok(AdmittedRequest { body, caller, _permit: permit.ok_or_else(|| shed(&self.metrics))? })
+    pub fn admit(&self, body: RequestBody, caller: Option<Caller>) -> Result<AdmittedRequest, Error> {
+        Ok(AdmittedRequest { body, caller, _permit: self.request_permit().ok_or_else(|| shed(&self.metrics))? })
+    }
+
+    /// Counts a request as in flight, or returns `None` if too many are.
+    pub fn request_permit(&self) -> Option<Permit> {
+        Permit::acquire(&self.requests, &self.metrics.requests_in_flight)
+    }
+
+    /// Counts a request as a long poll, or returns `None` if too many are waiting already.
+    pub fn long_poll_permit(&self) -> Option<Permit> {
+        Permit::acquire(&self.waiters, &self.metrics.waiters)
     }
 }
 

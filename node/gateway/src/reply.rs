@@ -1,26 +1,27 @@
 //! Builds HTTP responses with the same headers as AWS.
 
-use crate::{reply_body::ReplyBody, request_id::RequestId};
+use crate::{reply_body::ReplyBody, request_id::RequestId, service::ErrorReply};
 use bytes::Bytes;
 use flate2::{
     Compression,
     write::{GzEncoder, ZlibEncoder},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use stator_aws::ErrorResponse;
 use std::io::{self, Write};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const SERVER: HeaderValue = HeaderValue::from_static("Stator");
 /// The content type of DynamoDB replies. Requests may use any JSON protocol version, but replies always use 1.0.
-pub(crate) const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
+pub const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 /// The content type of replies from the other services that use AWS's JSON protocol.
-pub(crate) const JSON_1_1: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
+pub const JSON_1_1: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 const DEFLATE: HeaderValue = HeaderValue::from_static("deflate");
 
 /// Builds a complete plain-text response, for requests that belong to no service.
-pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -> Response<ReplyBody> {
+pub fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -> Response<ReplyBody> {
     let mut response = typed(status.as_u16(), text, HeaderValue::from_static("text/plain; charset=utf-8"));
     compress(&mut response, ReplyEncoding::Plain);
     insert_id(response.headers_mut(), id);
@@ -28,14 +29,20 @@ pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -
 }
 
 /// Builds a response with a content type. The request id and other headers are added later.
-pub(crate) fn typed(status: u16, body: impl Into<ReplyBody>, content_type: HeaderValue) -> Response<ReplyBody> {
+pub fn typed(status: u16, body: impl Into<ReplyBody>, content_type: HeaderValue) -> Response<ReplyBody> {
     let mut response = plain(status, body);
     response.headers_mut().insert(header::CONTENT_TYPE, content_type);
     response
 }
 
+/// Builds the response for an error in one of AWS's JSON protocols.
+pub fn json_error(error: impl Into<ErrorResponse>, content_type: HeaderValue) -> ErrorReply {
+    let error = error.into();
+    (error.short_name().into(), typed(error.status, error.json(), content_type))
+}
+
 /// Builds a response without a content type or request id.
-pub(crate) fn plain(status: u16, body: impl Into<ReplyBody>) -> Response<ReplyBody> {
+pub fn plain(status: u16, body: impl Into<ReplyBody>) -> Response<ReplyBody> {
     let mut response = Response::new(body.into());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(header::SERVER, SERVER);

@@ -11,8 +11,9 @@ use std::{
     task::{Context, Poll},
 };
 
+/// The body of a response.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReplyBody {
+pub struct ReplyBody {
     chunks: VecDeque<Bytes>,
     /// The memory reservation of a large reply, held until the last chunk is written.
     pub pending: Option<Arc<PendingReply>>,
@@ -22,6 +23,11 @@ impl ReplyBody {
     /// Returns the number of bytes not yet sent.
     pub fn len(&self) -> usize {
         self.chunks().map(Bytes::len).sum()
+    }
+
+    /// Returns whether all bytes have been sent.
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {

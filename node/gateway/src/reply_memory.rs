@@ -14,24 +14,23 @@ mod slow_readers;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use overdraft::{
-    transaction_returns_items, wait_before_write, wait_for_end_of_overdraft, write_returns_item,
-};
+pub use overdraft::wait_for_end_of_overdraft;
 pub(crate) use pool::{ReplyPool, ReplyReservation};
-pub(crate) use slow_readers::{PendingReply, SlowReaders};
+pub use slow_readers::PendingReply;
+pub(crate) use slow_readers::SlowReaders;
 
-use crate::{admission::shed, gateway::Gateway, service::Call};
+use crate::{admission::shed, pipeline::Call};
 use parking_lot::Mutex;
-use stator_dynamodb_api::ApiError;
+use stator_aws::Error;
+use stator_commands::{Refusal, Reply};
 use stator_item::TableId;
-use stator_partition::{Refusal, Reply};
 use std::sync::Arc;
 
 /// Replies up to this size reserve no memory, because they fit in a socket's send buffer.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 /// Maximum bytes read by one page of a Query, Scan, vector search or stream: 1 MiB plus the item that crosses that
 /// limit.
-pub(crate) const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
+pub const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
 /// Reads reserve this multiple of their item bytes, because the items and the reply built from them are in memory
 /// together. A larger reply is reserved after it is built.
 const COPIES: usize = 2;
@@ -39,7 +38,7 @@ const COPIES: usize = 2;
 const PAGE_RESERVATION_BYTES: usize = PAGE_BYTES_MAX * COPIES;
 
 /// Tracks the reply memory that one request has reserved.
-pub(crate) struct ReplyMemory<'p> {
+pub struct ReplyMemory<'p> {
     pool: &'p Arc<ReplyPool>,
     state: Mutex<State>,
 }
@@ -223,10 +222,11 @@ fn item_bytes(reply: &Reply) -> usize {
 ///
 /// # Errors
 /// `Throttled` if the memory does not become available within the request timeout.
-pub(crate) async fn wait_for_memory(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
+pub(crate) async fn wait_for_memory(call: &Call<'_>) -> Result<(), Error> {
     if !call.reply_memory.is_exhausted() {
         return Ok(());
     }
+    let gateway = call.gateway;
     call.trail.clear_items();
     // Box this rarely used future, because it would otherwise enlarge the future of every request.
     let waiting = Box::pin(gateway.environment.timeout(gateway.settings.request_timeout, call.reply_memory.wait()));

@@ -40,6 +40,7 @@ impl RequestIds {
         RequestIds { seeds: std::array::from_fn(|_| random.next_u64()), counter: AtomicU64::new(0) }
     }
 
+    /// Returns a new id of 52 characters.
     pub fn next(&self) -> RequestId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let mut digits = [0; LENGTH];

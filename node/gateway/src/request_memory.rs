@@ -7,7 +7,7 @@ use crate::{
     admission::{Reservation, shed},
     gateway::Gateway,
 };
-use stator_dynamodb_api::ApiError;
+use stator_aws::Error;
 use tokio::sync::MutexGuard;
 
 /// Amounts up to this size are not reserved, so that ordinary requests never wait. The limit on concurrent requests
@@ -15,7 +15,7 @@ use tokio::sync::MutexGuard;
 const FREE_BYTES_MAX: usize = 32 << 10;
 
 /// The memory for the parsed form of one request, released when dropped.
-pub(crate) struct RequestMemory<'g> {
+pub struct RequestMemory<'g> {
     gateway: &'g Gateway,
     reservation: Option<Reservation>,
     /// The lock that lets one request at a time exceed the memory budget. Held while this request does so.
@@ -23,15 +23,18 @@ pub(crate) struct RequestMemory<'g> {
 }
 
 impl<'g> RequestMemory<'g> {
-    pub fn new(gateway: &'g Gateway) -> RequestMemory<'g> {
-        RequestMemory { gateway, reservation: None, overdraft: None }
+    /// Reserves the first `bytes` of a request. Fails like [`reserve`](RequestMemory::reserve).
+    pub async fn new(gateway: &'g Gateway, bytes: usize) -> Result<RequestMemory<'g>, Error> {
+        let mut memory = RequestMemory { gateway, reservation: None, overdraft: None };
+        memory.reserve(bytes).await?;
+        Ok(memory)
     }
 
     /// Reserves `bytes` more. Call this before allocating them.
     ///
     /// # Errors
     /// `Throttled` if the request timeout expires while waiting for memory.
-    pub async fn reserve(&mut self, bytes: usize) -> Result<(), ApiError> {
+    pub async fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
         if bytes <= FREE_BYTES_MAX || self.overdraft.is_some() {
             return Ok(());
         }
@@ -42,10 +45,10 @@ impl<'g> RequestMemory<'g> {
         }
         // Box this rarely used future, because it would otherwise enlarge the future of every request.
         let waiting = Box::pin(gateway.environment.timeout(gateway.settings.request_timeout, gateway.overdraft.lock()));
-        let ctx = waiting.await.ok_or_else(|| shed(&gateway.metrics))?;
+        let guard = waiting.await.ok_or_else(|| shed(&gateway.metrics))?;
         if !reservation.grow_for_parsing(bytes) {
             gateway.metrics.requests_over_budget.inc();
-            self.overdraft = Some(ctx);
+            self.overdraft = Some(guard);
         }
         Ok(())
     }

@@ -86,7 +86,7 @@ impl Gateway {
     }
 
     /// Waits for a listener's remaining connections to finish after they were signalled to close.
-    pub(crate) async fn wait_for_connections(&self, tracker: &TaskTracker) {
+    pub async fn wait_for_connections(&self, tracker: &TaskTracker) {
         tracker.close();
         // Connections close themselves after `shutdown_timeout`, so allow one extra second for that.
         let limit = self.settings.shutdown_timeout + Duration::from_secs(1);
@@ -96,7 +96,7 @@ impl Gateway {
     }
 
     /// Accepts connections on `listener` until `end` completes.
-    pub(crate) async fn accept_until(
+    pub async fn accept_until(
         &self,
         end: impl Future<Output = ()>,
         listener: &TcpListener,
@@ -120,12 +120,8 @@ impl Gateway {
     }
 
     /// Spawns a task that serves a new connection, which starts out as unauthenticated.
-    pub(crate) fn spawn_connection<F>(
-        &self,
-        peer: Peer,
-        tracker: &TaskTracker,
-        serve: impl FnOnce(Arc<ClientConnection>) -> F,
-    ) where
+    pub fn spawn_connection<F>(&self, peer: Peer, tracker: &TaskTracker, serve: impl FnOnce(Arc<ClientConnection>) -> F)
+    where
         F: Future<Output = Result<(), String>> + Send + 'static,
     {
         self.metrics.accepted_connections.inc();
@@ -173,7 +169,7 @@ impl Gateway {
     }
 
     /// Performs the TLS handshake with a client.
-    pub(crate) async fn tls_stream(&self, tls: &Tls, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+    pub async fn tls_stream(&self, tls: &Tls, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
         let handshake = Box::pin(self.environment.timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)));
         handshake.await.ok_or("the TLS handshake timed out")?.map_err(|error| error.to_string())
     }
@@ -193,8 +189,8 @@ impl Gateway {
         let service = service_fn(move |request: Request<Incoming>| {
             let in_flight = RequestInFlight::start(&requesting);
             let gateway = gateway.clone();
-            // Box the future, so that idle connections do not take as much memory as a running request.
-            Box::pin(async move { gateway.handle(request, &in_flight.0).await })
+            // This future is small, because routing boxes the service's part. An idle connection keeps space for it.
+            async move { gateway.handle(request, &in_flight.0).await }
         });
         let stream = TokioIo::new(stream);
         match protocol {
@@ -259,14 +255,14 @@ impl Gateway {
     }
 
     /// Returns how long a connection may be idle, or take to send a request's headers.
-    pub(crate) fn idle_timeout(&self, client: &ClientConnection) -> Duration {
+    pub fn idle_timeout(&self, client: &ClientConnection) -> Duration {
         let general = self.settings.header_timeout;
         if client.is_authenticated() { general } else { general.min(self.settings.unauthenticated_timeout) }
     }
 }
 
-/// Sets the options of an accepted HTTP or DAX connection.
-pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
+/// Sets the options of an accepted client connection.
+pub fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     // By default Linux reports a full socket writable only after a third of its send buffer (up to 4 MiB) has drained,
     // so a client that reads steadily would look stalled. See `TCP_NOTSENT_LOWAT` in the kernel's ip-sysctl page.
     #[cfg(target_os = "linux")]

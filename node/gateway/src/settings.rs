@@ -34,14 +34,9 @@ pub struct Settings {
     pub unauthenticated_bytes_max: usize,
     /// Maximum number of requests in progress. Further requests are throttled. Default 4,096.
     pub requests_max: usize,
-    /// Maximum number of requests that wait for stream records. Further requests are answered without waiting. Default
-    /// 1,024.
+    /// Maximum number of long polls, such as requests that wait for stream records. Further requests are answered
+    /// without waiting. Default 1,024.
     pub waiters_max: usize,
-    /// Maximum number of DAX attribute lists in the cluster. Typical applications have a few hundred, but one that uses
-    /// ids as attribute names needs one list per item. Default 100,000.
-    pub attribute_lists_max: u64,
-    /// Maximum total size of the DAX attribute lists in the cluster. Default 64 MiB.
-    pub attribute_lists_bytes_max: u64,
     /// Maximum total memory for request bodies and their parsed forms. Beyond it, new bodies are throttled, and
     /// requests are parsed and executed one at a time. Default 256 MiB.
     pub bodies_bytes_max: usize,
@@ -83,8 +78,6 @@ impl Default for Settings {
             unauthenticated_bytes_max: 80 << 20,
             requests_max: 4_096,
             waiters_max: 1_024,
-            attribute_lists_max: 100_000,
-            attribute_lists_bytes_max: 64 << 20,
             bodies_bytes_max: 256 << 20,
             replies_bytes_max: 256 << 20,
             header_timeout: Duration::from_secs(75),

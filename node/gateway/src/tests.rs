@@ -1,22 +1,207 @@
-//! End-to-end tests of the gateway on a real listener, backed by in-memory partitions.
+//! Tests of the pipeline with toy services that use only the gateway's public interface. The tests with the real
+//! services are in `stator-assembly`.
 
-mod api;
-mod authentication;
-mod bodies;
-mod browsers;
-mod client;
-mod connections;
-mod dax;
-mod events;
-mod fixture;
-mod forwarding;
-mod functions;
-mod logs;
-mod owners;
-mod partitions;
-mod replies;
-mod resource_policies;
-mod services;
-mod transactions;
-mod unauthenticated;
-mod wire_format;
+use crate::{
+    Action, Allowlist, Call, Category, ErrorReply, Gateway, GatewayDeps, Handler, Port, Probes, ReplyBody, Resource,
+    Service, Services, Settings,
+    reply::{self, JSON_1_1},
+    target,
+};
+use http::{Response, request};
+use prometheus_client::registry::Registry;
+use serde_json::{Value, json};
+use stator_audit::{Audit, SealKey};
+use stator_aws::{
+    Error,
+    arn::Owner,
+    sigv4::{SignedRequest, Signer},
+};
+use stator_catalog::{Catalog, ResourcePolicy};
+use stator_environment::Environment;
+use stator_testkit_cluster::{ACCESS_KEY, FakeCluster, SECRET};
+use std::{
+    borrow::Cow,
+    fs,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+use tempfile::TempDir;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
+use tokio_util::sync::CancellationToken;
+
+const BODY: &str = r#"{"BellName":"front","Password":"secret"}"#;
+
+/// A service with one resource, whose policy denies `bell:Melt`. Its operation `Forget` asks for no decision.
+struct Bell {
+    prefix: &'static str,
+    policy: ResourcePolicy,
+    executed: AtomicUsize,
+}
+
+impl Bell {
+    fn new(prefix: &'static str) -> Arc<Bell> {
+        let statement = json!({ "Effect": "Deny", "Principal": "*", "Action": "bell:Melt", "Resource": "*" });
+        let document = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string().into();
+        Arc::new(Bell { prefix, policy: ResourcePolicy { document, revision: 1 }, executed: AtomicUsize::new(0) })
+    }
+}
+
+impl Resource for Bell {
+    fn arn(&self, owner: &Owner) -> String {
+        owner.arn("bell", "bell/front")
+    }
+
+    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        Some(&self.policy)
+    }
+}
+
+impl Handler for Bell {
+    const NAME: &'static str = "bell";
+    type Request = Option<&'static str>;
+    type Reply = Response<ReplyBody>;
+    type Error = Error;
+
+    fn operation(request: &Self::Request) -> Option<Cow<'static, str>> {
+        request.map(Cow::from)
+    }
+
+    fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
+        match request.ok_or(Error::UnknownOperation)? {
+            "Forget" => Ok(()),
+            name => call.authorize(Action { service: Self::NAME, name }, self),
+        }
+    }
+
+    async fn answer(&self, _: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, Error> {
+        call.admitted()?;
+        self.executed.fetch_add(1, Ordering::Relaxed);
+        Ok(reply::typed(200, "{}", JSON_1_1))
+    }
+
+    fn audit_parameters(&self, _: (&str, Category), _: &request::Parts, body: &[u8]) -> Value {
+        Allowlist { strings: "BellName", others: "" }.parameters(body).into()
+    }
+}
+
+impl Service for Bell {
+    const SIGNING_NAME: &'static str = "dynamodb";
+
+    fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
+        let name = target(head)?.strip_prefix(self.prefix)?;
+        Some(["Ring", "Melt", "Forget"].into_iter().find(|known| *known == name))
+    }
+
+    fn refuse(_: &Self::Request, _: &Gateway, error: Error) -> ErrorReply {
+        reply::json_error(error, JSON_1_1)
+    }
+}
+
+/// A gateway with an audit log, a default service that claims every request, and a service for the prefix `Bell.`.
+struct Fixture {
+    address: SocketAddr,
+    default: Arc<Bell>,
+    bell: Arc<Bell>,
+    audit: Arc<Audit>,
+    folder: TempDir,
+}
+
+impl Fixture {
+    async fn start() -> Fixture {
+        let (folder, environment) = (tempfile::tempdir().unwrap(), Environment::system());
+        let settings =
+            stator_audit::Settings { folder: folder.path().into(), bytes_max: 1 << 20, ..Default::default() };
+        let key = SealKey::from_seed(&[7; 32]).unwrap();
+        let audit = Audit::start(settings, key, environment.clone(), &mut Registry::default()).unwrap();
+        let deps = GatewayDeps {
+            environment,
+            tables: FakeCluster::new(),
+            probes: Probes::new(Arc::new(|| Ok(())), Registry::default()),
+            settings: Settings::default(),
+            audit: Some(audit.clone()),
+        };
+        let (default, bell) = (Bell::new(""), Bell::new("Bell."));
+        let gateway = Gateway::new(deps, Services::new(default.clone()).with(bell.clone()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(gateway.serve(listener, Port::Clients(None), CancellationToken::new()));
+        Fixture { address, default, bell, audit, folder }
+    }
+
+    /// Sends a request on a new connection, and returns the whole response as text.
+    async fn send(&self, head: &str, body: &str) -> String {
+        let mut stream = TcpStream::connect(self.address).await.unwrap();
+        let request = format!("{head}\r\nhost: h\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    /// Sends a request that is signed with the root key.
+    async fn call(&self, target: &str) -> String {
+        let headers: [(&str, &[u8]); 2] = [("host", b"h"), ("x-amz-target", target.as_bytes())];
+        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: BODY.as_bytes() };
+        let now_ms = Environment::system().clock.wall_ms();
+        let signed = Signer::new(ACCESS_KEY, SECRET, "eu-central-1").sign(&request, now_ms);
+        let signature = format!("authorization: {}\r\nx-amz-date: {}", signed.authorization, signed.date);
+        self.send(&format!("POST / HTTP/1.1\r\nx-amz-target: {target}\r\n{signature}"), BODY).await
+    }
+
+    /// Closes the audit log and returns the toy service's events.
+    fn events(&self) -> Vec<Value> {
+        self.audit.close();
+        let paths = fs::read_dir(self.folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let text: String = paths.filter_map(|path| fs::read_to_string(path).ok()).collect();
+        let events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.filter(|event| event["eventSource"] == "bell.amazonaws.com").collect()
+    }
+}
+
+#[tokio::test]
+async fn registered_service_is_routed_authorized_audited_and_counted() {
+    let fixture = Fixture::start().await;
+    let allowed = fixture.call("Bell.Ring").await;
+    assert!(allowed.starts_with("HTTP/1.1 200"), "{allowed}");
+    let denied = fixture.call("Bell.Melt").await;
+    let denial = "User: arn:aws:iam::000000000000:root is not authorized to perform: bell:Melt on resource: \
+                  arn:aws:bell:eu-central-1:000000000000:bell/front with an explicit deny in a resource-based policy";
+    assert!(denied.starts_with("HTTP/1.1 400") && denied.contains(denial), "{denied}");
+    let executed = [&fixture.bell, &fixture.default].map(|service| service.executed.load(Ordering::Relaxed));
+    assert_eq!(executed, [1, 0], "only the allowed request should run, in the service that claims it");
+
+    let metrics = fixture.send("GET /metrics HTTP/1.1", "").await;
+    for line in [
+        r#"stator_gateway_requests_total{operation="bell:Ring"} 1"#,
+        r#"stator_gateway_requests_total{operation="bell:Melt"} 1"#,
+        r#"stator_gateway_errors_total{operation="bell:Melt",error="AccessDeniedException"} 1"#,
+    ] {
+        assert!(metrics.contains(line), "{line}\n{metrics}");
+    }
+
+    let summary = |event: &Value| json!([event["eventName"], event["requestParameters"], event["errorMessage"]]);
+    let events: Vec<Value> = fixture.events().iter().map(summary).collect();
+    let parameters = json!({ "bellName": "front" });
+    assert_eq!(events, [json!(["Ring", parameters, null]), json!(["Melt", parameters, denial])]);
+}
+
+#[cfg(debug_assertions)]
+#[tokio::test]
+async fn request_that_succeeds_without_an_authorization_decision_fails_in_debug_builds() {
+    let response = Fixture::start().await.call("Bell.Forget").await;
+    assert!(response.starts_with("HTTP/1.1 500"), "{response}");
+}
+
+#[test]
+fn repeated_resource_field_yields_every_value() {
+    let body = br#"{"Name":"a","Other":{"Name":"nested"},"Name":"b"}"#;
+    let mut values = Vec::new();
+    crate::audit::for_each_string(body, &["Name"], |value| values.push(value.to_owned()));
+    assert_eq!(values, ["a", "b"]);
+}

@@ -79,7 +79,10 @@ impl Tls {
                 tracing::info!(certificate = %self.settings.certificate.display(), "reloaded the TLS certificate");
             }
             Err(error) => {
-                tracing::warn!(%error, "the TLS files have changed but cannot be used, so the previous certificate stays in use")
+                tracing::warn!(
+                    %error,
+                    "the TLS files have changed but cannot be used, so the previous certificate stays in use"
+                )
             }
         }
     }

@@ -170,7 +170,7 @@ struct RequestCounts {
 }
 
 /// A client's open connection.
-pub(crate) struct ClientConnection {
+pub struct ClientConnection {
     pub peer: Peer,
     /// Closes the connection.
     pub abort: AbortHandle,
@@ -248,7 +248,7 @@ impl Drop for RequestInFlight {
 }
 
 /// A guard that counts a reply's memory until the reply is sent.
-pub(crate) struct UnsentReply {
+pub struct UnsentReply {
     connection: Arc<ClientConnection>,
     bytes: usize,
 }
@@ -260,7 +260,7 @@ impl Drop for UnsentReply {
 }
 
 /// A reservation in the memory that unauthenticated connections share, released when dropped.
-pub(crate) struct UnauthenticatedMemory<'c> {
+pub struct UnauthenticatedMemory<'c> {
     connection: &'c ClientConnection,
     bytes: usize,
 }
@@ -332,7 +332,7 @@ mod tests {
             unauthenticated_bytes_max,
             ..Settings::default()
         };
-        UnauthenticatedConnections::new(&settings, Metrics::new(&mut Registry::default()).connections)
+        UnauthenticatedConnections::new(&settings, Metrics::new(&mut Registry::default(), &[]).connections)
     }
 
     fn connect(unauthenticated: &Arc<UnauthenticatedConnections>, address: &str) -> TestClient {

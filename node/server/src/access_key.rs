@@ -1,48 +1,19 @@
-//! Generates access keys, including the root key of a new cluster.
+//! Creates the root access key of a new cluster.
 
-use crate::{error::ServerError, identity, logging, show};
-use base64::{Engine, engine::general_purpose::STANDARD};
-use stator_catalog::{Change, Secret};
-use stator_cluster::{ChangeError, Node};
+use crate::{error::ServerError, logging};
+use stator_admin::KeyPair;
+use stator_admin_common::text;
+use stator_cluster::Node;
 use stator_environment::Random;
+use stator_storage::replace_file;
 use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
 };
-
-/// Access key ids imitate those of AWS: 20 characters, starting with a four-letter type prefix.
-const ID_PREFIX: &str = "STTR";
-const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-const ID_RANDOM_LENGTH: usize = 16;
-const SECRET_RANDOM_BYTES: usize = 30;
 
 /// Name of the file in the data directory that receives the root access key.
 const ROOT_FILE: &str = "root-access-key";
 const ROOT_DESCRIPTION: &str = "created at first start";
-const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// An access key id and its secret.
-#[derive(Clone)]
-pub struct KeyPair {
-    pub id: String,
-    pub secret: Secret<Arc<str>>,
-}
-
-impl KeyPair {
-    /// Generates a key pair with 80 random bits in the id and 240 in the secret.
-    pub fn generate(random: &dyn Random) -> KeyPair {
-        let mut bytes = [0; ID_RANDOM_LENGTH];
-        random.fill(&mut bytes);
-        let letters = bytes.iter().map(|byte| char::from(ID_ALPHABET[usize::from(byte % 32)]));
-        let id = ID_PREFIX.chars().chain(letters).collect();
-        let mut bytes = [0; SECRET_RANDOM_BYTES];
-        random.fill(&mut bytes);
-        KeyPair { id, secret: Secret(STANDARD.encode(bytes).into()) }
-    }
-}
-
 /// How the operator gets the root access key.
 pub enum RootKey {
     /// No root key was created, because the cluster already has access keys or authentication is off.
@@ -72,7 +43,7 @@ pub async fn ensure_root(
             tracing::warn!(
                 id = given.id,
                 "--root-access-key is ignored because the cluster already has access keys; to create another, run {}",
-                show::command("keys create", data)
+                text::command("keys create", data)
             );
         }
         return Ok(RootKey::NotNeeded);
@@ -87,21 +58,29 @@ pub async fn ensure_root(
                 // Write the file before adding the key to the catalog, so that a crash cannot leave a root key that is
                 // unknown to the operator.
                 let path = data.join(ROOT_FILE);
-                let written = identity::replace(&path, format!("{}\n", shell(&pair)).as_bytes());
+                let written = replace_file(&path, format!("{}\n", shell(&pair)).as_bytes());
                 written.map_err(ServerError::io(format!("cannot write {}", path.display())))?;
                 RootKey::Written(path)
             };
             (pair, root)
         }
     };
-    create(node, &pair, ROOT_DESCRIPTION.to_owned(), true).await?;
+    pair.register(node, ROOT_DESCRIPTION.to_owned(), true).await?;
     Ok(root)
 }
 
-/// Adds an access key to the catalog.
-pub async fn create(node: &Node, pair: &KeyPair, description: String, is_root: bool) -> Result<(), ChangeError> {
-    let change = Change::CreateAccessKey { id: pair.id.clone(), secret: pair.secret.clone(), description, is_root };
-    node.change(change, node.deadline(CREATE_TIMEOUT)).await.map(|_| ())
+/// Returns shell commands that point all AWS tools at this endpoint. They also unset variables that could override the
+/// endpoint or the credentials. The lines start with a space, which keeps them out of many shells' history.
+pub fn aws_env_commands(endpoint_url: &str, region: &str, key_id: &str, secret: &str) -> String {
+    format!(
+        "  export AWS_ENDPOINT_URL={endpoint_url}
+  export AWS_REGION={region} AWS_DEFAULT_REGION={region}
+  export AWS_ACCESS_KEY_ID={key_id}
+  export AWS_SECRET_ACCESS_KEY={secret}
+  unset AWS_PROFILE AWS_DEFAULT_PROFILE AWS_SESSION_TOKEN AWS_SECURITY_TOKEN
+  unset AWS_CREDENTIAL_EXPIRATION AWS_ENDPOINT_URL_DYNAMODB
+  unset AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"
+    )
 }
 
 #[cfg(test)]

@@ -1,28 +1,17 @@
 //! Starts and stops a node process: opens its components in order, and closes them in reverse order.
 
 use crate::{
-    access_key::{self, KeyPair, RootKey},
-    admin::{self, Administration, Socket},
-    admission::JoinPolicy,
+    access_key::{self, RootKey, aws_env_commands},
     audit, ca_rotation,
-    commands::connection::{connect, endpoint},
-    edge::{Edge, serve},
     error::ServerError,
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
-    membership::MembershipState,
-    memory::{MemoryBudget, as_usize},
-    objects::ObjectStores,
+    listeners::{Listeners, serve},
+    membership::{Addresses, MembershipState},
+    node_settings::NodeSettings,
     open_files::OpenFiles,
     reload,
-    settings::{
-        ArnSettings, Target, TtlChanges,
-        accelerator::{AcceleratorSettings, start_cache},
-        audit::AuditSettings,
-        functions::FunctionSettings,
-        size::Size,
-    },
-    show,
+    settings::accelerator::start_cache,
     shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
     waiting::StartupResponder,
@@ -30,21 +19,21 @@ use crate::{
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
-use stator_assembly::AllSettings;
+use stator_admin::{
+    Administration, JoinPolicy, KeyPair, Socket,
+    client::{connect, endpoint},
+    socket_path,
+};
+use stator_admin_common::text;
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps};
-use stator_consumers::tail::TailDeps;
+use stator_dynamodb_service::tail::TailDeps;
 use stator_environment::{Environment, Rows};
-use stator_gateway::{Authentication, Tls, TlsSettings};
+use stator_gateway::{Authentication, Tls};
 use stator_global_tables_service::Links;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
-use stator_transport::{JoinSecret, TonicNetwork};
-use std::{
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use stator_transport::TonicNetwork;
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
@@ -55,105 +44,6 @@ use tokio_util::sync::CancellationToken;
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long shutdown waits for in-flight calls from other nodes.
 const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The settings of a node, built by `stator dev` or `stator start`.
-pub struct NodeSettings {
-    pub data: PathBuf,
-    pub listen: SocketAddr,
-    pub advertise: Option<String>,
-    pub accelerator: AcceleratorSettings,
-    /// A separate address for `/metrics`. With `None`, metrics are served on the API port.
-    pub metrics_listen: Option<SocketAddr>,
-    /// Peer networking settings. With `None`, the node runs standalone and accepts no peer connections.
-    pub peers: Option<PeerSettings>,
-    pub zone: String,
-    /// Whether the node is accelerator-only: it serves reads from memory and holds no replicas.
-    pub is_accelerator: bool,
-    /// The newest format version that the node advertises as readable.
-    pub format: u32,
-    pub arn: ArnSettings,
-    pub audit: AuditSettings,
-    pub memory: Size,
-    pub storage: stator_storage::Settings,
-    pub partitions: Option<u64>,
-    pub tables_max: Option<u64>,
-    pub throttling: stator_replica::Throttling,
-    pub stream_quota: Size,
-    pub ttl_changes: TtlChanges,
-    pub anti_entropy: stator_controllers::AntiEntropySettings,
-    pub authentication: Authentication,
-    /// The root access key of a new cluster, if the operator supplied one.
-    pub root_key: Option<KeyPair>,
-    pub allowed_origins: Vec<String>,
-    pub allowed_hosts: Vec<String>,
-    /// Whether the `/localnodes` endpoint is served.
-    pub localnodes: bool,
-    pub tls: Option<TlsSettings>,
-    pub functions: FunctionSettings,
-    pub stores: ObjectStores,
-}
-
-impl NodeSettings {
-    fn memory_budget(&self) -> MemoryBudget {
-        let accelerator = self.accelerator.accelerator_memory.map(|size| size.0);
-        MemoryBudget::divide(self.memory.0, accelerator, self.is_accelerator)
-    }
-
-    fn all_settings(&self) -> AllSettings {
-        let mut settings = AllSettings::default();
-        settings.cluster.partitions_of_new_table = self.partitions;
-        settings.cluster.tables_max = self.tables_max;
-        settings.cluster.time_to_live_at_any_time = self.ttl_changes == TtlChanges::Unlimited;
-        settings.controllers.anti_entropy = self.anti_entropy;
-        settings.controllers.deleted_tables_max = self.tables_max.unwrap_or(settings.controllers.deleted_tables_max);
-        settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
-        settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
-        settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
-        settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
-        settings.replica.stream_quota_bytes = self.stream_quota.0;
-        settings.replica.throttling = self.throttling;
-        settings
-    }
-
-    /// Returns addresses of cluster nodes to contact in addition to those stored in the data directory.
-    fn seeds(&self) -> Vec<String> {
-        self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
-    }
-
-    fn invocation(&self, is_tls: bool) -> stator_lambda_service::Settings {
-        let policies_are_enforced = self.authentication == Authentication::Verify;
-        stator_lambda_service::Settings { policies_are_enforced, ..self.functions.invocation(is_tls) }
-    }
-
-    fn gateway(&self) -> stator_gateway::Settings {
-        let memory = self.memory_budget();
-        stator_gateway::Settings {
-            unauthenticated_bytes_max: as_usize(memory.unauthenticated),
-            bodies_bytes_max: as_usize(memory.requests),
-            replies_bytes_max: as_usize(memory.replies),
-            authentication: self.authentication,
-            clients_use_tls: self.tls.is_some(),
-            metrics_for_operators_only: self.metrics_listen.is_some(),
-            allowed_origins: self.allowed_origins.clone(),
-            allowed_hosts: self.allowed_hosts.clone(),
-            ..Default::default()
-        }
-    }
-}
-
-/// Settings for communication with other nodes.
-pub struct PeerSettings {
-    pub listen: SocketAddr,
-    pub advertise: Option<String>,
-    pub join: Option<JoinSettings>,
-}
-
-/// The node to contact and the secret to use when joining a cluster.
-pub struct JoinSettings {
-    pub address: String,
-    /// With `None`, a secret is obtained automatically if the contacted node runs on this machine as the same user.
-    pub secret: Option<JoinSecret>,
-}
 
 /// A node that has started and is serving requests.
 pub struct RunningNode {
@@ -169,7 +59,7 @@ pub struct RunningNode {
     pub root_key: RootKey,
     node: Arc<Node>,
     network: Arc<TonicNetwork>,
-    edge: Edge,
+    listeners: Listeners,
     functions: NodeFunctions,
     socket: Socket,
     audit: Arc<Audit>,
@@ -213,13 +103,40 @@ impl NodeResources {
         rows.register(&mut registry);
         Ok(NodeResources { environment, registry, directory, failure, log: Arc::new(log), rows: Arc::new(rows) })
     }
+
+    fn node_deps(
+        &self,
+        node_settings: &NodeSettings,
+        membership: &MembershipState,
+        addresses: Addresses,
+        network: &Arc<TonicNetwork>,
+    ) -> Result<NodeDeps, ServerError> {
+        let settings = node_settings.all_settings();
+        Ok(NodeDeps {
+            node: membership.member.node(),
+            start: membership.node_start(addresses, node_settings),
+            bootstrap_identity: membership.bootstrap_identity()?,
+            contacts: membership.member.contacts().map(|(node, _)| node).collect(),
+            environment: self.environment.clone(),
+            network: network.clone(),
+            regions: network.clone(),
+            rows: self.rows.clone(),
+            log: self.log.clone(),
+            settings: settings.cluster.clone(),
+            replica_settings: settings.replica.clone(),
+            consensus_settings: settings.consensus.clone(),
+            failure: self.failure.clone(),
+        })
+    }
 }
 
-/// Runs a node until a signal stops it, which may happen during startup. Calls `greet` once the node is serving.
-pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
+/// Runs a node until a signal stops it, which may happen during startup. Calls `on_started` once the node is serving.
+pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
     crate::allocator::configure(node_settings.memory.0);
+    // Make all files private to this user, including those that libraries create.
+    umask(Mode::RWXG | Mode::RWXO);
     let mut signals = Signals::listen()?;
-    let tls = node_settings.tls.as_ref().map(Tls::load).transpose()?;
+    let tls = node_settings.clients.tls.as_ref().map(Tls::load).transpose()?;
     // `stator dev` is a foreground tool, and ends with its terminal.
     if node_settings.peers.is_some() {
         signals = signals.without_hangup();
@@ -231,19 +148,16 @@ pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&RunningNode)) 
         () = signals.next() => return Ok(()),
         running = start(node_settings, tls) => running?,
     };
-    greet(&running);
+    on_started(&running);
     running.until_stopped(signals).await
 }
 
 /// Starts a node and returns once it is serving requests.
 async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<RunningNode, ServerError> {
-    // Make all files private to this user, including those that libraries create.
-    umask(Mode::RWXG | Mode::RWXO);
     let files = OpenFiles::raise_limit(node_settings.storage.table_files_max);
     node_settings.storage.table_files_max = files.tables;
-    // Run these checks before writing anything, so that a path that is too long or a port in use leaves no files
-    // behind.
-    let admin_path = admin::socket_path(&node_settings.data)?;
+    // Check before writing anything, so that a path that is too long or a port in use leaves no files behind.
+    let admin_path = socket_path(&node_settings.data)?;
     check_free(&node_settings.data).await?;
     let mut sockets = Sockets::bind(&node_settings)?;
     let directory = DataDirectory::open(&node_settings.data)?;
@@ -262,29 +176,13 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let audit = audit::open(&node_settings, &membership.member, &opened.environment, &mut opened.registry)?;
     let join_policy = Arc::new(JoinPolicy::new(audit.clone()));
     if let Some(listener) = sockets.peers {
-        // Listen before starting the node: after a full cluster restart, no node can start until a majority can
-        // communicate.
+        // Listen before starting the node: after a full cluster restart, no node starts until a majority is connected.
         network.listen(listener, join_policy.clone());
     }
     let url_of = |address: &str| format!("{}://{address}", if is_tls { "https" } else { "http" });
     let (url, endpoint_url) = (url_of(&client_address.to_string()), url_of(&addresses.client));
-    let settings = node_settings.all_settings();
-    let parts = NodeDeps {
-        node: membership.member.node(),
-        start: membership.node_start(addresses, &node_settings),
-        bootstrap_identity: membership.bootstrap_identity()?,
-        contacts: membership.member.contacts().map(|(node, _)| node).collect(),
-        environment: opened.environment.clone(),
-        network: network.clone(),
-        regions: network.clone(),
-        rows: opened.rows.clone(),
-        log: opened.log.clone(),
-        settings: settings.cluster.clone(),
-        replica_settings: settings.replica.clone(),
-        consensus_settings: settings.consensus.clone(),
-        failure: opened.failure.clone(),
-    };
-    let starting = start_node(parts, &mut opened, &network, (waiting, audit.clone()));
+    let deps = opened.node_deps(&node_settings, &membership, addresses, &network)?;
+    let starting = start_node(deps, &mut opened, &network, (waiting, audit.clone()));
     let node = rollback_guard.admit(&node_settings.seeds(), starting).await?;
     membership.mark_joined()?;
     node.run("ca rotation", ca_rotation::run(node.clone(), network.clone(), membership.credentials.clone()));
@@ -292,40 +190,16 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     join_policy.enable(links.clone());
     let region = membership.member.region.clone();
     let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
-    let member_tracker = membership.follow(node.clone(), network.clone());
-    let mut background = vec![
-        tokio::spawn(member_tracker),
-        tokio::spawn(flush_periodically(opened.rows.clone(), opened.failure.clone())),
-    ];
-    background.extend(sockets.discovery_link.map(|signpost| tokio::spawn(signpost.refresh_periodically())));
+    let mut background = vec![tokio::spawn(membership.follow(node.clone(), network.clone()))];
+    background.push(tokio::spawn(flush_periodically(opened.rows.clone(), opened.failure.clone())));
+    background.extend(sockets.discovery_link.map(|link| tokio::spawn(link.refresh_periodically())));
     let (plain, plain_address) = Sockets::plain_listener(is_tls, client_address).await?;
-    let opened_parts = (&opened.environment, &mut opened.registry);
-    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
-    let functions = functions::open(function_settings, &node_settings.data, plain_address, &node, opened_parts)?;
-    let archive = node_settings.stores.open(&node, &mut opened.registry);
-    stator_assembly::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
-    let cache = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
-    let administration = Arc::new(Administration {
-        node: node.clone(),
-        links: links.clone(),
-        archive,
-        accelerator: cache.clone(),
-        tails: TailDeps::new(&node, &mut opened.registry),
-        logs: functions.logs.clone(),
-        audit: audit.clone(),
-        runner: functions.runner.clone(),
-        environment: opened.environment.clone(),
-        data: node_settings.data.clone(),
-        rows: opened.rows.clone(),
-        memory_bytes: node_settings.memory_budget().total(),
-        is_tls,
-        started: opened.environment.clock.elapsed(),
-        stopping: CancellationToken::new(),
-    });
+    let (administration, functions) =
+        start_services(&node_settings, &mut opened, &links, &network, &audit, plain_address)?;
     let socket = Socket::serve(admin_path, administration.clone())?;
-    let others = (plain, sockets.operators, accelerator);
-    let gateway = (gateway, node_settings.localnodes);
-    let edge = serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
+    let (gateway, others) = ((gateway, node_settings.clients.localnodes), (plain, sockets.operators, accelerator));
+    let listeners =
+        serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
     Ok(RunningNode {
         url,
         endpoint_url,
@@ -335,7 +209,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
         root_key,
         node,
         network,
-        edge,
+        listeners,
         functions,
         socket,
         audit,
@@ -347,6 +221,41 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     })
 }
 
+/// Starts functions, the archive, the background jobs and the cache. Functions reach the node at `plain_address`.
+fn start_services(
+    node_settings: &NodeSettings,
+    opened: &mut NodeResources,
+    links: &Arc<Links>,
+    network: &Arc<TonicNetwork>,
+    audit: &Arc<Audit>,
+    plain_address: SocketAddr,
+) -> Result<(Arc<Administration>, NodeFunctions), ServerError> {
+    let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
+    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
+    let functions = functions::open(function_settings, &node_settings.data, plain_address, node, &mut opened.registry)?;
+    let archive = node_settings.stores.open(node, &mut opened.registry);
+    stator_assembly::start(node, &node_settings.all_settings(), functions.for_jobs(), &archive, &mut opened.registry);
+    let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
+    let administration = Arc::new(Administration {
+        node: node.clone(),
+        links: links.clone(),
+        archive,
+        accelerator: cache.clone(),
+        tails: TailDeps::new(node, &mut opened.registry),
+        logs: functions.logs.clone(),
+        audit: audit.clone(),
+        runner: functions.runner.clone(),
+        environment: opened.environment.clone(),
+        data: node_settings.data.clone(),
+        rows: opened.rows.clone(),
+        memory_bytes: node_settings.memory_budget().total(),
+        is_tls,
+        started: opened.environment.clock.elapsed(),
+        stopping: CancellationToken::new(),
+    });
+    Ok((administration, functions))
+}
+
 /// Creates the cluster's root access key if it needs one, and records that in the audit log.
 async fn root_key(
     node_settings: &mut NodeSettings,
@@ -355,11 +264,11 @@ async fn root_key(
     endpoint_url: &str,
     region: &str,
 ) -> Result<RootKey, ServerError> {
-    if node_settings.authentication == Authentication::Anyone {
+    if node_settings.clients.authentication == Authentication::Anyone {
         return Ok(RootKey::NotNeeded);
     }
-    let shell = |key: &KeyPair| show::aws_env_commands(endpoint_url, region, &key.id, &key.secret.0);
-    let (random, given) = (&*node.environment().random, node_settings.root_key.take());
+    let shell = |key: &KeyPair| aws_env_commands(endpoint_url, region, &key.id, &key.secret.0);
+    let (random, given) = (&*node.environment().random, node_settings.clients.root_key.take());
     let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
     if !matches!(root_key, RootKey::NotNeeded) {
         let id = node.catalog().access_keys().iter().find(|key| key.is_root).map(|key| key.id.clone());
@@ -374,7 +283,7 @@ async fn root_key(
 async fn check_free(data: &Path) -> Result<(), ServerError> {
     match DataDirectory::check_free(data) {
         Err(DirectoryError::InUse { path, by }) => {
-            let serving = async { endpoint(&mut connect(&Target { data: Some(data.to_owned()) }).await?).await };
+            let serving = async { endpoint(&mut connect(data).await?).await };
             // The other process may still be starting, in which case its URL is unknown.
             let at = serving.await.map_or_else(|_| String::new(), |(url, _)| format!(", which serves {url}"));
             Err(DirectoryError::InUse { path, by: by + &at }.into())
@@ -385,7 +294,7 @@ async fn check_free(data: &Path) -> Result<(), ServerError> {
 
 /// Starts the `Node`. A fatal error that would stop a running node also aborts the startup.
 async fn start_node(
-    parts: NodeDeps,
+    deps: NodeDeps,
     opened: &mut NodeResources,
     network: &TonicNetwork,
     (waiting, audit): (StartupResponder, Arc<Audit>),
@@ -397,7 +306,7 @@ async fn start_node(
         biased;
         reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
         reason = network.wait_for_fatal_refusal() => Err(ServerError::Stopped(reason)),
-        node = Node::start(parts, &mut opened.registry, |node| drop(node_sender.send(node.clone()))) => Ok(node?),
+        node = Node::start(deps, &mut opened.registry, |node| drop(node_sender.send(node.clone()))) => Ok(node?),
         Some(error) = answering => Err(error),
     }?;
     // From here on, use the node's environment, whose wall clock follows cluster time.
@@ -428,7 +337,7 @@ impl RunningNode {
     /// silently creates a new node.
     pub fn data(&self) -> String {
         let new = if self.directory.is_new() { " (new)" } else { "" };
-        format!("data: {}{new}", show::path(self.directory.path()))
+        format!("data: {}{new}", text::path(self.directory.path()))
     }
 
     /// Serves until a signal arrives or the node is removed from the cluster, then shuts down gracefully. Returns an
@@ -440,7 +349,8 @@ impl RunningNode {
             reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
             removed = removal(&self.node, &self.network) => {
                 removed.map_err(|error| self.rollback_guard.classify(error))?;
-                tracing::info!("this node was removed from the cluster; to rejoin, start it with an empty data directory");
+                tracing::info!("this node was removed from the cluster; to rejoin, start it with an empty data \
+                     directory");
             }
             () = signals.next() => {}
         }
@@ -455,7 +365,7 @@ impl RunningNode {
     }
 
     async fn close(self) -> Result<(), ServerError> {
-        self.edge.close().await;
+        self.listeners.close().await;
         self.socket.close().await;
         self.functions.close().await;
         for task in &self.background {

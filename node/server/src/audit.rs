@@ -1,15 +1,11 @@
-//! Opens the audit log in the data directory, and records calls that do not pass through the gateway.
+//! Opens the audit log in the data directory.
 
-use crate::{
-    assembly::NodeSettings,
-    error::ServerError,
-    identity::{Membership, replace},
-    settings::audit::AuditMode,
-};
+use crate::{error::ServerError, identity::Membership, node_settings::NodeSettings, settings::audit::AuditMode};
 use prometheus_client::registry::Registry;
-use stator_audit::{Audit, Event, OUTCOME_UNKNOWN, SealKey, Settings};
+use stator_audit::{Audit, SealKey, Settings};
 use stator_environment::Environment;
-use std::{fs, io, mem, path::Path, sync::Arc};
+use stator_storage::replace_file;
+use std::{fs, io, path::Path, sync::Arc};
 
 pub const FOLDER: &str = "audit";
 /// The file with the audit log's sealing key. It is outside the log folder, so that copies of the log do not include
@@ -26,7 +22,7 @@ pub fn open(
     if !path.exists() {
         let mut seed = [0; 32];
         environment.random.fill(&mut seed);
-        replace(&path, &seed).map_err(ServerError::io(format!("cannot write {}", path.display())))?;
+        replace_file(&path, &seed).map_err(ServerError::io(format!("cannot write {}", path.display())))?;
     }
     let names = |tables: &[String]| tables.iter().map(|name| name.trim().to_owned()).collect();
     let settings = Settings {
@@ -52,27 +48,4 @@ pub fn read_key(data: &Path) -> Result<SealKey, ServerError> {
     };
     let key = fs::read(&path).and_then(|seed| SealKey::from_seed(&seed).ok_or_else(damaged));
     key.map_err(ServerError::io(format!("cannot read {}", path.display())))
-}
-
-/// Records an audit event when dropped, so that a call is logged even if the caller disconnects before it finishes.
-pub struct AuditGuard {
-    audit: Arc<Audit>,
-    pub event: Event,
-}
-
-impl AuditGuard {
-    pub fn begin(audit: &Arc<Audit>, event: Event) -> AuditGuard {
-        AuditGuard { audit: audit.clone(), event: Event { error_code: Some(OUTCOME_UNKNOWN.to_owned()), ..event } }
-    }
-
-    /// Records the call's outcome. `error` is the error code if the call failed.
-    pub fn end(mut self, error: Option<String>) {
-        self.event.error_code = error;
-    }
-}
-
-impl Drop for AuditGuard {
-    fn drop(&mut self) {
-        self.audit.record(mem::take(&mut self.event));
-    }
 }

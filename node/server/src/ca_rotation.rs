@@ -3,10 +3,8 @@
 //! Each step atomically replaces one file. After a crash the node therefore starts with the credentials from either
 //! before or after the step, and its peers trust both.
 
-use crate::{
-    credentials::{CredentialFiles, signing_authority},
-    error::ServerError,
-};
+use crate::{credentials::CredentialFiles, error::ServerError};
+use stator_admin::signing_authority;
 use stator_catalog::{CaChange, CaRotationStep, Catalog, Change, TrustedAuthorities};
 use stator_cluster::{Deadline, Node};
 use stator_transport::{Credentials, NodeKey, TonicNetwork};

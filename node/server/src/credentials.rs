@@ -1,13 +1,11 @@
 //! The node's TLS certificates and keys, stored in the data directory and readable only by their owner.
 
-use crate::{
-    error::ServerError,
-    identity::{cluster_name, replace},
-};
+use crate::error::ServerError;
 use bytes::Bytes;
-use stator_catalog::{Catalog, Secret, TrustedAuthorities};
+use stator_catalog::Secret;
 use stator_item::NodeId;
-use stator_transport::{CertificateAuthority, Credentials, NodeKey, TransportError};
+use stator_storage::replace_file;
+use stator_transport::{CertificateAuthority, Credentials, NodeKey};
 use std::{
     fs::{self, DirBuilder},
     io,
@@ -91,7 +89,7 @@ impl CredentialFiles {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), ServerError> {
-        replace(&self.directory.join(name), text.as_bytes()).map_err(self.io_error("write", name))
+        replace_file(&self.directory.join(name), text.as_bytes()).map_err(self.io_error("write", name))
     }
 
     fn io_error(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> ServerError {
@@ -99,26 +97,11 @@ impl CredentialFiles {
     }
 }
 
-/// Loads from the catalog the CA that currently signs node certificates.
-pub fn signing_authority(catalog: &Catalog) -> Result<CertificateAuthority, TransportError> {
-    let signing = catalog.identity().zip(TrustedAuthorities::of(catalog).signing());
-    let (cluster, (certificate, key)) = signing.ok_or_else(|| {
-        TransportError::Credentials(
-            "the cluster's certificate authority in the catalog is missing or unreadable".to_owned(),
-        )
-    })?;
-    CertificateAuthority::open(&cluster_name(cluster.cluster_id), certificate, key.0)
-}
-
-/// Generates a new CA for the cluster, in the form that the catalog stores.
-pub fn new_authority(cluster_id: u128) -> Result<Secret<Bytes>, TransportError> {
-    let authority = CertificateAuthority::create(&cluster_name(cluster_id))?;
-    Ok(Secret(Bytes::from(format!("{}{}", authority.certificate_pem(), authority.key_pem()))))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_admin::{cluster_name, new_authority, signing_authority};
+    use stator_catalog::Catalog;
     use stator_catalog::{Change, ClusterIdentity, FIRST_NODE, NodeInfo, Stamp};
     use std::os::unix::fs::PermissionsExt;
 

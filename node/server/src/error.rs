@@ -1,6 +1,7 @@
 //! Errors that make the program exit with a failure status. Messages include advice where the user can act.
 
 use crate::identity::IdentityError;
+use stator_admin::SocketError;
 use stator_cluster::{ChangeError, ClusterError, clone::CloneError};
 use stator_environment::DiskError;
 use stator_gateway::GatewayError;
@@ -17,7 +18,10 @@ pub enum ServerError {
     /// A usage error reported by clap, or the help text that the user requested.
     #[error(transparent)]
     CommandLine(#[from] clap::Error),
-    #[error("{address} is in use by another program: stop it, or choose another port with `{flag} {}`", next_port(.address))]
+    #[error(
+        "{address} is in use by another program: stop it, or choose another port with `{flag} {}`",
+        next_port(.address)
+    )]
     AddressInUse { address: SocketAddr, flag: &'static str },
     #[error("cannot listen on {address} ({flag})")]
     Listen { address: SocketAddr, flag: &'static str, source: io::Error },
@@ -56,6 +60,16 @@ pub enum ServerError {
     StaleDirectory { path: String, node: u64, reason: String },
     #[error("cannot clone the cluster")]
     Clone(#[from] CloneError),
+}
+
+impl From<SocketError> for ServerError {
+    fn from(error: SocketError) -> ServerError {
+        match error {
+            SocketError::PathTooLong(message) => ServerError::Usage(message),
+            SocketError::Call(message) => ServerError::Administration(message),
+            SocketError::Io { action, source } => ServerError::Io { action, source },
+        }
+    }
 }
 
 impl ServerError {

@@ -2,11 +2,12 @@
 
 use crate::{error::ServerError, settings::functions::FunctionSettings};
 use prometheus_client::registry::Registry;
-use stator_assembly::ErrorLog;
+use stator_backup_service::ErrorLog;
 use stator_cluster::Node;
-use stator_environment::{BoxFuture, Environment, Task};
-use stator_functions::{ForwardingEndpoint, Runner, RunnerSettings};
-use stator_lambda_service::{FunctionCredentials, Functions, FunctionsDeps, Invoker, Logs, StoredCode};
+use stator_environment::{BoxFuture, Task};
+use stator_functions::{ForwardingEndpoint, LogSink, Runner, RunnerSettings};
+use stator_lambda_service::{FunctionCredentials, Functions, FunctionsDeps, Invoker, StoredCode};
+use stator_logs_service::Logs;
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::Path,
@@ -22,10 +23,16 @@ pub struct NodeFunctions {
     log_tasks: Vec<Task>,
 }
 
-/// Writes import errors to the same log store as function output.
-struct ImportLog(Arc<Logs>);
+/// Writes function output and import errors to the log service.
+struct LogWriter(Arc<Logs>);
 
-impl ErrorLog for ImportLog {
+impl LogSink for LogWriter {
+    fn write(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>) {
+        self.0.write(group, stream, at_ms, lines);
+    }
+}
+
+impl ErrorLog for LogWriter {
     fn write<'a>(&'a self, group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
         Box::pin(self.0.store(group, stream, lines))
     }
@@ -37,15 +44,17 @@ pub fn open(
     data: &Path,
     plain_address: SocketAddr,
     node: &Arc<Node>,
-    (environment, registry): (&Environment, &mut Registry),
+    registry: &mut Registry,
 ) -> Result<NodeFunctions, ServerError> {
+    let environment = node.environment();
     let mut runner_settings = RunnerSettings::new(data.to_path_buf());
     function_settings.apply_to(&mut runner_settings);
     if let Some(identity) = node.catalog().identity() {
         runner_settings.region = identity.region.clone();
     }
     let code = StoredCode::new(node.partition_client(), node.clone(), environment.clone());
-    let logs = Logs::new(node.partition_client(), node.clone(), environment.clone(), settings.clone(), registry);
+    let logs =
+        Logs::new(node.partition_client(), node.clone(), environment.clone(), function_settings.logs(), registry);
     let credentials = FunctionCredentials::new(node.clone(), environment.clone());
     let runner = Runner::new(
         runner_settings,
@@ -53,18 +62,18 @@ pub fn open(
         registry,
         Arc::new(code),
         Arc::new(credentials),
-        logs.clone(),
+        Arc::new(LogWriter(logs.clone())),
         Arc::new(ForwardingEndpoint(local_address(plain_address))),
     );
     let runner = Arc::new(runner.map_err(ServerError::io("cannot create the directory for functions"))?);
-    let parts = FunctionsDeps {
+    let deps = FunctionsDeps {
         environment: environment.clone(),
         partition_client: node.partition_client(),
         tables: node.clone(),
         runner: runner.clone(),
         settings,
     };
-    let functions = Functions::new(parts, registry);
+    let functions = Functions::new(deps, registry);
     let tasks = functions.start();
     let log_tasks = logs.start();
     Ok(NodeFunctions { functions, logs, runner, tasks, log_tasks })
@@ -72,7 +81,7 @@ pub fn open(
 
 impl NodeFunctions {
     pub fn for_jobs(&self) -> (Arc<dyn Invoker>, Arc<dyn ErrorLog>) {
-        (self.functions.clone(), Arc::new(ImportLog(self.logs.clone())))
+        (self.functions.clone(), Arc::new(LogWriter(self.logs.clone())))
     }
 
     /// Stops all running functions. Accepted events are processed again later, on this node or another.

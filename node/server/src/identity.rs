@@ -4,13 +4,13 @@
 //! changed byte. The file is human-readable: a header line with the checksum, followed by TOML.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use stator_admin::cluster_name;
 use stator_item::NodeId;
+use stator_storage::replace_file;
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
-    io::{self, Write},
+    fs, io,
     marker::PhantomData,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -26,7 +26,8 @@ pub enum IdentityError {
     )]
     Newer { path: String, found: u32 },
     #[error(
-        "{path} is damaged: {reason}. Restore it, or remove this node from the cluster and join it again with an empty directory"
+        "{path} is damaged: {reason}. Restore it, or remove this node from the cluster and join it again with an empty \
+         directory"
     )]
     Damaged { path: String, reason: String },
     #[error("the data directory holds data from a node, but {path} is missing: is it the right directory?")]
@@ -67,7 +68,7 @@ pub struct Membership {
 #[serde(rename_all = "lowercase")]
 pub enum State {
     /// The node is bootstrapping a new cluster, and may not be registered in the catalog yet.
-    #[serde(rename = "founding")]
+    #[serde(rename = "founding")] // vocabulary: allow
     Bootstrapping,
     /// The node is registered in the cluster's catalog.
     Joined,
@@ -87,11 +88,6 @@ impl Membership {
     pub fn contacts(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.contacts.iter().filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.as_str())))
     }
-}
-
-/// Formats a cluster ID as it appears in certificates and handshakes.
-pub fn cluster_name(cluster: u128) -> String {
-    format!("{cluster:032x}")
 }
 
 /// The identity file of a data directory, or another file in the same checksummed format that contains a `T`.
@@ -122,7 +118,7 @@ impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
 
     /// Replaces the file atomically. The new contents are durable when this returns.
     pub fn save(&self, identity: &T) -> Result<(), IdentityError> {
-        replace(&self.path, encode(identity).as_bytes()).map_err(self.io_error("write"))
+        replace_file(&self.path, encode(identity).as_bytes()).map_err(self.io_error("write"))
     }
 
     /// Returns the error for a data directory that contains data but lacks this file.
@@ -166,19 +162,6 @@ fn encode(identity: &impl Serialize) -> String {
 
 fn checksum_of(body: &str) -> String {
     format!("{:08x}", crc32fast::hash(body.as_bytes()))
-}
-
-/// Atomically replaces a file, making it readable only by its owner. The contents are durable when this returns.
-pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    match path.parent() {
-        Some(directory) => File::open(directory)?.sync_all(),
-        None => Ok(()),
-    }
 }
 
 mod hexadecimal {

@@ -5,9 +5,10 @@
 //! other node, and whether the cluster has rejected this directory. It is separate from the `identity` file so that the
 //! previous release can still read that file.
 
-use crate::{error::ServerError, identity::IdentityFile, show};
+use crate::{error::ServerError, identity::IdentityFile};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use stator_admin_common::text;
 use stator_catalog::CatalogRefusal;
 use stator_cluster::{ChangeError, ClusterError};
 use stator_item::NodeId;
@@ -86,7 +87,7 @@ impl Incarnations {
         let file = IdentityFile::<IncarnationsFile>::at(data.join(FILE));
         let mut stored = file.load()?.unwrap_or_default();
         if let Some(reason) = stored.refusal {
-            return Err(ServerError::StaleDirectory { path: show::path(data), node: node.0, reason });
+            return Err(ServerError::StaleDirectory { path: text::path(data), node: node.0, reason });
         }
         stored.own.retain(|earlier| earlier.start < start);
         stored.own.drain(..stored.own.len().saturating_sub(HISTORY_MAX));
@@ -118,7 +119,7 @@ impl Incarnations {
                 tracing::error!("{}", ServerError::from(error).explain());
             }
         }
-        ServerError::StaleDirectory { path: show::path(&self.data), node: self.node.0, reason }
+        ServerError::StaleDirectory { path: text::path(&self.data), node: self.node.0, reason }
     }
 }
 

@@ -4,8 +4,9 @@
 //! access. A joining node follows the link to the admin socket, which is also restricted to that user, and requests a
 //! join secret. The directory therefore holds no secrets, and a stale link is harmless.
 
-use crate::{commands::connection::connect, error::ServerError, settings::Target};
+use crate::error::ServerError;
 use rustix::process::geteuid;
+use stator_admin::client;
 use stator_proto::admin::JoinSecretRequest;
 use stator_transport::{JoinSecret, TransportError};
 use std::{
@@ -86,8 +87,7 @@ pub async fn join_secret(address: &str, own_data: &Path) -> Result<JoinSecret, S
     let is_other_node =
         |link: &PathBuf| fs::read_link(link).is_ok_and(|data| Some(data) != path::absolute(own_data).ok());
     let data = link.ok().filter(is_other_node).ok_or_else(|| secret_needed(address))?;
-    let mut admin =
-        connect(&Target { data: data.into() }).await.map_err(|_| unreachable("the node has not started yet"))?;
+    let mut admin = client::connect(&data).await.map_err(|_| unreachable("the node has not started yet"))?;
     let request = JoinSecretRequest { lifetime_ms: SECRET_LIFETIME.as_millis() as u64, nodes_max: Some(1) };
     let reply = admin.join_secret(request).await.map_err(|status| unreachable(status.message()))?;
     Ok(reply.into_inner().secret.parse()?)
@@ -97,7 +97,9 @@ pub async fn join_secret(address: &str, own_data: &Path) -> Result<JoinSecret, S
 /// address is not its peer port.
 pub fn secret_needed(address: &str) -> ServerError {
     ServerError::Usage(format!(
-        "no node run by this user on this machine accepts joins at {address}. Check that --join is the node's peer address, not its client address. If the node runs on another machine or as another user, run `stator join-secret --data DIR` there, save the output to a file, and pass it with --join-secret-file"
+        "no node run by this user on this machine accepts joins at {address}. Check that --join is the node's peer \
+         address, not its client address. If the node runs on another machine or as another user, run `stator \
+         join-secret --data DIR` there, save the output to a file, and pass it with --join-secret-file"
     ))
 }
 

@@ -5,7 +5,6 @@ mod repeats;
 use crate::{
     error::ServerError,
     settings::{LogFormat, Logs},
-    show,
 };
 use repeats::RateLimitedFormat;
 use std::{
@@ -20,11 +19,6 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// line.
 pub fn is_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
-}
-
-/// Prints a startup message for the operator, or logs it if logs are JSON.
-pub fn announce(text: &str) {
-    if is_json() { tracing::info!("{}", text.trim()) } else { show::line(text) }
 }
 
 /// Initializes logging for the whole process. `level_default` applies if `--log-level` is not set.

@@ -2,15 +2,16 @@
 //! date.
 
 use crate::{
-    assembly::{JoinSettings, NodeSettings},
     credentials::CredentialFiles,
     error::ServerError,
-    identity::{Identity, IdentityFile, Membership, State, cluster_name},
+    identity::{Identity, IdentityFile, Membership, State},
     incarnations::{Incarnations, RollbackGuard},
     local_discovery,
+    node_settings::{JoinSettings, NodeSettings},
     settings::ArnSettings,
 };
 use prometheus_client::registry::Registry;
+use stator_admin::cluster_name;
 use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{Environment, Network};
@@ -66,7 +67,8 @@ impl MembershipState {
             (Some(member), _) => member,
             (None, None) if node_settings.is_accelerator => {
                 return Err(ServerError::Usage(
-                    "an accelerator node must join an existing cluster: pass --join HOST:PORT to `stator accelerator`, using the --peer-listen address of one of the cluster's nodes"
+                    "an accelerator node must join an existing cluster: pass --join HOST:PORT to `stator accelerator`, \
+                     using the --peer-listen address of one of the cluster's nodes"
                         .to_owned(),
                 ));
             }
@@ -201,7 +203,8 @@ fn bootstrap_cluster(
 ) -> Result<Membership, ServerError> {
     if arn.region.is_none() {
         tracing::info!(
-            "the new cluster's region is {REGION_DEFAULT} and cannot be changed later. Linked clusters need different regions: if you plan several, start again with an empty directory and --region"
+            "the new cluster's region is {REGION_DEFAULT} and cannot be changed later. Linked clusters need different \
+             regions: if you plan several, start again with an empty directory and --region"
         );
     }
     let cluster = environment.random.next_u128();
@@ -290,7 +293,8 @@ fn membership(reply: JoinReply) -> Result<Membership, ServerError> {
 fn check_arn_settings(member: &Membership, arn: &ArnSettings) -> Result<(), ServerError> {
     let check = |flag: &str, requested: &Option<String>, fixed: &str| match requested {
         Some(requested) if requested != fixed => Err(ServerError::Usage(format!(
-            "{flag} {requested}: this was fixed as {fixed} when the cluster was created; omit the setting, or create a new cluster in another data directory"
+            "{flag} {requested}: this was fixed as {fixed} when the cluster was created; omit the setting, or create a \
+             new cluster in another data directory"
         ))),
         _ => Ok(()),
     };

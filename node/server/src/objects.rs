@@ -1,12 +1,12 @@
 //! The node's configured object stores: the backup archive, and the buckets for exports and imports.
 
 use crate::{
-    commands::connection::trust,
     error::ServerError,
     settings::{
         archive::{ArchiveAccess, ArchiveKey, ArchiveLocation, ArchiveSettings, BucketsLocation},
-        status::variable,
+        variable,
     },
+    trust,
 };
 use prometheus_client::registry::Registry;
 use stator_archive::Keyring;
@@ -98,7 +98,7 @@ impl ObjectStores {
             let location = location.parse().map_err(ObjectError::Denied)?;
             archive_at(&location, &access).map_err(|error| ObjectError::Denied(error.to_string()))
         };
-        let parts = ArchiveDeps {
+        let deps = ArchiveDeps {
             objects: self.archive.clone(),
             is_default: self.archive_is_default,
             keys: Keyring::new(&self.archive_keys),
@@ -106,7 +106,7 @@ impl ObjectStores {
             buckets: self.buckets(node),
             settings: stator_backup_service::Settings { interval: self.archive_interval, ..Default::default() },
         };
-        Archive::new(node, parts, registry)
+        Archive::new(node, deps, registry)
     }
 
     fn buckets(&self, node: &Arc<Node>) -> Arc<dyn Buckets> {

@@ -39,7 +39,8 @@ impl OpenFiles {
         gateway.connections_max = gateway.connections_max.min(self.clients - gateway.unauthenticated_connections_max);
         if gateway.connections_max < gateway.requests_max {
             tracing::warn!(
-                "client connections are limited to {}, because this process may open only {} files: raise the limit to 65536 (`ulimit -Hn`, systemd's LimitNOFILE=, or a container's --ulimit nofile=)",
+                "client connections are limited to {}, because this process may open only {} files: raise the limit to \
+                 65536 (`ulimit -Hn`, systemd's LimitNOFILE=, or a container's --ulimit nofile=)",
                 gateway.connections_max,
                 self.all
             );

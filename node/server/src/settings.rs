@@ -1,184 +1,24 @@
-//! Operator settings. One definition covers flags, `STATOR_...` environment variables and the TOML file ([`mod@file`]).
+//! The flags of `stator dev` and `stator start`. Each can also be set by a `STATOR_...` variable or in a TOML file.
 
 pub mod accelerator;
 pub mod anti_entropy;
 pub mod archive;
 pub mod audit;
-pub mod backups;
-pub mod ca;
-pub mod cluster;
-pub mod file;
 pub mod functions;
-pub mod help;
-pub mod join_secret;
-pub mod regions;
 pub mod secret;
-pub mod size;
-pub mod status;
-pub mod tables;
-#[cfg(test)]
-mod tests;
 pub mod time;
-mod values;
+pub mod values;
 
 use crate::error::ServerError;
 use accelerator::AcceleratorSettings;
-use clap::{Args, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 use functions::FunctionSettings;
-use size::Size;
+use stator_admin_common::Size;
 use stator_format::CLUSTER_FORMAT;
-pub use status::AnyTarget;
-use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
-use time::Ago;
-use values::{account_id, address, host_and_port, lifetime, origin, region};
-
-/// The version string, with the build type and, if known, the commit and its date.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("STATOR_BUILD"), ")");
-
-/// A self-hosted, replicated DynamoDB.
-#[derive(Parser, Debug)]
-#[command(name = "stator", version = VERSION, max_term_width = 80, arg_required_else_help = true, subcommand_required = true)]
-#[command(
-    after_help = "Start with `stator dev`, which prints how to connect DynamoDB clients.\n`stator demo` shows how a cluster handles a node failure."
-)]
-pub struct Cli {
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-#[derive(Subcommand, Debug)]
-pub enum Command {
-    /// Run an interactive demo: three nodes under a shop workload, where you can kill nodes and watch
-    Demo(crate::commands::demo::DemoArgs),
-    /// Run a local development node that accepts any credentials
-    Dev(Box<DevSettings>),
-    /// Run a cluster node; a single node is a complete cluster
-    Start(Box<StartSettings>),
-    /// Run a cache-only node next to your applications; takes the same options as `start`
-    #[command(after_help = help::ACCELERATOR_EXAMPLES, after_long_help = help::START_MORE)]
-    Accelerator(Box<StartSettings>),
-    /// Manage access keys for the API
-    Keys {
-        #[command(subcommand)]
-        command: cluster::KeysCommand,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// List or remove cluster nodes
-    Nodes {
-        #[command(subcommand)]
-        command: cluster::NodesCommand,
-        #[command(flatten)]
-        target: AnyTarget,
-    },
-    /// Recover from the surviving nodes after a majority is permanently lost; without --lost, only show what may be
-    /// lost
-    Recover(cluster::RecoverSettings),
-    /// Create a separate cluster from a snapshot or copy of one node's data directory
-    Clone(cluster::CloneSettings),
-    /// Manage links to clusters in other regions
-    Regions {
-        #[command(subcommand)]
-        command: regions::RegionsCommand,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// Create a join secret, which lets nodes on other machines or of other users join
-    JoinSecret {
-        #[command(subcommand)]
-        command: Option<join_secret::JoinSecretCommand>,
-        #[command(flatten)]
-        options: join_secret::JoinSecretSettings,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// Show the certificate authority (CA) that authenticates nodes, and the progress of a CA rotation
-    Ca {
-        #[command(subcommand)]
-        command: Option<ca::CaCommand>,
-        #[command(flatten)]
-        target: Target,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Show cluster health, advice on any problems, and an overview of nodes and tables
-    Status(status::StatusSettings),
-    /// Export a table that has point-in-time recovery enabled to DynamoDB JSON, Ion or Parquet files
-    Export(Box<crate::commands::export::ExportArgs>),
-    #[command(flatten)]
-    Backups(backups::BackupsCommand),
-    /// Verify the audit log
-    #[command(subcommand)]
-    Audit(audit::AuditCommand),
-    /// Show the most accessed keys of a table or global index that has Contributor Insights enabled
-    Insights {
-        table: String,
-        /// Show this global index instead of the table
-        #[arg(long, value_name = "NAME")]
-        index: Option<String>,
-        #[command(flatten)]
-        target: AnyTarget,
-        /// Number of keys to show in each list
-        #[arg(long, default_value = "10", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100))]
-        top: u64,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Show a function's log output from all nodes
-    #[command(after_help = help::LOGS_MORE, arg_required_else_help = true)]
-    Logs {
-        function: String,
-        #[command(flatten)]
-        target: AnyTarget,
-        /// Keep printing new output until interrupted
-        #[arg(long, short)]
-        follow: bool,
-        /// How far back to start: a number followed by s, m, h or d
-        #[arg(long, default_value = "10m", value_name = "TIME")]
-        since: Ago,
-        /// Show only events that match this CloudWatch Logs filter pattern
-        #[arg(long, default_value = "", hide_default_value = true, value_name = "PATTERN")]
-        filter: String,
-    },
-    /// Configure which tables are served from the cache, and at which consistency level
-    Tables {
-        #[command(subcommand)]
-        command: tables::TablesCommand,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// Print a table's stream records as they arrive, one JSON line each, in GetRecords format
-    Tail {
-        table: String,
-        #[command(flatten)]
-        target: AnyTarget,
-        /// Where to start: latest, beginning, or the resume token printed by an earlier tail
-        #[arg(long, default_value = "latest", value_name = "POSITION")]
-        from: String,
-        /// Exit after this many records
-        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-        limit: Option<u64>,
-    },
-    /// Import local CSV, JSON Lines, DynamoDB JSON or Ion files into a table
-    Import(crate::commands::import::ImportArgs),
-    /// Check all data of a stopped node and report any problems
-    Check(crate::commands::check::CheckArgs),
-    /// Benchmark Stator, or other systems for comparison
-    Bench(Box<stator_client::bench::BenchArgs>),
-}
-
-/// Selects the running local node that a command talks to.
-#[derive(Args, Debug)]
-pub struct Target {
-    /// Data directory of a node running on this machine [default: the one used by `stator dev`]
-    #[arg(long, env = "STATOR_DATA", value_name = "DIR", global = true)]
-    pub data: Option<PathBuf>,
-}
+use std::{net::SocketAddr, path::PathBuf};
+use values::{account_id, address, host_and_port, origin, region};
 
 #[derive(Args, Debug)]
-#[command(after_help = help::DEV_EXAMPLES, after_long_help = help::DEV_MORE)]
 pub struct DevSettings {
     /// Data directory [default: ~/.local/share/stator, or $XDG_DATA_HOME/stator]
     #[arg(long, env = "STATOR_DATA", value_name = "DIR")]
@@ -187,7 +27,8 @@ pub struct DevSettings {
     #[arg(long, env = "STATOR_EPHEMERAL")]
     pub ephemeral: bool,
     /// Address to serve clients on; loopback only
-    #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT", value_parser = address)]
+    #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT")]
+    #[arg(value_parser = address)]
     pub listen: SocketAddr,
     /// Additional host name that clients may use for this node; unlisted names are rejected, to keep web pages out
     #[arg(long, env = "STATOR_ALLOW_HOST", value_name = "NAME", value_delimiter = ',')]
@@ -218,7 +59,6 @@ pub struct DevSettings {
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = help::START_EXAMPLES, after_long_help = help::START_MORE)]
 pub struct StartSettings {
     /// Data directory; created if missing
     #[arg(long, env = "STATOR_DATA", value_name = "DIR", help_heading = "Data")]
@@ -231,22 +71,56 @@ pub struct StartSettings {
     #[arg(long, env = "STATOR_DISK_RESERVE", value_name = "SIZE", help_heading = "Data")]
     pub disk_reserve: Option<Size>,
     /// Number of worker threads; one is enough if several nodes share few cores [default: number of cores, at least 2]
-    #[arg(long, env = "STATOR_THREADS", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, env = "STATOR_THREADS", value_name = "COUNT")]
+    #[arg(help_heading = "Data", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,
     /// When to acknowledge a write: once a quorum has it on disk (strict), or in the OS page cache (relaxed, which
     /// loses acknowledged writes if machines crash together)
     #[arg(long, env = "STATOR_DURABILITY", default_value = "strict", help_heading = "Data")]
     pub durability: Durability,
     /// Number of partitions for a new table [default: as in DynamoDB; 1 on a single node]
-    #[arg(long, env = "STATOR_PARTITIONS", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=1024))]
+    #[arg(long, env = "STATOR_PARTITIONS", value_name = "COUNT")]
+    #[arg(help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub partitions: Option<u64>,
     /// Maximum number of tables, and of deleted tables whose streams are retained; use the same value on all nodes
     /// [default: 2500 as in DynamoDB, and 1000]
-    #[arg(long, env = "STATOR_TABLES_MAX", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    #[arg(long, env = "STATOR_TABLES_MAX", value_name = "COUNT")]
+    #[arg(help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub tables_max: Option<u64>,
+    #[command(flatten)]
+    pub clients: ClientArgs,
+    #[command(flatten)]
+    pub browsers: CorsSettings,
+    #[command(flatten)]
+    pub accelerator: AcceleratorSettings,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+    #[command(flatten)]
+    pub capacity: Capacity,
+    #[command(flatten)]
+    pub expiry: Expiry,
+    #[command(flatten)]
+    pub anti_entropy: anti_entropy::AntiEntropy,
+    #[command(flatten)]
+    pub archive: archive::ArchiveSettings,
+    #[command(flatten)]
+    pub functions: FunctionSettings,
+    #[command(flatten)]
+    pub arn: ArnSettings,
+    #[command(flatten)]
+    pub logs: Logs,
+    #[command(flatten)]
+    pub audit: audit::AuditSettings,
+    #[command(flatten)]
+    pub source: ConfigFileArgs,
+}
 
+/// Settings of the client port.
+#[derive(Args, Debug)]
+pub struct ClientArgs {
     /// Address for clients
-    #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT", help_heading = "Clients", value_parser = address)]
+    #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT")]
+    #[arg(help_heading = "Clients", value_parser = address)]
     pub listen: SocketAddr,
     /// Address advertised to clients [default: --listen, with the host name in place of 0.0.0.0]
     #[arg(long, env = "STATOR_ADVERTISE", value_name = "HOST:PORT", help_heading = "Clients")]
@@ -261,26 +135,29 @@ pub struct StartSettings {
     #[arg(long, env = "STATOR_INSECURE_HTTP", help_heading = "Clients")]
     pub insecure_http: bool,
     /// ID of the cluster's root access key [default: generated and shown on first start]
-    #[arg(long, env = "STATOR_ROOT_ACCESS_KEY", value_name = "ID", help_heading = "Clients", value_parser = secret::access_key_id)]
+    #[arg(long, env = "STATOR_ROOT_ACCESS_KEY", value_name = "ID")]
+    #[arg(help_heading = "Clients", value_parser = secret::access_key_id)]
     pub root_access_key: Option<String>,
     /// File containing the secret of the root access key
     #[arg(long, env = "STATOR_ROOT_SECRET_KEY_FILE", value_name = "FILE", help_heading = "Clients")]
     pub root_secret_key_file: Option<PathBuf>,
     /// Serve /metrics only at this address, over plain HTTP [default: on the API port, without authentication]
-    #[arg(long, env = "STATOR_METRICS_LISTEN", value_name = "HOST:PORT", help_heading = "Clients", value_parser = address)]
+    #[arg(long, env = "STATOR_METRICS_LISTEN", value_name = "HOST:PORT")]
+    #[arg(help_heading = "Clients", value_parser = address)]
     pub metrics_listen: Option<SocketAddr>,
     /// List live nodes at /localnodes, unauthenticated, for Alternator client libraries; use the same port on all nodes
     #[arg(long, env = "STATOR_LOCALNODES", help_heading = "Clients")]
     pub localnodes: bool,
-    #[command(flatten)]
-    pub browsers: CorsSettings,
-    #[command(flatten)]
-    pub accelerator: AcceleratorSettings,
+}
 
+/// Settings for communication with other nodes.
+#[derive(Args, Debug)]
+pub struct ClusterArgs {
     /// Address for other nodes
     ///
     /// Nodes always use mutual TLS, even on loopback.
-    #[arg(long, env = "STATOR_PEER_LISTEN", default_value = "127.0.0.1:8100", value_name = "HOST:PORT", help_heading = "Cluster", value_parser = address)]
+    #[arg(long, env = "STATOR_PEER_LISTEN", default_value = "127.0.0.1:8100", value_name = "HOST:PORT")]
+    #[arg(help_heading = "Cluster", value_parser = address)]
     pub peer_listen: SocketAddr,
     /// Address advertised to other nodes [default: --peer-listen, with the host name in place of 0.0.0.0]
     #[arg(long, env = "STATOR_PEER_ADVERTISE", value_name = "HOST:PORT", help_heading = "Cluster")]
@@ -315,24 +192,6 @@ pub struct StartSettings {
     /// Exit when the parent process with this PID exits, so that `stator demo` leaves no nodes behind
     #[arg(long, env = "STATOR_PARENT", hide = true, value_name = "PID")]
     pub parent: Option<i32>,
-    #[command(flatten)]
-    pub capacity: Capacity,
-    #[command(flatten)]
-    pub expiry: Expiry,
-    #[command(flatten)]
-    pub anti_entropy: anti_entropy::AntiEntropy,
-    #[command(flatten)]
-    pub archive: archive::ArchiveSettings,
-    #[command(flatten)]
-    pub functions: FunctionSettings,
-    #[command(flatten)]
-    pub arn: ArnSettings,
-    #[command(flatten)]
-    pub logs: Logs,
-    #[command(flatten)]
-    pub audit: audit::AuditSettings,
-    #[command(flatten)]
-    pub source: ConfigFileArgs,
 }
 
 /// Settings for cross-origin requests (CORS) from web pages.
@@ -340,7 +199,8 @@ pub struct StartSettings {
 pub struct CorsSettings {
     /// Origins allowed to call from a browser, such as `https://app.example`; * for all [default: local origins for
     /// dev, none for start]
-    #[arg(long, env = "STATOR_ALLOW_ORIGIN", value_name = "ORIGIN", help_heading = "Clients", value_delimiter = ',', value_parser = origin)]
+    #[arg(long, env = "STATOR_ALLOW_ORIGIN", value_name = "ORIGIN")]
+    #[arg(help_heading = "Clients", value_delimiter = ',', value_parser = origin)]
     pub allow_origin: Vec<String>,
 }
 
@@ -353,7 +213,7 @@ pub struct Capacity {
     pub throttling: Throttling,
     /// Size of stream records a partition may hold before its writes are throttled; use the same value on all nodes
     #[arg(long, env = "STATOR_STREAM_QUOTA", default_value = "16GiB", value_name = "SIZE", help_heading = "Capacity")]
-    #[arg(value_parser = size::stream_quota)]
+    #[arg(value_parser = values::stream_quota)]
     pub stream_quota: Size,
 }
 
@@ -437,32 +297,6 @@ impl From<Durability> for stator_storage::Durability {
     }
 }
 
-/// Parses the settings from the command line, the environment, and the settings file that either of them names.
-pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, ServerError> {
-    let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let mut command = help::definition();
-    if let Some((subcommand, path)) = settings_file(&arguments) {
-        command = file::with_file(command, &subcommand, &path).map_err(ServerError::Usage)?;
-    }
-    let matches = command.try_get_matches_from(arguments)?;
-    let mut cli = Cli::from_arg_matches(&matches)?;
-    if let (Command::Dev(dev), Some((_, matches))) = (&mut cli.command, matches.subcommand())
-        && dev.ephemeral
-    {
-        dev.ephemeral = file::takes_precedence(matches, "ephemeral", "data").map_err(ServerError::Usage)?;
-    }
-    Ok(cli)
-}
-
-/// Returns the subcommand and its `--config` path, if set. Other argument errors are ignored here and reported by the
-/// full parse.
-fn settings_file(arguments: &[OsString]) -> Option<(String, PathBuf)> {
-    let matches = help::definition().ignore_errors(true).try_get_matches_from(arguments).ok()?;
-    let (subcommand, matches) = matches.subcommand()?;
-    let path = matches.try_get_one::<PathBuf>("config").ok()??;
-    Some((subcommand.to_owned(), path.clone()))
-}
-
 /// Returns the given data directory, or else the user's default one, which does not depend on the working directory.
 pub fn data_directory(named: Option<PathBuf>) -> Result<PathBuf, ServerError> {
     let user_data = || {
@@ -484,4 +318,9 @@ pub fn memory_default() -> Size {
     let container = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
     let container = container.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
     Size(machine.min(container) / 2)
+}
+
+/// Reads an AWS environment variable, treating an empty value as unset.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }

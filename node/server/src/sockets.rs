@@ -1,7 +1,8 @@
 //! The node's listening sockets and advertised addresses.
 
 use crate::{
-    assembly::NodeSettings, edge::DaxPort, error::ServerError, local_discovery::DiscoveryLink, membership::Addresses,
+    error::ServerError, listeners::DaxPort, local_discovery::DiscoveryLink, membership::Addresses,
+    node_settings::NodeSettings,
 };
 use std::{
     io,
@@ -26,9 +27,11 @@ pub struct Sockets {
 
 impl Sockets {
     pub fn bind(node_settings: &NodeSettings) -> Result<Sockets, ServerError> {
-        let clients = BoundSocket::bind(node_settings.listen, "--listen")?.listen()?;
-        let operators =
-            node_settings.metrics_listen.map(|address| BoundSocket::bind(address, "--metrics-listen")?.listen());
+        let clients = BoundSocket::bind(node_settings.clients.listen, "--listen")?.listen()?;
+        let operators = node_settings
+            .clients
+            .metrics_listen
+            .map(|address| BoundSocket::bind(address, "--metrics-listen")?.listen());
         let operators = operators.transpose()?;
         let accelerator = node_settings.accelerator.accelerator;
         let accelerator =
@@ -83,10 +86,11 @@ impl Sockets {
 
     /// Returns the addresses that this node advertises to clients and peers.
     pub fn addresses(&self, node_settings: &NodeSettings) -> Result<Addresses, ServerError> {
-        let client = advertised(node_settings.advertise.as_deref(), self.client_address()?);
-        if node_settings.localnodes && client.parse::<SocketAddr>().is_err() {
+        let client = advertised(node_settings.clients.advertise.as_deref(), self.client_address()?);
+        if node_settings.clients.localnodes && client.parse::<SocketAddr>().is_err() {
             return Err(ServerError::Usage(format!(
-                "--localnodes: its clients need IP addresses, but this node would be advertised as {client} to them. Give --advertise IP:PORT"
+                "--localnodes: its clients need IP addresses, but this node would be advertised as {client} to them. \
+                 Give --advertise IP:PORT"
             )));
         }
         let peer = match (self.peer_address()?, &node_settings.peers) {
@@ -116,12 +120,13 @@ pub async fn accelerator(
             let mut found = found.into_iter().flatten().filter(|address| address.is_ipv4() == bound.is_ipv4());
             found.next().ok_or_else(|| {
                 ServerError::Usage(format!(
-                    "--accelerator {bound}: DAX clients need an IP address, but {host} does not resolve to a suitable one. Pass --accelerator-advertise IP:PORT"
+                    "--accelerator {bound}: DAX clients need an IP address, but {host} does not resolve to a suitable \
+                     one. Pass --accelerator-advertise IP:PORT"
                 ))
             })?
         }
     };
-    let scheme = if node_settings.tls.is_some() { "daxs" } else { "dax" };
+    let scheme = if node_settings.clients.tls.is_some() { "daxs" } else { "dax" };
     Ok((Some((listener, address)), Some(format!("{scheme}://{address}"))))
 }
 

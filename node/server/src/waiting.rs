@@ -1,19 +1,15 @@
 //! Until its cluster accepts a starting node, the node rejects all requests with an explanation, on its ports and its
 //! admin socket.
 
-use crate::{
-    admin::{self, Socket},
-    error::ServerError,
-    health::HealthMetrics,
-    identity::Membership,
-    sockets::Sockets,
-};
+use crate::{error::ServerError, identity::Membership, sockets::Sockets};
 use futures::future::join_all;
-use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use stator_admin::RemoteCalls;
+use stator_admin::{HealthMetrics, Socket, socket_path};
+use stator_assembly::gateway::{Backends, build};
 use stator_audit::Audit;
 use stator_cluster::{NoMajority, Node};
-use stator_gateway::{Gateway, GatewayDeps, Port, ReadinessCheck, Settings, Tls};
+use stator_gateway::{GatewayDeps, Port, Probes, ReadinessCheck, Settings, Tls};
 use stator_item::NodeId;
 use std::{
     collections::BTreeMap,
@@ -72,28 +68,14 @@ impl StartupResponder {
         let mut registry = Registry::default();
         let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
         registry.register_collector(Box::new(metrics));
-        let gateway = Gateway::new(GatewayDeps {
-            environment: node.environment().clone(),
-            partition_client: node.partition_client(),
-            dax_partition_client: node.partition_client(),
-            statement_partition_client: node.partition_client(),
-            accelerators: node.accelerators.clone(),
-            tables: node.clone(),
-            ready,
-            registry: Arc::new(Mutex::new(registry)),
-            settings,
-            functions: None,
-            logs: None,
-            archive: None,
-            links: None,
-            alive: None,
-            administrator: None,
-            audit: None,
-        });
+        let (environment, probes) = (node.environment().clone(), Probes::new(ready, registry));
+        let deps = GatewayDeps { environment, tables: node.clone(), probes, settings, audit: None };
+        let backends = Backends::new(node.partition_client(), node.accelerators.clone());
+        let gateway = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(None)))).gateway;
         for (listener, port) in ports {
             tokio::spawn(gateway.clone().serve(listener, port, started.clone()));
         }
-        Socket::serve_during_startup(admin::socket_path(&data)?, (node.clone(), audit), started, move || {
+        Socket::serve_during_startup(socket_path(&data)?, (node.clone(), audit), started, move || {
             let unresponsive = unresponsive.borrow();
             unresponsive
                 .iter()

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::{BillingSpec, Change, TableSpec, TableStatus};
 use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::Environment;
-use stator_gateway::Gateway;
 use stator_item::{NodeId, TableId};
 use stator_workloads::{BoxFuture, ClientContext, Operation, Outcome, client::Failure};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -35,7 +35,7 @@ pub struct Client {
 
 impl Client {
     /// Picks the configured node, or else a random one. Returns `None` if that node is not running.
-    fn choose_node(&self) -> Option<(NodeId, Arc<Gateway>)> {
+    fn choose_node(&self) -> Option<(NodeId, DynamoDbEndpoint)> {
         let nodes = self.cluster.nodes();
         let index = self.cluster.world.with_rng(|rng| rng.below(nodes.len() as u64)) as usize;
         let node = self.node.or(nodes.get(index).copied())?;
@@ -121,7 +121,7 @@ pub(crate) fn start_request(
 
 pub(crate) fn spawn_request(
     environment: &Environment,
-    gateway: Arc<Gateway>,
+    gateway: DynamoDbEndpoint,
     operation: Api,
     body: Bytes,
 ) -> PendingResponse {

@@ -15,13 +15,15 @@ use crate::{
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
 use stator_assembly::AllSettings;
+use stator_assembly::gateway::{Backends, build};
 use stator_backup_service::Archive;
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
 use stator_cluster::{Node, NodeDeps, PartitionClient};
 use stator_dax_service::{Accelerator, RequestSource};
+use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::{DiskError, Environment};
 use stator_format::CLUSTER_FORMAT;
-use stator_gateway::{Authentication, Gateway, GatewayDeps};
+use stator_gateway::{Authentication, GatewayDeps, Probes};
 use stator_global_tables_service::Links;
 use stator_item::{NodeId, RegionId};
 use std::{
@@ -55,7 +57,7 @@ struct Process {
 #[derive(Clone)]
 struct RunningNode {
     node: Arc<Node>,
-    gateway: Arc<Gateway>,
+    gateway: DynamoDbEndpoint,
     job_metrics: Arc<Registry>,
 }
 
@@ -183,7 +185,7 @@ impl Cluster {
     }
 
     /// Returns the node's request gateway, if its process is running and has finished starting.
-    pub fn gateway(&self, id: NodeId) -> Option<Arc<Gateway>> {
+    pub fn gateway(&self, id: NodeId) -> Option<DynamoDbEndpoint> {
         self.started(id).map(|started| started.gateway)
     }
 
@@ -228,7 +230,7 @@ impl Cluster {
         let bootstrap_identity = (id == FIRST_NODE).then(|| identity(&self.site));
         let failure = Arc::new(watch::Sender::new(None));
         self.stop_on_failure(id, life.clone(), failure.subscribe());
-        let parts = NodeDeps {
+        let deps = NodeDeps {
             node: id,
             start: node_start(machine.directory, machine.starts, self.format.load(Ordering::Relaxed)),
             bootstrap_identity: bootstrap_identity.filter(|_| machine.starts == 1),
@@ -250,7 +252,7 @@ impl Cluster {
         environment.tasks.spawn(
             "node",
             Box::pin(async move {
-                let result = start(parts, &settings, &stores, world.clone())
+                let result = start(deps, &settings, &stores, world.clone())
                     .await
                     .map(|started| *process.node.lock() = Some(started));
                 world.trace_event(|| format!("node {id} has started: {result:?}"));
@@ -433,14 +435,15 @@ async fn destroy_removed_nodes(cluster: Weak<Cluster>) {
 
 /// Starts a node with its background jobs, cache and gateway.
 async fn start(
-    parts: NodeDeps,
+    deps: NodeDeps,
     settings: &AllSettings,
     stores: &Arc<Stores>,
     world: Arc<World>,
 ) -> Result<RunningNode, String> {
-    let (id, network) = (parts.node, parts.network.clone());
+    let (id, network) = (deps.node, deps.network.clone());
     let functions = Arc::new(Functions::new(world));
-    let node = Node::start(parts, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
+    stator_assembly::register_catalog_sections();
+    let node = Node::start(deps, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
     Links::start(&node, network.clone(), &mut Registry::default());
     let archive = stores.open(id, &node);
     let mut job_metrics = Registry::default();
@@ -457,33 +460,20 @@ pub(crate) fn gateway_of(
     node: &Arc<Node>,
     client: Arc<dyn PartitionClient>,
     archive: Option<Arc<Archive>>,
-) -> Arc<Gateway> {
+) -> DynamoDbEndpoint {
     let settings = stator_gateway::Settings {
         authentication: Authentication::Anyone,
         request_timeout: NODE_TIMEOUT,
         ..stator_gateway::Settings::default()
     };
-    let ready: stator_gateway::ReadinessCheck = Arc::new(|| Ok(()));
-    let registry = Arc::new(Mutex::new(Registry::default()));
-    let tables = node.clone();
-    Gateway::new(GatewayDeps {
-        environment: node.environment().clone(),
-        dax_partition_client: client.clone(),
+    let (environment, probes) = (node.environment().clone(), Probes::new(Arc::new(|| Ok(())), Registry::default()));
+    let deps = GatewayDeps { environment, tables: node.clone(), probes, settings, audit: None };
+    let backends = Backends {
         statement_partition_client: node.partition_client(),
-        accelerators: node.accelerators.clone(),
-        partition_client: client,
-        tables,
-        ready,
-        registry,
-        settings,
-        functions: None,
-        logs: None,
-        links: None,
         archive,
-        alive: None,
-        administrator: None,
-        audit: None,
-    })
+        ..Backends::new(client, node.accelerators.clone())
+    };
+    build(deps, backends, |services| services)
 }
 
 fn identity(site: &Site) -> ClusterIdentity {

@@ -1,8 +1,8 @@
 //! Checks that all background work finishes once the faults have ended, using the reports that `stator status` shows.
 
 use crate::{cluster::Cluster, faults::heal};
-use stator_assembly::MONITOR_INTERVAL;
 use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
+use stator_jobs::MONITOR_INTERVAL;
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for background work to finish. It is generous, because simulated functions keep failing at random and their

@@ -4,11 +4,12 @@
 use crate::{cluster::Cluster, world::World};
 use bytes::Bytes;
 use serde_json::Value;
-use stator_catalog::{CatalogRefusal, Change, MappingChange, MappingId, MappingSettings, StartingPosition};
+use stator_catalog::{CatalogRefusal, Change, MappingId, StartingPosition};
 use stator_cluster::{Deadline, Node};
 use stator_environment::BoxFuture;
 use stator_item::NodeId;
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
+use stator_lambda_state::{LambdaCatalog, MappingChange, MappingSettings};
 use stator_workloads::{Answer, Failure, MappingOptions, Operation, Outcome, client::Delivery};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,7 +88,7 @@ pub struct Functions {
     world: Arc<World>,
 }
 
-impl stator_assembly::ErrorLog for Functions {
+impl stator_backup_service::ErrorLog for Functions {
     fn write<'a>(&'a self, _group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.world.trace_event(|| format!("{stream}: {lines:?}"));
@@ -228,7 +229,7 @@ async fn put_mapping(world: &World, node: &Node, table: &str, shape: &MappingOpt
             tags: BTreeMap::new(),
         },
     };
-    match node.change(Change::Mapping(Box::new(change)), deadline).await {
+    match node.change(Change::from(change), deadline).await {
         Ok(_) => Ok(Answer::Mapped),
         Err(stator_cluster::ChangeError::Refused(
             CatalogRefusal::MappingBusy(_) | CatalogRefusal::MappingExists(_) | CatalogRefusal::NoSuchStream,

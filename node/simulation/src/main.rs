@@ -72,7 +72,10 @@ struct Arguments {
     #[arg(long)]
     log: Option<String>,
     /// Run the named scripted scenarios (all if none are named) instead of random seeds.
-    #[arg(long, num_args = 0.., value_delimiter = ',', value_parser = scenario_names(), conflicts_with_all = ["seed", "forever"])]
+    #[arg(
+        long, num_args = 0.., value_delimiter = ',', value_parser = scenario_names(),
+        conflicts_with_all = ["seed", "forever"]
+    )]
     scenarios: Option<Vec<String>>,
     /// Enable the named mutants (all if none are named) one at a time, and fail if any of these deliberate bugs goes
     /// undetected.

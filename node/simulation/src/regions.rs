@@ -54,7 +54,7 @@ impl Regions {
             let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
             let mut settings = settings.clone();
             // Check often for obsolete tombstones, so that they are dropped while faults are still being injected.
-            settings.consumers.tombstones_poll_interval = Duration::from_secs(1);
+            settings.global_tables.tombstones_poll_interval = Duration::from_secs(1);
             let cluster =
                 Cluster::at_site(region_site(region, &links), world, network, settings, Duration::from_secs(5));
             for _ in 0..if clusters.is_empty() { 3 } else { 1 } {

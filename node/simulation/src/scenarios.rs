@@ -121,7 +121,7 @@ scenarios! {
     REGIONS = "regions", crate::regions::run;
     /// A region whose clock is hours ahead is isolated, and writes an item before another region does.
     REGION_CLOCK_AHEAD = "region-clock-ahead", crate::regions::faults::clock_ahead;
-    /// A region has trouble applying replicated writes: its disk is full, its release is older, its index needs another
+    /// A region cannot apply replicated writes: its disk is full, its release is older, its index needs another
     /// key type, or its capacity is exhausted.
     REGION_CANNOT_APPLY = "region-cannot-apply", crate::regions::faults::cannot_apply;
     /// One replication message has more items for a partition than the partition's queue can hold.

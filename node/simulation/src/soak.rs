@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use stator_workloads::Counts;
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-const VIOLATIONS_SHOWN_MAX: usize = 5;
+const VIOLATIONS_PRINTED_MAX: usize = 5;
 
 /// Totals over many simulation runs.
 #[derive(Default)]
@@ -46,7 +46,8 @@ impl fmt::Display for SoakSummary {
         let (simulated, took) = (self.simulated.as_secs_f64(), self.took.as_secs_f64());
         writeln!(
             f,
-            "{} seeds passed: {} faults; {succeeded} operations succeeded, {failed} failed, {unknown} unknown; {:.1} simulated hours in {took:.1} s ({:.0} simulated seconds per second)",
+            "{} seeds passed: {} faults; {succeeded} operations succeeded, {failed} failed, {unknown} unknown; {:.1} \
+             simulated hours in {took:.1} s ({:.0} simulated seconds per second)",
             self.passed,
             self.faults,
             simulated / 3_600.0,
@@ -84,7 +85,7 @@ pub fn shrink_and_describe(failing: Outcome, settings: &RunSettings) -> (String,
 /// Formats only the first few violations, because most later ones are consequences. For example, an aborted run also
 /// lacks its final reads.
 fn first_violations(outcome: &Outcome) -> String {
-    let (first, rest) = outcome.violations.split_at(outcome.violations.len().min(VIOLATIONS_SHOWN_MAX));
+    let (first, rest) = outcome.violations.split_at(outcome.violations.len().min(VIOLATIONS_PRINTED_MAX));
     let more = (!rest.is_empty()).then(|| format!("\nand {} more", rest.len()));
     first.join("\n") + &more.unwrap_or_default()
 }

@@ -138,12 +138,12 @@ impl Stores {
         self.archive.contents().into_keys().filter(|key| !unlisted.contains(key)).collect()
     }
 
-    /// Returns the JSON lines of all objects in `bucket` whose keys contain both `parts`.
-    pub(crate) fn lines(&self, bucket: &str, parts: [&str; 2]) -> Vec<Json> {
+    /// Returns the JSON lines of all objects in `bucket` whose keys contain both `substrings`.
+    pub(crate) fn lines(&self, bucket: &str, substrings: [&str; 2]) -> Vec<Json> {
         let objects = self.buckets.get_or_create(bucket).contents().into_iter();
-        let wanted = objects.filter(|(key, _)| parts.iter().all(|part| key.contains(part)));
+        let matching = objects.filter(|(key, _)| substrings.iter().all(|part| key.contains(part)));
         let compression = |key: &str| if key.ends_with(".gz") { Compression::Gzip } else { Compression::None };
-        wanted.flat_map(|(key, stored)| lines_of(&stored, compression(&key))).collect()
+        matching.flat_map(|(key, stored)| lines_of(&stored, compression(&key))).collect()
     }
 
     /// Opens the archive and the clients' buckets for one node.
@@ -155,7 +155,7 @@ impl Stores {
             objects: self.archive.clone(),
             unlisted: self.unlisted.clone(),
         };
-        let parts = ArchiveDeps {
+        let deps = ArchiveDeps {
             objects: Arc::new(handle),
             is_default: false,
             keys: if is_encrypted { Keyring::new(&[[7; 32].into()]) } else { Keyring::default() },
@@ -165,7 +165,7 @@ impl Stores {
             buckets: Arc::new(BucketsHandle { stores: self.clone(), node: id }),
             settings,
         };
-        Archive::new(node, parts, &mut Registry::default())
+        Archive::new(node, deps, &mut Registry::default())
     }
 }
 

@@ -4,21 +4,21 @@
 use crate::cluster::gateway_of;
 use stator_catalog::{TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline, Node, PartitionClient};
+use stator_commands::{Command, Refusal, Reply};
+use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::BoxFuture;
-use stator_gateway::Gateway;
 use stator_item::{TableId, Timestamp, Token};
-use stator_partition::{Command, Refusal, Reply};
 use stator_workloads::{Operation, PageSource};
 use std::sync::Arc;
 
 /// Returns a special gateway if the operation is a strong read of a global index, and otherwise `None`.
-pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<Arc<Gateway>> {
+pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<DynamoDbEndpoint> {
     let Operation::Page { of: PageSource::Index { .. }, consistency, .. } = operation else { return None };
     (*consistency == stator_workloads::Consistency::Strong).then(|| strong_gateway(node))
 }
 
 /// Returns a gateway that makes all reads strongly consistent.
-pub fn strong_gateway(node: &Arc<Node>) -> Arc<Gateway> {
+pub fn strong_gateway(node: &Arc<Node>) -> DynamoDbEndpoint {
     gateway_of(node, Arc::new(StrongReadClient(node.partition_client())), None)
 }
 

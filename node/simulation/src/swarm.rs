@@ -101,7 +101,7 @@ impl Mix {
             // The `cross-feature` workload sets up its own regions.
             self.has_remote_region = false;
             self.cluster.cluster.time_to_live_at_any_time = true;
-            self.cluster.consumers.region_batch_bytes = 1 << (7 + rng.below(8));
+            self.cluster.global_tables.region_batch_bytes = 1 << (7 + rng.below(8));
         }
         self
     }
@@ -222,9 +222,9 @@ fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
     }
     // The timeout ranges from so short that working coordinators are presumed dead, up to several seconds.
     varied.transactions.abandoned_after = rng.between(Duration::from_millis(20), Duration::from_secs(3));
-    varied.consumers.streams_poll_interval = rng.between(Duration::from_millis(50), Duration::from_secs(1));
-    varied.consumers.shard_rollover_age = rng.between(Duration::from_millis(500), Duration::from_secs(5));
-    varied.consumers.expiry_poll_interval = rng.between(Duration::from_millis(20), Duration::from_millis(500));
+    varied.dynamodb.streams_poll_interval = rng.between(Duration::from_millis(50), Duration::from_secs(1));
+    varied.dynamodb.shard_rollover_age = rng.between(Duration::from_millis(500), Duration::from_secs(5));
+    varied.dynamodb.expiry_poll_interval = rng.between(Duration::from_millis(20), Duration::from_millis(500));
     assert_eq!(
         varied.consensus.check(),
         settings.consensus.check(),

@@ -15,7 +15,8 @@ import awslambdaric
 def handle(event, context):
     if event["fails"]:
         raise ValueError("as expected")
-    return {"version": awslambdaric.__version__, "name": context.function_name, "left": context.get_remaining_time_in_millis()}
+    left = context.get_remaining_time_in_millis()
+    return {"version": awslambdaric.__version__, "name": context.function_name, "left": left}
 """
 
 

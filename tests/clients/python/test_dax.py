@@ -191,8 +191,8 @@ def test_dax_get_item_matches_http(tables, get):
     assert by_dax == by_http
 
 
-@pytest.mark.parametrize("wanted", ["NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"])
-def test_dax_update_item_matches_http(tables, wanted):
+@pytest.mark.parametrize("return_values", ["NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"])
+def test_dax_update_item_matches_http(tables, return_values):
     updates = [
         ("SET goods[1].#n = goods[1].#n + :one, #n = if_not_exists(#n, :one)", {":one": 1}),
         ("SET goods = list_append(goods, :more) REMOVE #n, tags", {":more": [{"n": 1}]}),
@@ -200,7 +200,7 @@ def test_dax_update_item_matches_http(tables, wanted):
         ("DELETE tags :tags REMOVE goods[0], goods[1].#n", {":tags": {"a"}}),
         ("SET #n = :half - #n", {":half": Decimal("0.5")}),
     ]
-    key = {"h": f"updates {wanted}", "r": 1}
+    key = {"h": f"updates {return_values}", "r": 1}
     item = key | {
         "n": 5,
         "goods": [{"n": 1}, {"n": 2, "bytes": b"\x00\xff"}],
@@ -219,7 +219,7 @@ def test_dax_update_item_matches_http(tables, wanted):
                 ExpressionAttributeNames={"#n": "n"} if "#n" in update else {"#unused": "n"},
                 ExpressionAttributeValues=values,
                 ConditionExpression="attribute_exists(h)" if "#n" in update else "attribute_exists(#unused)",
-                ReturnValues=wanted,
+                ReturnValues=return_values,
                 ReturnConsumedCapacity="TOTAL",
                 ReturnItemCollectionMetrics="SIZE",
             )
@@ -288,19 +288,19 @@ SPELLINGS = {
 def test_dax_treats_equal_numbers_as_the_same_key(dax, http, types):
     name = new_table(http, types)
     keys = "hr"[: len(types)]
-    for written, asked in SPELLINGS.items():
+    for written, requested in SPELLINGS.items():
         for writer, reader in ((dax, dax), (dax, http), (http, dax)):
             values = {"n": {"N": written}, "set": {"NS": [written, "3"]}}
             writer.put_item(TableName=name, Item={each: {"N": written} for each in keys} | values)
-            reply = reader.get_item(TableName=name, Key={each: {"N": asked} for each in keys}, ConsistentRead=True)
-            assert "Item" in reply, f"{written} is not found as {asked}"
+            reply = reader.get_item(TableName=name, Key={each: {"N": requested} for each in keys}, ConsistentRead=True)
+            assert "Item" in reply, f"{written} is not found as {requested}"
             item = reply["Item"]
             assert {Decimal(item[each]["N"]) for each in [*keys, "n"]} == {Decimal(written)}
             assert {Decimal(each) for each in item["set"]["NS"]} == {Decimal(written), 3}
     found = [page["Items"] for page in pages(dax.scan, TableName=name, ConsistentRead=True, Limit=5)]
     assert sorted(Decimal(item["h"]["N"]) for items in found for item in items) == sorted(map(Decimal, SPELLINGS))
-    asked = [{each: {"N": number} for each in keys} for number in SPELLINGS.values()]
-    batch = dax.batch_get_item(RequestItems={name: {"Keys": asked, "ConsistentRead": True}})
+    requested = [{each: {"N": number} for each in keys} for number in SPELLINGS.values()]
+    batch = dax.batch_get_item(RequestItems={name: {"Keys": requested, "ConsistentRead": True}})
     assert len(batch["Responses"][name]) == len(SPELLINGS)
 
 

@@ -71,17 +71,20 @@ class Counters:
                 # The `node` command is a wrapper that starts a child process, so both must be killed.
                 start_new_session=True,
             )
-        wait_until(lambda: all(self.counted().values()), what="counting by all clients")
+        wait_until(lambda: all(self.counted().values()), description="counting by all clients")
 
     def counted(self):
         """Returns the stored value of each client's counter."""
-        get = lambda client: self.http.get_item(TableName=TABLE, Key={"id": {"S": client}}, ConsistentRead=True)  # noqa: E731
+
+        def get(client):
+            return self.http.get_item(TableName=TABLE, Key={"id": {"S": client}}, ConsistentRead=True)
+
         return {client: int(get(client).get("Item", {"n": {"N": "0"}})["n"]["N"]) for client in self.processes}
 
     def stop(self):
         """Stops the clients, waits for them to exit, and returns each client's calls."""
-        told = {client: process.communicate(timeout=70)[0] for client, process in self.processes.items()}
-        return {client: json.loads(calls) for client, calls in told.items()}
+        outputs = {client: process.communicate(timeout=70)[0] for client, process in self.processes.items()}
+        return {client: json.loads(calls) for client, calls in outputs.items()}
 
     def kill(self):
         for process in self.processes.values():
@@ -162,7 +165,7 @@ def test_cached_attribute_list_ids_stay_valid_after_a_node_failure(started):
         cluster.kill()
         clusters.start(cluster)
         after = {"id": {"S": "after"}} | values
-        wait_until(lambda: put(after) is not None, what="the client to reconnect")
+        wait_until(lambda: put(after) is not None, description="the client to reconnect")
     assert http.get_item(TableName=TABLE, Key={"id": {"S": "after"}}, ConsistentRead=True)["Item"] == after
 
 
@@ -205,7 +208,7 @@ def test_dax_rejects_reads_immediately_after_access_is_revoked(three_nodes, chan
     with dax_clients.imported(dax_clients.VERSIONS[0]) as amazondax, amazondax.AmazonDaxClient(**settings) as dax:
         assert {refusal(client) for client in [dax] * 20 + [http]} == {None}
         change(three_nodes.client(), node, access_key)
-        wait_until(lambda: refusal(http) == code, what="a refusal by HTTP")
+        wait_until(lambda: refusal(http) == code, description="a refusal by HTTP")
         wait_until(lambda: refusal(dax) == code, 1, "a refusal by DAX")
 
 
@@ -234,7 +237,7 @@ def test_dax_clients_connect_over_tls(tmp_path, counters):
 
     try:
         cluster.nodes[0].start()
-        wait_until(is_ready, what="a node that serves HTTPS")
+        wait_until(is_ready, description="a node that serves HTTPS")
         trusted = {"SSL_CERT_FILE": str(certificate), "NODE_EXTRA_CA_CERTS": str(certificate)}
         # Version 1 of the Python client does not support TLS.
         counters.start(cluster, http, [client for client in CLIENTS if "1.1.8" not in client], "daxs://", **trusted)

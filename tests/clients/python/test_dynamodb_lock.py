@@ -41,9 +41,9 @@ def owner(aws, table_name):
 
 def test_lock_has_only_one_owner_at_a_time(owner):
     ann, bob = owner("ann"), owner("bob")
-    lock = ann.acquire_lock("door", additional_attributes={"why": "cleaning"})
+    lock = ann.acquire_lock("printer", additional_attributes={"why": "cleaning"})
     with pytest.raises(DynamoDBLockError) as error:
-        bob.acquire_lock("door", retry_period=milliseconds(50), retry_timeout=milliseconds(200))
+        bob.acquire_lock("printer", retry_period=milliseconds(50), retry_timeout=milliseconds(200))
     assert error.value.code == DynamoDBLockError.ACQUIRE_TIMEOUT
     # The lease is renewed while the lock is held.
     before = lock.record_version_number
@@ -51,7 +51,7 @@ def test_lock_has_only_one_owner_at_a_time(owner):
     while lock.record_version_number == before and not renewed.wait(0.05):
         pass
     lock.release()
-    with bob.acquire_lock("door", retry_period=milliseconds(50), retry_timeout=milliseconds(5000)) as taken:
+    with bob.acquire_lock("printer", retry_period=milliseconds(50), retry_timeout=milliseconds(5000)) as taken:
         assert taken.owner_name == "bob"
 
 

@@ -17,15 +17,15 @@ from eventual import eventually
 
 
 class State(TypedDict):
-    said: Annotated[list[str], operator.add]
+    messages: Annotated[list[str], operator.add]
 
 
 def greet(state):
-    return {"said": [f"hello, {state['said'][-1]}"]}
+    return {"messages": [f"hello, {state['messages'][-1]}"]}
 
 
 def ask(state):
-    return {"said": [f"the answer is {interrupt('may I?')}"]}
+    return {"messages": [f"the answer is {interrupt('may I?')}"]}
 
 
 def graph(table):
@@ -58,16 +58,16 @@ def wait_for(table):
     return table
 
 
-def test_langgraph_resumes_an_interrupted_conversation_in_another_process(checkpoints):
+def test_langgraph_resumes_an_interrupted_thread_in_another_process(checkpoints):
     thread = {"configurable": {"thread_id": "t1"}}
     first, _ = graph(checkpoints)
-    reply = first.invoke({"said": ["ann"]}, thread)
-    assert reply["said"] == ["ann", "hello, ann"]
+    reply = first.invoke({"messages": ["ann"]}, thread)
+    assert reply["messages"] == ["ann", "hello, ann"]
     # A new graph loads its state from the table, without ConsistentRead.
     second, saver = graph(checkpoints)
     eventually(lambda: second.get_state(thread), lambda state: state.next == ("ask",) and state.tasks[0].interrupts)
     reply = second.invoke(Command(resume="yes"), thread)
-    assert reply["said"] == ["ann", "hello, ann", "the answer is yes"]
+    assert reply["messages"] == ["ann", "hello, ann", "the answer is yes"]
     state = eventually(lambda: second.get_state(thread), lambda state: state.next == ())
     assert state.values == reply
     history = eventually(lambda: list(second.get_state_history(thread)), lambda states: len(states) == 4)
@@ -75,12 +75,14 @@ def test_langgraph_resumes_an_interrupted_conversation_in_another_process(checkp
     assert len(list(second.get_state_history(thread, limit=2))) == 2
     # Go back to the checkpoint at the question, and continue from there on another branch.
     asked = next(state for state in history if state.next == ("ask",))
-    branch = second.update_state(asked.config, {"said": ["again"]})
+    branch = second.update_state(asked.config, {"messages": ["again"]})
     eventually(lambda: second.get_state(branch), lambda state: state.next == ("ask",))
     second.invoke(None, branch)
-    eventually(lambda: second.get_state(thread), lambda state: state.values["said"][-1] == "again" and state.interrupts)
+    eventually(
+        lambda: second.get_state(thread), lambda state: state.values["messages"][-1] == "again" and state.interrupts
+    )
     reply = second.invoke(Command(resume="no"), thread)
-    assert reply["said"] == ["ann", "hello, ann", "again", "the answer is no"]
+    assert reply["messages"] == ["ann", "hello, ann", "again", "the answer is no"]
     # The library deletes the results of one eventually consistent read, so it would miss writes that this node has not
     # applied yet.
     client = boto3.client("dynamodb")
@@ -98,7 +100,7 @@ def test_langgraph_store_creates_its_table_and_persists_values(aws, table_name):
     client = boto3.client("dynamodb")
     eventually(
         lambda: client.describe_time_to_live(TableName=table_name)["TimeToLiveDescription"],
-        lambda told: told == {"TimeToLiveStatus": "ENABLED", "AttributeName": "expires_at"},
+        lambda ttl: ttl == {"TimeToLiveStatus": "ENABLED", "AttributeName": "expires_at"},
     )
     for number in range(5):
         store.put(("users", "ann"), f"fact {number}", {"text": f"likes {number}", "even": number % 2 == 0})

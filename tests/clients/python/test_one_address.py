@@ -42,7 +42,8 @@ WRITING_JAVASCRIPT = (
     """
 (async () => {
   for (let number = 0; ; number++) {
-    await dynamodb.send(new PutItemCommand({ TableName: "%s", Item: { writer: { S: process.argv[1] }, number: { N: `${number}` } } }));
+    const Item = { writer: { S: process.argv[1] }, number: { N: `${number}` } };
+    await dynamodb.send(new PutItemCommand({ TableName: "%s", Item }));
     console.log(`${number}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
@@ -105,13 +106,13 @@ class Machines:
         return get(f"https://{host}:{self.port}{path}", self.context)
 
     def lists(self, host, hosts, query=""):
-        def is_so():
+        def lists_expected_hosts():
             status, text = self.get(host, f"/localnodes{query}")
             return status == 200 and sorted(json.loads(text)) == hosts
 
-        wait_until(is_so, SECONDS_MAX, f"{hosts} as /localnodes{query} of {host}")
+        wait_until(lists_expected_hosts, SECONDS_MAX, f"{hosts} as /localnodes{query} of {host}")
 
-    def make_whole(self):
+    def restart_stopped_nodes(self):
         for node in self.nodes.values():
             if node.process is None or node.process.poll() is not None:
                 node.start()
@@ -122,8 +123,8 @@ class Machines:
         wait_until(self.is_healthy, SECONDS_MAX, "a healthy cluster")
 
     def is_healthy(self):
-        asked = [clusters.binary(), "status", "--data", self.cluster.nodes[0].data]
-        return subprocess.run(asked, capture_output=True, timeout=SECONDS_MAX).returncode == 0
+        command = [clusters.binary(), "status", "--data", self.cluster.nodes[0].data]
+        return subprocess.run(command, capture_output=True, timeout=SECONDS_MAX).returncode == 0
 
     def client(self, host):
         key = {"aws_access_key_id": ROOT_KEY, "aws_secret_access_key": ROOT_SECRET}
@@ -142,7 +143,7 @@ class Machines:
     def in_use(self, writer):
         """Returns the host that receives most of the next writes."""
         before = {host: self.writes(host) for host in HOSTS}
-        writer.goes_on()
+        writer.wait_for_progress()
         return max(HOSTS, key=lambda host: self.writes(host) - before[host])
 
 
@@ -171,16 +172,16 @@ class Writer:
         assert self.process.poll() is None, self.errors.read_text()
         return self.output.read_text().count("\n")
 
-    def goes_on(self):
+    def wait_for_progress(self):
         goal = self.acknowledged() + 20
         wait_until(lambda: self.acknowledged() >= goal, SECONDS_MAX, "twenty more writes")
 
-    def outlives(self, host, fault=signal.SIGKILL):
+    def assert_survives(self, host, fault=signal.SIGKILL):
         process = self.machines.nodes[host].process
         process.send_signal(fault)
         if fault == signal.SIGKILL:
             process.wait()
-        self.goes_on()
+        self.wait_for_progress()
         acknowledged = self.acknowledged()
         found = self.machines.client(next(other for other in HOSTS if other != host)).query(
             TableName=TABLE,
@@ -194,7 +195,7 @@ class Writer:
 def started(tmp_path_factory):
     machines = Machines(tmp_path_factory.mktemp("one-address"))
     try:
-        machines.make_whole()
+        machines.restart_stopped_nodes()
         client = machines.client(HOSTS[0])
         client.create_table(
             TableName=TABLE,
@@ -216,7 +217,7 @@ def started(tmp_path_factory):
 
 @pytest.fixture
 def machines(started):
-    started.make_whole()
+    started.restart_stopped_nodes()
     return started
 
 
@@ -261,17 +262,17 @@ def test_boto3_fails_over_to_the_next_dns_address(machines):
     if not all(host in tried.stdout for host in HOSTS):
         pytest.skip(f"cannot give a process a private /etc/hosts: {tried.stderr}")
     with Writer(machines, "dns", wrapper + in_python(BOTO3.replace("8000", str(machines.port)))) as writer:
-        writer.outlives(machines.in_use(writer))
+        writer.assert_survives(machines.in_use(writer))
 
 
 def test_haproxy_skips_a_dead_node(machines):
     with haproxy(machines) as address:
         python, javascript = (program.replace("db.example:8000", address) for program in (BOTO3, JAVASCRIPT))
         with Writer(machines, "haproxy-python", in_python(python)) as writer:
-            writer.outlives(machines.in_use(writer))
-        machines.make_whole()
+            writer.assert_survives(machines.in_use(writer))
+        machines.restart_stopped_nodes()
         with Writer(machines, "haproxy-javascript", in_javascript(javascript)) as writer:
-            writer.outlives(machines.in_use(writer))
+            writer.assert_survives(machines.in_use(writer))
 
 
 def test_javascript_sdk_times_out_on_an_unresponsive_node(started):
@@ -292,18 +293,18 @@ def test_haproxy_closes_connections_to_a_hung_node(machines):
         patient = program.replace("read_timeout=10", "read_timeout=3600")
         assert patient != program
         with Writer(machines, "haproxy-hung", in_python(patient)) as writer:
-            writer.outlives(machines.in_use(writer), signal.SIGSTOP)
+            writer.assert_survives(machines.in_use(writer), signal.SIGSTOP)
 
 
 def test_alternator_client_discovers_all_nodes_and_survives_losing_its_seed(machines):
     program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}", ALTERNATOR).replace("8000", str(machines.port))
     before = {host: machines.writes(host) for host in HOSTS}
     with Writer(machines, "alternator", in_python(program)) as writer:
-        writer.goes_on()
+        writer.wait_for_progress()
         wait_until(
             lambda: all(machines.writes(host) > before[host] for host in HOSTS), SECONDS_MAX, "writes at each node"
         )
-        writer.outlives(HOSTS[0])
+        writer.assert_survives(HOSTS[0])
 
 
 def test_alternator_client_stays_in_its_configured_zone(machines):
@@ -314,7 +315,7 @@ def test_alternator_client_stays_in_its_configured_zone(machines):
     names = f"from alternator import RackScope\nREGION, ZONE = {REGION!r}, {ZONES[2]!r}\n"
     before = {host: machines.writes(host) for host in HOSTS}
     with Writer(machines, "alternator-zone", in_python(names + program)) as writer:
-        writer.goes_on()
+        writer.wait_for_progress()
         wait_until(lambda: machines.writes(HOSTS[2]) > before[HOSTS[2]] + 30, SECONDS_MAX, "writes in the zone")
     # The seed node may receive the first writes. This node is neither a seed nor in the zone.
     assert machines.writes(HOSTS[1]) == before[HOSTS[1]]

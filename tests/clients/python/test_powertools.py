@@ -99,13 +99,13 @@ def test_powertools_failed_records_are_redelivered(make_table, table_name):
         FunctionResponseTypes=["ReportBatchItemFailures"],
     )
 
-    def came():
+    def delivery_counts():
         found = counts.query(
             KeyConditionExpression="id = :id", ExpressionAttributeValues={":id": "counts"}, ConsistentRead=True
         )
         return [int(item["came"]) for item in found["Items"]]
 
-    found = eventually(came, lambda came: len(came) == len(FAILS) and min(came[4:]) > max(FAILS))
+    found = eventually(delivery_counts, lambda seen: len(seen) == len(FAILS) and min(seen[4:]) > max(FAILS))
     assert max(found[:4]) < min(found[4:]), "records before the first failure must not be retried"
     functions.delete_event_source_mapping(UUID=mapping["UUID"])
     functions.delete_function(FunctionName=table_name)

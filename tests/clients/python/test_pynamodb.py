@@ -28,7 +28,7 @@ from cluster import REGION
 from eventual import eventually
 
 
-class Place(MapAttribute):
+class Location(MapAttribute):
     room = UnicodeAttribute()
     shelf = NumberAttribute(null=True)
 
@@ -69,15 +69,15 @@ def models(table, host):
         by_author = ByAuthor()
         by_year = ByYear()
         cover = BinaryAttribute(null=True, legacy_encoding=False)
-        lent = BooleanAttribute(default=False)
+        reserved = BooleanAttribute(default=False)
         since = UTCDateTimeAttribute(null=True)
         labels = UnicodeSetAttribute(null=True)
         marks = NumberSetAttribute(null=True)
         notes = ListAttribute(default=list)
-        place = Place(null=True)
+        place = Location(null=True)
         extra = JSONAttribute(null=True)
 
-    class Loan(Model):
+    class Reservation(Model):
         Meta = Settings
 
         genre = UnicodeAttribute(hash_key=True)
@@ -85,7 +85,7 @@ def models(table, host):
         until = TTLAttribute(null=True)
         version = VersionAttribute()
 
-    return SimpleNamespace(Book=Book, Loan=Loan, connection=Connection(region=REGION, host=host))
+    return SimpleNamespace(Book=Book, Reservation=Reservation, connection=Connection(region=REGION, host=host))
 
 
 @pytest.fixture
@@ -139,7 +139,7 @@ def test_pynamodb_saves_reads_updates_and_deletes_an_item(library):
         labels={"long", "whale"},
         marks={1, 2.5},
         notes=["first", {"page": 3}],
-        place=Place(room="north", shelf=4),
+        place=Location(room="north", shelf=4),
         extra={"any": ["thing"]},
     )
     book.save(Book.title.does_not_exist())
@@ -154,7 +154,7 @@ def test_pynamodb_saves_reads_updates_and_deletes_an_item(library):
     found.update(
         actions=[
             Book.year.set(Book.year + 1),
-            Book.lent.set(True),
+            Book.reserved.set(True),
             Book.notes.set(Book.notes.append(["last"])),
             Book.labels.add({"classic"}),
             Book.marks.delete({1}),
@@ -163,14 +163,14 @@ def test_pynamodb_saves_reads_updates_and_deletes_an_item(library):
         ],
         condition=(Book.year == 1851) & Book.place.room.startswith("no") & Book.labels.contains("whale"),
     )
-    assert (found.year, found.lent, found.marks, found.place.shelf, found.extra) == (1852, True, {2.5}, 5, None)
+    assert (found.year, found.reserved, found.marks, found.place.shelf, found.extra) == (1852, True, {2.5}, 5, None)
     assert len(found.notes) == 3 and "classic" in found.labels
     with pytest.raises(UpdateError) as error:
-        found.update(actions=[Book.lent.set(False)], condition=Book.year < 1000)
+        found.update(actions=[Book.reserved.set(False)], condition=Book.year < 1000)
     assert error.value.cause_response_code == "ConditionalCheckFailedException"
     with pytest.raises(DeleteError):
-        found.delete(Book.lent == False)  # noqa: E712
-    found.delete(Book.lent == True)  # noqa: E712
+        found.delete(Book.reserved == False)  # noqa: E712
+    found.delete(Book.reserved == True)  # noqa: E712
     with pytest.raises(DoesNotExist):
         Book.get("sea", "Moby-Dick", consistent_read=True)
 
@@ -209,18 +209,18 @@ def test_pynamodb_batches_pagination_and_indexes_work(library):
 
 
 def test_pynamodb_checks_item_versions(library):
-    Loan = library.Loan
-    loan = Loan("sea", "Moby-Dick", until=timedelta(days=3))
-    loan.save()
-    other = Loan.get("sea", "Moby-Dick", consistent_read=True)
-    assert (other.version, other.until) == (1, loan.until)
-    loan.update(actions=[Loan.until.set(timedelta(days=9))])
-    assert loan.version == 2
+    Reservation = library.Reservation
+    reservation = Reservation("sea", "Moby-Dick", until=timedelta(days=3))
+    reservation.save()
+    other = Reservation.get("sea", "Moby-Dick", consistent_read=True)
+    assert (other.version, other.until) == (1, reservation.until)
+    reservation.update(actions=[Reservation.until.set(timedelta(days=9))])
+    assert reservation.version == 2
     for late in (other.save, other.delete):
         with pytest.raises((PutError, DeleteError)) as error:
             late()
         assert error.value.cause_response_code == "ConditionalCheckFailedException"
-    loan.delete()
+    reservation.delete()
 
 
 def test_pynamodb_transactions_work(library):
@@ -230,12 +230,12 @@ def test_pynamodb_transactions_work(library):
         transaction.save(Book("air", "two"), condition=Book.title.does_not_exist())
     with pytest.raises(TransactWriteError) as error:
         with TransactWrite(connection=connection) as transaction:
-            transaction.update(Book("air", "one"), actions=[Book.lent.set(True)])
-            transaction.condition_check(Book, "air", "two", condition=Book.lent == True)  # noqa: E712
+            transaction.update(Book("air", "one"), actions=[Book.reserved.set(True)])
+            transaction.condition_check(Book, "air", "two", condition=Book.reserved == True)  # noqa: E712
     # PynamoDB sends checks before updates.
     assert [reason and reason.code for reason in error.value.cancellation_reasons] == ["ConditionalCheckFailed", None]
     with TransactGet(connection=connection) as transaction:
         one, missing = transaction.get(Book, "air", "one"), transaction.get(Book, "air", "none")
-    assert one.get().lent is False
+    assert one.get().reserved is False
     with pytest.raises(DoesNotExist):
         missing.get()

@@ -83,7 +83,7 @@ async fn unauthenticated_peer_cannot_connect_or_join() {
         "--join",
         peers,
     ]);
-    start.arg("--data").arg(cluster.directory().join("stranger")).arg("--join-secret-file").arg(&secret);
+    start.arg("--data").arg(cluster.directory().join("outsider")).arg("--join-secret-file").arg(&secret);
     let output = start.stdin(Stdio::null()).output().expect("run stator");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");

@@ -2,13 +2,9 @@
 //! start their nodes.
 
 use super::{Cluster, Node, NodeProcess, Plan, Roster};
-use crate::{
-    error::Error,
-    leftovers::RunDirectory,
-    process::{LaunchSpec, Process},
-    sdk::AccessKey,
-};
+use crate::{error::Error, leftovers::RunDirectory, sdk::AccessKey};
 use serde::Deserialize;
+use stator_launcher::{Process, command};
 use stator_links::Links;
 use std::path::Path;
 
@@ -79,9 +75,8 @@ impl Cluster {
         for (index, node) in system.nodes.into_iter().enumerate() {
             let data = cluster.directory.path().join(format!("node-{}", index + 1));
             let (client_address, proxy) = cluster.client_endpoint(index, &node.endpoint).await?;
-            let spec = LaunchSpec { command: node.command, environment: Vec::new(), log: data.with_extension("log") };
             cluster.nodes.push(Node {
-                process: Process::new(spec),
+                process: Process::new(command(node.command), Some(data.with_extension("log"))),
                 data,
                 listen: node.endpoint,
                 client_address,

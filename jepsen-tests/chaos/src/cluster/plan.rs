@@ -1,20 +1,7 @@
 //! The configuration of a test cluster.
 
 use crate::{disk::DiskControl, error::Error, faketime::ClockControl, power::PowerControl};
-use std::{
-    net::{Ipv4Addr, TcpListener, UdpSocket},
-    path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU16, Ordering},
-    },
-};
-
-/// Ports for test nodes. They are below the ephemeral range, so that an outgoing connection cannot take the port of a
-/// stopped node.
-const PORTS: std::ops::Range<u16> = 11_000..32_000;
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+use std::path::{Path, PathBuf};
 
 /// How the nodes are connected to each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,21 +69,4 @@ impl Plan {
         }
         Ok(environment)
     }
-}
-
-/// Reserves a loopback TCP port for the lifetime of this process, even while the node that listens on it is down. The
-/// reservation is the UDP port with the same number: other runs skip any port whose UDP counterpart they cannot bind.
-pub fn free_address() -> Result<String, Error> {
-    let port_count = u32::from(PORTS.end - PORTS.start);
-    for _ in 0..port_count {
-        let step = u32::from(NEXT_PORT.fetch_add(1, Ordering::Relaxed));
-        let offset = (std::process::id().wrapping_mul(7)).wrapping_add(step) % port_count;
-        let address = (Ipv4Addr::LOCALHOST, PORTS.start + u16::try_from(offset).unwrap_or(0));
-        let Ok(claim) = UdpSocket::bind(address) else { continue };
-        if TcpListener::bind(address).is_ok() {
-            CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
-            return Ok(format!("127.0.0.1:{}", address.1));
-        }
-    }
-    Err(Error::Cluster(format!("all loopback ports from {} to {} are in use", PORTS.start, PORTS.end - 1)))
 }

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     cluster::{Cluster, HEALTHY_TIMEOUT},
     error::Error,
+    process::LOG_TAIL_LINES,
     rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
@@ -52,10 +53,10 @@ impl Fault for Corrupt {
             let process = &mut cluster.nodes[self.node_index].process;
             self.outcome = match process.wait(STARTUP_TIMEOUT).await {
                 Some(status) => {
-                    if status.code() != Some(1) || process.log_tail().contains("panicked") {
+                    if status.code() != Some(1) || process.log_tail(LOG_TAIL_LINES).contains("panicked") {
                         self.findings.push(format!(
                             "the corrupted node exited with {status}; last log lines:\n{}",
-                            process.log_tail()
+                            process.log_tail(LOG_TAIL_LINES)
                         ));
                     }
                     format!("the node refused to start ({status})")

@@ -6,6 +6,7 @@ use crate::{
     cluster::Cluster,
     disk::{DiskControl, DiskMode},
     error::Error,
+    process::LOG_TAIL_LINES,
     rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
@@ -55,7 +56,7 @@ impl Fault for Disk {
             if let Some(status) = process.exit_status() {
                 self.stopped = Some(status.to_string());
                 if !is_broken || status.code() != Some(1) {
-                    let (node, log_tail) = (self.node_index + 1, process.log_tail());
+                    let (node, log_tail) = (self.node_index + 1, process.log_tail(LOG_TAIL_LINES));
                     self.findings.push(format!(
                         "node {node} exited with {status} under this fault; last log lines:\n{log_tail}"
                     ));

@@ -2,12 +2,12 @@
 
 use super::{Fault, Target, format_nodes};
 use crate::{
-    cluster::{Cluster, HEALTHY_TIMEOUT, READY_TIMEOUT, STOP_TIMEOUT},
+    cluster::{Cluster, HEALTHY_TIMEOUT, STOP_TIMEOUT},
     error::Error,
-    process::{start_time, state},
+    process::{LOG_TAIL_LINES, start_time, state},
     rng::SharedRng,
 };
-use rustix::process::Signal;
+use stator_launcher::Signal;
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ impl Fault for Pause {
         Box::pin(async move {
             self.indexes = self.target.choose(cluster, rng);
             for index in &self.indexes {
-                cluster.nodes[*index].process.signal(Signal::STOP)?;
+                cluster.nodes[*index].process.signal(Signal::STOP).map_err(Error::io("signal a node"))?;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
             let pids = self.indexes.iter().filter_map(|index| cluster.nodes[*index].process.pid());
@@ -84,7 +84,7 @@ impl Fault for Pause {
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             for index in &self.indexes {
-                cluster.nodes[*index].process.signal(Signal::CONT)?;
+                cluster.nodes[*index].process.signal(Signal::CONT).map_err(Error::io("signal a node"))?;
             }
             Ok(())
         })
@@ -154,7 +154,7 @@ async fn stop(cluster: &mut Cluster, index: usize) -> Option<String> {
         Some(status) => Some(format!(
             "node {} exited with {status} after SIGTERM; last log lines:\n{}",
             index + 1,
-            process.log_tail()
+            process.log_tail(LOG_TAIL_LINES)
         )),
         None => Some(format!("node {} did not exit within {} s of SIGTERM", index + 1, STOP_TIMEOUT.as_secs())),
     }
@@ -188,7 +188,7 @@ impl Fault for Transfer {
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { tokio::time::timeout(READY_TIMEOUT, cluster.start(self.index)).await.unwrap_or(Ok(())) })
+        Box::pin(async move { cluster.start(self.index).await })
     }
 
     fn evidence(&self) -> Option<String> {

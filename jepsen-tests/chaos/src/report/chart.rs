@@ -47,7 +47,10 @@ pub(super) fn timeline(record: &RunRecord, seconds: &[Second]) -> String {
     latencies(&mut svg, seconds, &scale, base);
     times(&mut svg, &scale, base + 14.0);
     svg.push_str(
-        "</svg>\n<p class=\"faint\">Top: faults (red from injection until healed) and leader changes (triangles). Middle: operations per second: succeeded, <span class=\"invalid\">unknown</span>, <span class=\"unknown\">without effect</span>. Bottom: latency of successful operations, p50 and <span class=\"unknown\">p99</span>, on a logarithmic scale.</p>\n",
+        "</svg>\n<p class=\"faint\">Top: faults (red from injection until healed) and leader changes (triangles). \
+         Middle: operations per second: succeeded, <span class=\"invalid\">unknown</span>, <span \
+         class=\"unknown\">without effect</span>. Bottom: latency of successful operations, p50 and <span \
+         class=\"unknown\">p99</span>, on a logarithmic scale.</p>\n",
     );
     svg
 }
@@ -55,7 +58,7 @@ pub(super) fn timeline(record: &RunRecord, seconds: &[Second]) -> String {
 /// Draws the p50 and p99 latency lines and the labels of their axis.
 fn latencies(svg: &mut String, seconds: &[Second], scale: &Scale, base: f64) {
     let axis_top_us = seconds.iter().map(|second| second.p99_us).max().unwrap_or(0).max(LATENCY_AXIS_MIN_US);
-    for (quantile, style) in [(true, "stroke:var(--doubt)"), (false, "stroke:var(--ink)")] {
+    for (quantile, style) in [(true, "stroke:var(--warning)"), (false, "stroke:var(--ink)")] {
         let value = |second: &Second| if quantile { second.p99_us } else { second.p50_us };
         line(svg, seconds, value, (axis_top_us, base, scale), style);
     }
@@ -96,7 +99,8 @@ fn bands(svg: &mut String, record: &RunRecord, names: &[&str], scale: &Scale, he
         let width = (to - from).max(2.0);
         let _ = writeln!(
             svg,
-            "<rect x=\"{from:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{height:.0}\" style=\"fill:var(--fault)\" opacity=\"0.08\"/>\
+            "<rect x=\"{from:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{height:.0}\" style=\"fill:var(--fault)\" \
+             opacity=\"0.08\"/>\
              <rect x=\"{from:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{:.1}\" style=\"fill:var(--fault)\">\
              <title>{}</title></rect>",
             BAND * row as f64 + 2.0,
@@ -122,14 +126,15 @@ fn bars(svg: &mut String, seconds: &[Second], most: u64, scale: &Scale, base: f6
     for (number, second) in seconds.iter().enumerate() {
         let (from, to) = (scale.x(number as u64 * 1_000_000), scale.x((number as u64 + 1) * 1_000_000));
         let mut y = base;
-        let parts = [(second.succeeded, "--good"), (second.unknown, "--bad"), (second.failed, "--doubt")];
+        let parts = [(second.succeeded, "--good"), (second.unknown, "--bad"), (second.failed, "--warning")];
         for (count, color) in parts.into_iter().filter(|(count, _)| *count > 0) {
             let height = PLOT * count as f64 / most as f64;
             y -= height;
             let width = (to - from - 0.5).max(0.5);
             let _ = write!(
                 svg,
-                "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" style=\"fill:var({color})\"/>"
+                "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
+                 style=\"fill:var({color})\"/>"
             );
         }
     }
@@ -168,15 +173,15 @@ fn label(svg: &mut String, y: f64, text: &str) {
 /// Renders operations as horizontal bars over time, one per row. Overlapping operations may have taken effect in either
 /// order.
 pub(super) fn operations(events: &[Event], witnesses: &[usize]) -> String {
-    let shown: Vec<(usize, &Event)> =
+    let charted: Vec<(usize, &Event)> =
         witnesses.iter().take(OPERATIONS_MAX).filter_map(|index| Some((*index, events.get(*index)?))).collect();
-    let Some(start) = shown.iter().map(|(_, event)| event.started_us).min() else { return String::new() };
-    let latest = shown.iter().map(|(_, event)| event.ended_us.unwrap_or(event.started_us)).max().unwrap_or(start);
+    let Some(start) = charted.iter().map(|(_, event)| event.started_us).min() else { return String::new() };
+    let latest = charted.iter().map(|(_, event)| event.ended_us.unwrap_or(event.started_us)).max().unwrap_or(start);
     let span = (latest - start).max(1) as f64;
     let row = 36.0;
-    let height = row * shown.len() as f64 + 8.0;
+    let height = row * charted.len() as f64 + 8.0;
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-label=\"operations\">\n");
-    for (number, (index, event)) in shown.iter().enumerate() {
+    for (number, (index, event)) in charted.iter().enumerate() {
         let (left, right) = (10.0, WIDTH - 10.0);
         let x = |at: u64| left + (right - left) * at.saturating_sub(start) as f64 / span;
         let from = x(event.started_us);

@@ -37,17 +37,17 @@ pub(super) fn operation(event: &Event) -> String {
 
 /// Renders the events that demonstrate a violation, marked with arrows, and the events around them.
 pub(super) fn around(events: &[Event], witnesses: &[usize]) -> String {
-    let mut shown: BTreeSet<usize> = BTreeSet::new();
+    let mut selected: BTreeSet<usize> = BTreeSet::new();
     for witness in witnesses {
         let Some(event) = events.get(*witness) else { continue };
         let same =
             |index: &usize| events.get(*index).is_some_and(|other| other.operation.table() == event.operation.table());
-        shown.insert(*witness);
-        shown.extend((0..*witness).rev().filter(same).take(CONTEXT_EVENTS));
-        shown.extend((witness + 1..events.len()).filter(same).take(CONTEXT_EVENTS));
+        selected.insert(*witness);
+        selected.extend((0..*witness).rev().filter(same).take(CONTEXT_EVENTS));
+        selected.extend((witness + 1..events.len()).filter(same).take(CONTEXT_EVENTS));
     }
     let mut page = String::from("<details><summary>Surrounding operations</summary><pre>");
-    for index in shown.iter().take(LINES_MAX) {
+    for index in selected.iter().take(LINES_MAX) {
         let Some(event) = events.get(*index) else { continue };
         let mark = if witnesses.contains(index) { "→ " } else { "  " };
         // Writing to a `String` cannot fail.

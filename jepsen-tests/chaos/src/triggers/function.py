@@ -1,4 +1,4 @@
-"""Notes what it is called with: to each item's list in the table SEEN, in the order in which it comes. Fails now and then.
+"""Appends each record to its item's list in the table SEEN, in order of arrival. Fails now and then.
 
 It needs nothing but Python: what is under test may have no AWS SDK.
 """
@@ -44,7 +44,9 @@ def ask(operation, body):
     for part in [*scope.split("/"), text]:
         key = hmac.digest(key, part.encode(), "sha256")
     headers["authorization"] = (
-        f"AWS4-HMAC-SHA256 Credential={os.environ['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={key.hex()}")
+        f"AWS4-HMAC-SHA256 Credential={os.environ['AWS_ACCESS_KEY_ID']}/{scope}, "
+        f"SignedHeaders={names}, Signature={key.hex()}"
+    )
     headers["content-type"] = "application/x-amz-json-1.0"
     with urllib.request.urlopen(urllib.request.Request(endpoint, body, headers), timeout=5) as reply:
         return json.load(reply)

@@ -88,11 +88,11 @@ fn item_may_disappear_only_after_its_expiry_time() {
     let due = event(0, 9, done(put(1, SOON_S, None)));
     assert_validity(&[due.clone(), event(10, 19, read(Some(new(1, SOON_S)))), event(20, 29, read(None))], true);
     assert_validity(&[due.clone(), event(10, 19, read(None)), event(20, 29, read(Some(new(1, SOON_S))))], false);
-    let gone_by = |second| with_latest_s(second, event(20, 29, read(None)));
-    assert_validity(&[due.clone(), gone_by(SOON_S)], true);
-    assert_validity(&[due.clone(), gone_by(SOON_S - 1)], false);
+    let absent_at = |second| with_latest_s(second, event(20, 29, read(None)));
+    assert_validity(&[due.clone(), absent_at(SOON_S)], true);
+    assert_validity(&[due.clone(), absent_at(SOON_S - 1)], false);
     for expires in [LONG_AGO_S, SOON_S + DAY_S] {
-        assert_validity(&[due.clone(), event(10, 19, done(put(2, expires, None))), gone_by(SOON_S)], false);
+        assert_validity(&[due.clone(), event(10, 19, done(put(2, expires, None))), absent_at(SOON_S)], false);
     }
 }
 

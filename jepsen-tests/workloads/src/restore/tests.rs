@@ -74,14 +74,14 @@ fn restores_to_different_times_must_be_consistent_with_each_other() {
 
 #[test]
 fn restored_item_must_match_last_write_before_the_restore() {
-    let noted = |number| (note("t", 0, number), Answer::Written(None));
+    let note_written = |number| (note("t", 0, number), Answer::Written(None));
     let with = |number: Option<i64>| {
         let items = if let Operation::Put { item, .. } = note("t", 0, number) { vec![item] } else { Vec::new() };
         history([
-            noted(Some(1)),
-            noted(Some(2)),
+            note_written(Some(1)),
+            note_written(Some(2)),
             restoring("a", RestoreSource::Latest, 7),
-            noted(None),
+            note_written(None),
             read("a", items),
         ])
     };

@@ -1,16 +1,11 @@
 //! Metadata of the accelerator (the read cache): each table's consistency level, which reads use the cache, and which
 //! nodes are cache-only.
 
-mod dax;
-
-pub use dax::{
-    DaxAction, DaxChange, DaxCluster, DaxClusterUpdate, DaxEvent, DaxKind, DaxParameterGroup, DaxRefusal, DaxResource,
-    DaxResources, DaxSubnetGroup, DaxUpdate,
-};
-
 use crate::{
     Catalog, CatalogRefusal, JoinTokenHash, NodeDescription, NodeInfo, Outcome, Stamp, SystemTable, TableDescription,
-    TableStatus, step::begin_deletion,
+    TableStatus,
+    section::{CHANGE, Payload, number::DAX},
+    step::begin_deletion,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
@@ -56,7 +51,7 @@ pub enum AcceleratorChange {
         token: Option<JoinTokenHash>,
     },
     /// A change requested through the DAX management API.
-    Dax(Box<DaxChange>),
+    Dax(#[serde(deserialize_with = "Payload::inline::<DAX, CHANGE, _>")] Payload),
     /// Deletes the system table that stores DAX attribute name lists. The table must have this id, so that a retry
     /// cannot delete a newer table. The table is created again when a client next defines a list.
     ClearAttributeLists(TableId),
@@ -70,26 +65,23 @@ impl<'a> AcceleratorView<'a> {
     /// Returns a table's accelerator settings. For the id of a global index, returns the settings of its table.
     pub fn table(self, table_id: TableId) -> Acceleration {
         let AcceleratorView(catalog) = self;
-        if catalog.accelerations.is_empty() {
+        if catalog.per_table.accelerations.is_empty() {
             return Acceleration::default();
         }
-        let table_id = catalog.index_owners.get(&table_id).unwrap_or(&table_id);
-        catalog.accelerations.get(table_id).copied().unwrap_or_default()
+        let table_id = catalog.derived.index_owners.get(&table_id).unwrap_or(&table_id);
+        catalog.per_table.accelerations.get(table_id).copied().unwrap_or_default()
     }
 
     /// Returns the nodes that may get replicas: all joined nodes that are neither cache-only nor being decommissioned.
     pub fn storage_nodes(self) -> impl Iterator<Item = &'a NodeDescription> {
-        self.0.joined_nodes().filter(move |node| self.is_storage_node(node.id) && !self.0.leaving.contains(&node.id))
-    }
-
-    /// Returns the resources that were created through the DAX management API.
-    pub fn dax(self) -> &'a DaxResources {
-        &self.0.dax
+        self.0
+            .joined_nodes()
+            .filter(move |node| self.is_storage_node(node.id) && !self.0.membership.leaving.contains(&node.id))
     }
 
     /// Returns whether the node may hold replicas, which is false for a cache-only node.
     pub fn is_storage_node(self, node: NodeId) -> bool {
-        !self.0.accelerators.contains(&node)
+        !self.0.membership.accelerators.contains(&node)
     }
 }
 
@@ -101,11 +93,11 @@ impl AcceleratorChange {
                 let is_known = catalog.node_of(node.directory).is_some();
                 let added = catalog.add_node(node, token.as_ref(), at)?;
                 if let (Outcome::Node(id), false) = (&added, is_known) {
-                    catalog.accelerators.insert(*id);
+                    catalog.membership.accelerators.insert(*id);
                 }
                 Ok(added)
             }
-            AcceleratorChange::Dax(change) => change.apply(catalog, at),
+            AcceleratorChange::Dax(change) => (change.section.apply)(&change, catalog, at),
             AcceleratorChange::ClearAttributeLists(id) => Ok(clear_attribute_lists(catalog, id)),
         }
     }
@@ -126,9 +118,9 @@ fn accelerate(catalog: &mut Catalog, table: &str, settings: Acceleration) -> Res
     }
     // The defaults are not stored, so that older nodes can read the catalog until the accelerator is used.
     if settings == Acceleration::default() {
-        catalog.accelerations.remove(&table_id);
+        catalog.per_table.accelerations.remove(&table_id);
     } else {
-        catalog.accelerations.insert(table_id, settings);
+        catalog.per_table.accelerations.insert(table_id, settings);
     }
     Ok(Outcome::Done)
 }
@@ -162,7 +154,7 @@ mod tests {
         assert_eq!(AcceleratorView(&catalog).table(table.id), strong);
         assert_eq!(Catalog::decode(&catalog.encode()).as_ref(), Ok(&catalog));
         done(&mut catalog, accelerate("t", Acceleration::default()));
-        assert!(catalog.accelerations.is_empty());
+        assert!(catalog.per_table.accelerations.is_empty());
         assert!(catalog.step(accelerate("u", strong), &Stamp { now_ms: 1 }).is_err());
     }
 
@@ -219,7 +211,7 @@ mod tests {
             assert_eq!(done(&mut catalog, add(number, None)), Outcome::Node(NodeId(number)));
         }
         done(&mut catalog, Change::RemoveNode { id: NodeId(3) });
-        catalog.leaving.insert(NodeId(4));
+        catalog.membership.leaving.insert(NodeId(4));
         assert!(AcceleratorView(&catalog).storage_nodes().map(|node| node.id.0).eq([1, 2]));
     }
 }

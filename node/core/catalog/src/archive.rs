@@ -202,6 +202,6 @@ pub fn chains_needed_for_time_reads(catalog: &Catalog, now_ms: u64) -> BTreeSet<
     };
     let for_recovery = inventory.chains.values().filter(is_in_period).map(|chain| chain.id);
     let for_restores = inventory.running_restores().filter_map(|restore| restore.source.chain());
-    let for_exports = catalog.exports.in_progress().flat_map(|export| export.chains.iter().map(|(chain, _)| *chain));
+    let for_exports = catalog.chains_in_use().map(|(chain, _)| chain);
     for_recovery.chain(for_restores).chain(for_exports).collect()
 }

@@ -80,9 +80,19 @@ pub enum CaChange {
         next: Secret<Bytes>,
     },
     /// Records that a node has completed the rotation step with the given [`TrustedAuthorities::version`].
-    AckedByNode { node: NodeId, version: u64 },
+    AckedByNode {
+        /// The acknowledging node.
+        node: NodeId,
+        /// The acknowledged version of the set of trusted CAs.
+        version: u64,
+    },
     /// Records that a linked region has received the trusted CAs of the given version.
-    AckedByRegion { region: RegionId, version: u64 },
+    AckedByRegion {
+        /// The acknowledging region.
+        region: RegionId,
+        /// The acknowledged version of the set of trusted CAs.
+        version: u64,
+    },
 }
 
 /// The reason why a CA rotation cannot start.
@@ -108,12 +118,12 @@ impl<'a> TrustedAuthorities<'a> {
 
     /// Returns the version of the set of trusted CAs, which increases with every step of every rotation.
     pub fn version(self) -> u64 {
-        self.0.ca_version
+        self.0.ca.version
     }
 
     /// Returns the concatenated PEM certificates of all trusted CAs.
     pub fn certificates(self) -> String {
-        let next = self.0.ca_rotation.as_ref().filter(|rotation| rotation.step < CaRotationStep::DistrustOld);
+        let next = self.0.ca.rotation.as_ref().filter(|rotation| rotation.step < CaRotationStep::DistrustOld);
         let all = self.current().into_iter().chain(next.map(|rotation| &rotation.next));
         all.filter_map(|authority| Some(split_pem(authority)?.0)).collect()
     }
@@ -121,19 +131,19 @@ impl<'a> TrustedAuthorities<'a> {
     /// Returns the PEM certificate and private key of the CA that currently signs node certificates, or `None` if there
     /// is no CA yet or it is unreadable.
     pub fn signing(self) -> Option<(&'a str, Secret<&'a str>)> {
-        let next = self.0.ca_rotation.as_ref().filter(|rotation| rotation.step == CaRotationStep::PresentNew);
+        let next = self.0.ca.rotation.as_ref().filter(|rotation| rotation.step == CaRotationStep::PresentNew);
         let (certificate, key) = split_pem(next.map(|rotation| &rotation.next).or(self.current())?)?;
         Some((certificate, Secret(key)))
     }
 
     /// Returns the CA rotation in progress, if any.
     pub fn rotation(self) -> Option<&'a CaRotation> {
-        self.0.ca_rotation.as_ref()
+        self.0.ca.rotation.as_ref()
     }
 
     /// Returns the time at which the current CA replaced the previous one, in milliseconds since 1970.
     pub fn rotated_ms(self) -> Option<u64> {
-        self.0.previous_ca.as_ref().map(|former| former.replaced_ms)
+        self.0.ca.previous.as_ref().map(|former| former.replaced_ms)
     }
 
     /// Derives the keys for client tokens of the given purpose. Returns `None` if the cluster is not initialised yet.
@@ -147,9 +157,9 @@ impl<'a> TrustedAuthorities<'a> {
             hash.finalize().into()
         };
         let next =
-            self.0.ca_rotation.as_ref().map(|rotation| &rotation.next).filter(|next| **next != cluster.authority);
+            self.0.ca.rotation.as_ref().map(|rotation| &rotation.next).filter(|next| **next != cluster.authority);
         let is_recent = |former: &&PreviousCa| now_ms < former.replaced_ms.saturating_add(PREVIOUS_CA_GRACE_MS);
-        let former = self.0.previous_ca.as_ref().filter(is_recent).map(|former| &former.authority);
+        let former = self.0.ca.previous.as_ref().filter(is_recent).map(|former| &former.authority);
         Some(ClusterKeys {
             current: key(&cluster.authority),
             others: next.into_iter().chain(former).map(key).collect(),

@@ -1,18 +1,17 @@
 //! The catalog's state and its lookup methods. Only [`step`](Catalog::step) changes the state.
 
 use crate::{
-    acceleration::{Acceleration, DaxResources},
+    acceleration::Acceleration,
     authority::{CaRotation, PreviousCa},
     change::{ChangeId, Outcome},
     cluster::{AccessKeys, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeState},
-    function::Functions,
     global_table::settings::{ReplicaSettings, SettingVersions},
-    mapping::Mappings,
     partition::{Member, MembershipPlan, PartitionDescription},
     region::{GlobalTable, LinkedRegion, RegionToken, RegionTokenHash, Regions, TableReplica, UnlinkedRegion},
     resource_policy::ResourcePolicies,
     routing::Routing,
     scaling::{ScalableDimension, ScalableTarget, ScalingResource},
+    section::Payload,
     system_table::SystemTable,
     table::{ContributorInsights, InsightsMode, StreamDescription, StreamLabel, TableDescription, TableStatus},
 };
@@ -33,6 +32,7 @@ pub(crate) struct LastIds {
     pub replica: ReplicaId,
     /// The last id of a scalable target, scaling policy or scaling activity. These share one counter.
     pub scaling: u64,
+    /// See [`Catalog::last_function_id`].
     pub function: u64,
     /// The last assigned revision of a resource policy.
     pub resource_policy: u64,
@@ -56,64 +56,14 @@ pub struct Catalog {
     pub(crate) format: u32,
     pub(crate) identity: Option<ClusterIdentity>,
     pub(crate) last_ids: LastIds,
-    pub(crate) nodes: BTreeMap<NodeId, NodeDescription>,
-    pub(crate) join_tokens: BTreeMap<JoinTokenHash, JoinToken>,
     pub(crate) tables: BTreeMap<TableId, Arc<TableDescription>>,
-    /// Contributor Insights settings, by the id of the table or global index.
-    pub(crate) insights: BTreeMap<TableId, ContributorInsights>,
-    pub(crate) resource_policies: ResourcePolicies,
-    /// The times at which each table recently switched to on-demand billing, in milliseconds since 1970, oldest first.
-    /// Only a few switches per day are allowed.
-    pub(crate) on_demand_switches: BTreeMap<TableId, Vec<u64>>,
-    pub(crate) scalable_targets: BTreeMap<ScalableDimension, ScalableTarget>,
-    pub(crate) partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
-    pub(crate) plans: BTreeMap<PartitionId, MembershipPlan>,
-    pub(crate) lost_replicas: BTreeSet<ReplicaId>,
     pub(crate) access_keys: AccessKeys,
     /// The outcomes of recent [`Change::Once`](crate::Change::Once) changes, oldest first, for deduplicating retries.
     pub(crate) recent_outcomes: VecDeque<(ChangeId, Outcome)>,
     /// Deleted tables whose streams can still be read.
     pub deleted_tables: BTreeMap<TableId, DeletedTable>,
-    pub(crate) functions: Functions,
-    /// The description that `$LATEST` had when a Lambda function's last version was published. Stored only if that
-    /// version was given a different description.
-    pub(crate) latest_descriptions: BTreeMap<crate::FunctionId, String>,
-    pub(crate) mappings: Mappings,
-    /// The other clusters (regions) that this cluster is linked with.
-    pub(crate) regions: BTreeMap<RegionId, LinkedRegion>,
-    /// The tokens that allow other clusters to link with this one, by their hash.
-    pub(crate) region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
-    pub(crate) unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
-    /// The replication metadata of global tables, which are tables with replicas in other regions.
-    pub(crate) global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
-    /// For each global table, the versions of the settings that it has adopted from other regions.
-    pub(crate) adopted_settings: BTreeMap<TableId, SettingVersions>,
-    /// For each global table, this region's overrides of the shared settings, as last applied. Stored since cluster
-    /// format 6.
-    pub(crate) applied_overrides: BTreeMap<TableId, ReplicaSettings>,
-    /// Global tables whose replica in this region may be removed from its replication group.
-    pub(crate) disassociable: BTreeSet<TableId>,
-    /// Global tables whose replica in this region is being deleted without ever having been ACTIVE.
-    pub(crate) cancelled_replicas: BTreeSet<TableId>,
-    /// This region's replica records for replication groups whose local table was deleted or never created, oldest
-    /// first. They are kept so that other regions learn of the removal, and so that a stale update does not recreate
-    /// the table.
-    pub(crate) former_replicas: VecDeque<(u128, TableReplica)>,
     /// The state of the anti-entropy passes, which compare global tables between regions.
     pub anti_entropy: crate::anti_entropy::AntiEntropy,
-    /// The version of the set of trusted certificate authorities (CAs). Increases with each step of a CA rotation.
-    pub(crate) ca_version: u64,
-    pub(crate) ca_rotation: Option<CaRotation>,
-    pub(crate) previous_ca: Option<PreviousCa>,
-    /// The accelerator settings of tables that do not use the defaults.
-    pub(crate) accelerations: BTreeMap<TableId, Acceleration>,
-    /// Cache-only nodes, which store no replicas.
-    pub(crate) accelerators: BTreeSet<NodeId>,
-    pub(crate) dax: DaxResources,
-    /// Nodes that are being decommissioned. Each is removed as soon as it has no replicas.
-    pub(crate) leaving: BTreeSet<NodeId>,
-    /// Past recoveries from a lost majority (`stator recover`), oldest first.
-    pub(crate) recoveries: Vec<crate::Recovery>,
     /// The metadata of backups, point-in-time recovery and restores.
     pub archive: Arc<crate::archive::Inventory>,
     /// The state that protects the archive from wrong clocks.
@@ -121,22 +71,98 @@ pub struct Catalog {
     /// The random id of each node's running process. The backup archive's lease file lists the ids that may write to
     /// the archive.
     pub archive_sessions: BTreeMap<NodeId, u64>,
+    pub(crate) membership: Membership,
+    pub(crate) ca: CaState,
+    pub(crate) per_table: PerTable,
+    pub(crate) placement: Placement,
+    pub(crate) replication: Replication,
+    pub(crate) derived: Derived,
+    /// The states of the services' sections that are not empty, by section number.
+    pub(crate) sections: BTreeMap<u8, Payload>,
+}
+
+/// The cluster's nodes, and the records of joining and leaving.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Membership {
+    pub nodes: BTreeMap<NodeId, NodeDescription>,
+    pub join_tokens: BTreeMap<JoinTokenHash, JoinToken>,
+    /// Cache-only nodes, which store no replicas.
+    pub accelerators: BTreeSet<NodeId>,
+    /// Nodes that are being decommissioned. Each is removed as soon as it has no replicas.
+    pub leaving: BTreeSet<NodeId>,
+    /// Past recoveries from a lost majority (`stator recover`), oldest first.
+    pub recoveries: Vec<crate::Recovery>,
+}
+
+/// The state of the cluster's certificate authority (CA), apart from the current CA in the cluster's identity.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct CaState {
+    /// The version of the set of trusted certificate authorities (CAs). Increases with each step of a CA rotation.
+    pub version: u64,
+    pub rotation: Option<CaRotation>,
+    pub previous: Option<PreviousCa>,
+}
+
+/// State that belongs to a table or index but is not part of its description, because partitions do not need it.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct PerTable {
+    /// Contributor Insights settings, by the id of the table or global index.
+    pub insights: BTreeMap<TableId, ContributorInsights>,
+    pub resource_policies: ResourcePolicies,
+    /// The times at which each table recently switched to on-demand billing, in milliseconds since 1970, oldest first.
+    /// Only a few switches per day are allowed.
+    pub on_demand_switches: BTreeMap<TableId, Vec<u64>>,
+    pub scalable_targets: BTreeMap<ScalableDimension, ScalableTarget>,
+    /// The accelerator settings of tables that do not use the defaults.
+    pub accelerations: BTreeMap<TableId, Acceleration>,
     /// Tables that a restore or an import is still loading with items.
-    pub(crate) loading: BTreeSet<TableId>,
-    /// Running and finished table exports.
-    pub exports: crate::export::Exports,
-    /// Running and finished table imports.
-    pub imports: crate::import::Jobs<crate::import::TableParameters>,
-    /// Running and finished bulk operations.
-    pub bulk_operations: crate::import::Jobs<crate::import::bulk::BulkSettings>,
-    /// The ids of user tables by name. Derived from `tables`.
-    pub(crate) table_ids: BTreeMap<String, TableId>,
-    /// The map from tokens to partitions. Derived from `partitions`.
-    pub(crate) routing: Routing,
-    /// The ids of system tables by name. Derived from `tables`.
-    pub(crate) system_table_ids: BTreeMap<String, TableId>,
-    /// The id of the base table of each global index. Derived from `tables`.
-    pub(crate) index_owners: BTreeMap<TableId, TableId>,
+    pub loading: BTreeSet<TableId>,
+}
+
+/// The partitions and the locations of their replicas.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Placement {
+    pub partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
+    pub plans: BTreeMap<PartitionId, MembershipPlan>,
+    pub lost_replicas: BTreeSet<ReplicaId>,
+}
+
+/// The links with other regions, and the tables that are replicated to them.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Replication {
+    /// The other clusters (regions) that this cluster is linked with.
+    pub regions: BTreeMap<RegionId, LinkedRegion>,
+    /// The tokens that allow other clusters to link with this one, by their hash.
+    pub region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
+    pub unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
+    /// The replication metadata of global tables, which are tables with replicas in other regions.
+    pub global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
+    /// For each global table, the versions of the settings that it has adopted from other regions.
+    pub adopted_settings: BTreeMap<TableId, SettingVersions>,
+    /// For each global table, this region's overrides of the shared settings, as last applied. Stored since cluster
+    /// format 6.
+    pub applied_overrides: BTreeMap<TableId, ReplicaSettings>,
+    /// Global tables whose replica in this region may be removed from its replication group.
+    pub disassociable: BTreeSet<TableId>,
+    /// Global tables whose replica in this region is being deleted without ever having been ACTIVE.
+    pub cancelled_replicas: BTreeSet<TableId>,
+    /// This region's replica records for replication groups whose local table was deleted or never created, oldest
+    /// first. They are kept so that other regions learn of the removal, and so that a stale update does not recreate
+    /// the table.
+    pub former_replicas: VecDeque<(u128, TableReplica)>,
+}
+
+/// Lookup tables that are not stored, because they follow from the tables and partitions.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Derived {
+    /// The ids of user tables by name.
+    pub table_ids: BTreeMap<String, TableId>,
+    /// The map from tokens to partitions.
+    pub routing: Routing,
+    /// The ids of system tables by name.
+    pub system_table_ids: BTreeMap<String, TableId>,
+    /// The id of the base table of each global index.
+    pub index_owners: BTreeMap<TableId, TableId>,
 }
 
 impl Catalog {
@@ -163,23 +189,13 @@ impl Catalog {
 
     /// Returns the user table with the given name, in any status. Never returns a system table.
     pub fn table(&self, name: &str) -> Option<&Arc<TableDescription>> {
-        self.table_ids.get(name).and_then(|id| self.tables.get(id))
+        self.derived.table_ids.get(name).and_then(|id| self.tables.get(id))
     }
 
     /// Returns a system table's description, or `None` if it does not exist yet. System tables are created on first
     /// use.
     pub fn system_table(&self, table: SystemTable) -> Option<&Arc<TableDescription>> {
-        self.system_table_ids.get(table.name()).and_then(|id| self.tables.get(id))
-    }
-
-    /// Returns all Lambda functions.
-    pub fn functions(&self) -> &Functions {
-        &self.functions
-    }
-
-    /// Returns all event source mappings.
-    pub fn mappings(&self) -> &Mappings {
-        &self.mappings
+        self.derived.system_table_ids.get(table.name()).and_then(|id| self.tables.get(id))
     }
 
     /// Returns all access keys.
@@ -189,7 +205,7 @@ impl Catalog {
 
     /// Returns the resource policies of all tables and streams.
     pub fn resource_policies(&self) -> &ResourcePolicies {
-        &self.resource_policies
+        &self.per_table.resource_policies
     }
 
     /// Returns the user or system table with the given id.
@@ -199,7 +215,7 @@ impl Catalog {
 
     /// Returns the table with the given id, or the base table if the id belongs to a global index.
     pub fn owning_table(&self, id: TableId) -> Option<&Arc<TableDescription>> {
-        self.tables.get(self.index_owners.get(&id).unwrap_or(&id))
+        self.tables.get(self.derived.index_owners.get(&id).unwrap_or(&id))
     }
 
     /// Returns all tables, ordered by id.
@@ -213,7 +229,7 @@ impl Catalog {
             Some(name) => Bound::Excluded(name.to_owned()),
             None => Bound::Unbounded,
         };
-        self.table_ids.range((from, Bound::Unbounded)).map(|(name, _)| name.as_str())
+        self.derived.table_ids.range((from, Bound::Unbounded)).map(|(name, _)| name.as_str())
     }
 
     /// Returns all streams that are readable at `now_ms`, each with its table. Includes streams of deleted tables.
@@ -260,12 +276,12 @@ impl Catalog {
 
     /// Returns the Contributor Insights settings of a table or global index, or `None` if they were never enabled.
     pub fn insights(&self, table_id: TableId) -> Option<&ContributorInsights> {
-        self.insights.get(&table_id)
+        self.per_table.insights.get(&table_id)
     }
 
     /// Returns the tables and global indexes that have Contributor Insights enabled.
     pub fn insights_enabled(&self) -> impl Iterator<Item = (TableId, InsightsMode)> {
-        self.insights.iter().filter_map(|(table_id, insights)| Some((*table_id, insights.mode?)))
+        self.per_table.insights.iter().filter_map(|(table_id, insights)| Some((*table_id, insights.mode?)))
     }
 
     /// Resolves the table and index names of an auto scaling request to ids. Returns `None` if the table or index does
@@ -281,12 +297,12 @@ impl Catalog {
 
     /// Returns the scalable target that is registered for an auto scaling resource.
     pub fn scalable_target(&self, resource: &ScalingResource) -> Option<&ScalableTarget> {
-        self.scalable_targets.get(&self.dimension(resource)?)
+        self.per_table.scalable_targets.get(&self.dimension(resource)?)
     }
 
     /// Returns all scalable targets, in a stable order.
     pub fn scalable_targets(&self) -> impl Iterator<Item = (ScalableDimension, &ScalableTarget)> {
-        self.scalable_targets.iter().map(|(dimension, target)| (*dimension, target))
+        self.per_table.scalable_targets.iter().map(|(dimension, target)| (*dimension, target))
     }
 
     /// Converts the table and index ids of a scalable dimension to names.
@@ -307,27 +323,27 @@ impl Catalog {
 
     /// Returns the partition with the given id. The catalog's own Raft group also counts as a partition.
     pub fn partition(&self, id: PartitionId) -> Option<&Arc<PartitionDescription>> {
-        self.partitions.get(&id)
+        self.placement.partitions.get(&id)
     }
 
     /// Returns all partitions ordered by id, starting with the catalog's own Raft group.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = &Arc<PartitionDescription>> {
-        self.partitions.values()
+        self.placement.partitions.values()
     }
 
     /// Returns the routing table, which maps tokens to partitions.
     pub fn routing(&self) -> &Routing {
-        &self.routing
+        &self.derived.routing
     }
 
     /// Returns the partition's pending membership change, if any.
     pub fn plan(&self, partition: PartitionId) -> Option<&MembershipPlan> {
-        self.plans.get(&partition)
+        self.placement.plans.get(&partition)
     }
 
     /// Returns all pending membership changes.
     pub fn plans(&self) -> impl ExactSizeIterator<Item = (PartitionId, &MembershipPlan)> {
-        self.plans.iter().map(|(partition, plan)| (*partition, plan))
+        self.placement.plans.iter().map(|(partition, plan)| (*partition, plan))
     }
 
     /// Returns the partition's current or planned replica on a node. Returns `None` if there is none or the replica has
@@ -340,46 +356,47 @@ impl Catalog {
 
     /// Returns whether the replica has lost its data and must be replaced.
     pub fn is_lost(&self, replica: ReplicaId) -> bool {
-        self.lost_replicas.contains(&replica)
+        self.placement.lost_replicas.contains(&replica)
     }
 
     /// Returns the node with the given id, even if it was removed.
     pub fn node(&self, id: NodeId) -> Option<&NodeDescription> {
-        self.nodes.get(&id)
+        self.membership.nodes.get(&id)
     }
 
     /// Returns all nodes that ever joined, including removed nodes.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeDescription> {
-        self.nodes.values()
+        self.membership.nodes.values()
     }
 
     /// Returns the nodes that currently belong to the cluster.
     pub fn joined_nodes(&self) -> impl Iterator<Item = &NodeDescription> {
-        self.nodes.values().filter(|node| node.state == NodeState::Joined)
+        self.membership.nodes.values().filter(|node| node.state == NodeState::Joined)
     }
 
     /// Returns all join tokens with their hashes, including tokens that have expired.
     pub fn join_tokens(&self) -> impl ExactSizeIterator<Item = (&JoinTokenHash, &JoinToken)> {
-        self.join_tokens.iter()
+        self.membership.join_tokens.iter()
     }
 
     /// Returns whether the node with this data directory id may join with `token` at `now_ms` (milliseconds since
     /// 1970).
     pub fn admits(&self, directory: u128, token: &JoinTokenHash, now_ms: u64) -> bool {
-        self.join_tokens.get(token).is_some_and(|token| token.admits(self.node_of(directory), now_ms))
+        self.membership.join_tokens.get(token).is_some_and(|token| token.admits(self.node_of(directory), now_ms))
     }
 
     /// Returns the node that joined with the given data directory id.
     pub(crate) fn node_of(&self, directory: u128) -> Option<NodeId> {
-        self.nodes.values().find(|node| node.info.directory == directory).map(|node| node.id)
+        self.membership.nodes.values().find(|node| node.info.directory == directory).map(|node| node.id)
     }
 
     /// Rebuilds the derived lookup fields from `tables` and `partitions`.
     pub(crate) fn derive(&mut self) {
         let named = self.tables.values().map(|table| (table.name.clone(), table.id));
-        (self.system_table_ids, self.table_ids) = named.partition(|(name, _)| SystemTable::is_name(name));
-        self.routing = Routing::of(self.partitions.values());
-        self.index_owners = self
+        (self.derived.system_table_ids, self.derived.table_ids) =
+            named.partition(|(name, _)| SystemTable::is_name(name));
+        self.derived.routing = Routing::of(self.placement.partitions.values());
+        self.derived.index_owners = self
             .tables
             .values()
             .flat_map(|table| table.global_indexes.iter().map(|index| (index.id, table.id)))

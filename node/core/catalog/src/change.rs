@@ -12,15 +12,17 @@ use crate::{
     archive::{ArchiveChange, RestoreChange},
     authority::CaChange,
     cluster::{ClusterIdentity, JoinTokenHash, NodeInfo},
-    function::{Function, FunctionChange},
-    import::{ImportChange, bulk::BulkChange},
     loading::NewTable,
-    mapping::{Mapping, MappingChange},
     partition::{Member, MembershipPlan, MembershipProposal},
     region::RegionChange,
     resource_policy::ResourcePolicyChange,
     scaling::ScalingChange,
     secret::Secret,
+    section::{
+        CHANGE, OUTCOME, Payload,
+        number::{BULK, EXPORTS, FUNCTIONS, IMPORTS, MAPPINGS},
+        section_change,
+    },
     system_table::SystemTable,
     table::{InsightsMode, TableDescription},
 };
@@ -248,9 +250,9 @@ pub enum Change {
         avoid: Vec<NodeId>,
     },
     /// A change to a Lambda function.
-    Function(Box<FunctionChange>),
+    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, CHANGE, _>")] Payload),
     /// A change to an event source mapping.
-    Mapping(Box<MappingChange>),
+    Mapping(#[serde(deserialize_with = "Payload::inline::<MAPPINGS, CHANGE, _>")] Payload),
     /// Sets or deletes a resource policy (PutResourcePolicy, DeleteResourcePolicy).
     ResourcePolicy(Box<ResourcePolicyChange>),
     /// A change to a global table's replicas or replication state.
@@ -268,11 +270,11 @@ pub enum Change {
     /// A change to backups, point-in-time recovery or restores.
     Archive(Box<ArchiveChange>),
     /// Starts or advances a table export.
-    Export(Box<crate::export::ExportChange>),
+    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, CHANGE, _>")] Payload),
     /// Starts or advances a table import.
-    Import(Box<ImportChange>),
+    Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, CHANGE, _>")] Payload),
     /// Starts or advances a bulk operation.
-    Bulk(Box<BulkChange>),
+    Bulk(#[serde(deserialize_with = "Payload::inline::<BULK, CHANGE, _>")] Payload),
     /// Reverses a membership plan, so that the Raft group returns to the partition's current members. Reversing it
     /// again restores the planned members as the target.
     ReversePlan {
@@ -283,6 +285,10 @@ pub enum Change {
     },
     /// Gives a copied cluster a new identity, which makes it an independent clone. See [`crate::clone`].
     ResetIdentity(crate::clone::NewIdentity),
+    /// A change to any other section. See [`Change::of`].
+    Section(
+        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<CHANGE, _>")] Payload,
+    ),
 }
 
 impl From<ArchiveChange> for Change {
@@ -295,16 +301,14 @@ impl Change {
     /// Returns the lowest cluster format in which all nodes can decode this change from their Raft log.
     pub fn format(&self) -> u32 {
         match self {
+            section_change!(change) => (change.section.format)(change),
             Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
             Change::GlobalTable(change) if matches!(**change, crate::GlobalTableChange::AntiEntropy { .. }) => 5,
             Change::Accelerator(_) => 2,
             Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
-            Change::Archive(_)
-            | Change::Export(_)
-            | Change::Import(_)
-            | Change::Bulk(_)
-            | Change::ReversePlan { .. } => 4,
+            Change::Archive(_) | Change::ReversePlan { .. } => 4,
             Change::ResetIdentity(_) => 5,
+            Change::CreateSystemTable { table: table @ SystemTable::Declared(_), .. } => table.format(),
             _ => 0,
         }
     }
@@ -316,10 +320,7 @@ impl Change {
                 ArchiveChange::Restore(RestoreChange::Start { table, .. }) => Some(table),
                 _ => None,
             },
-            Change::Import(change) => match &mut **change {
-                ImportChange::Start { table, .. } => Some(table),
-                ImportChange::Step(..) => None,
-            },
+            section_change!(change) => (change.section.new_table)(change),
             _ => None,
         }
     }
@@ -328,11 +329,8 @@ impl Change {
     pub fn once(self, id: ChangeId) -> Change {
         match self {
             Change::Archive(ref change) if !change.needs_once() => self,
-            Change::Import(ref change) if matches!(**change, ImportChange::Step(..)) => self,
-            Change::Bulk(ref change) if matches!(**change, BulkChange::Step(..)) => self,
+            section_change!(ref change) if !(change.section.needs_once)(change) => self,
             Change::Archive(_)
-            | Change::Import(_)
-            | Change::Bulk(_)
             | Change::CreateTable { .. }
             | Change::UpdateTable { .. }
             | Change::DeleteTable { .. }
@@ -340,13 +338,10 @@ impl Change {
             | Change::PlanMembers(_)
             | Change::DeleteAccessKey { .. }
             | Change::Recover(_)
-            | Change::Function(_)
-            | Change::Mapping(_)
             | Change::ResourcePolicy(_)
-            | Change::Accelerator(AcceleratorChange::Dax(_))
+            | section_change!(_)
             | Change::GlobalTable(_) => Change::Once { id, change: Box::new(self) },
             Change::InitCluster { .. }
-            | Change::Export(_)
             | Change::AddNode { .. }
             | Change::UpdateNode { .. }
             | Change::RemoveNode { .. }
@@ -393,9 +388,9 @@ pub enum Outcome {
     /// The membership plan that the change created.
     Planned(MembershipPlan),
     /// The Lambda function after the change.
-    Function(Arc<Function>),
+    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, OUTCOME, _>")] Payload),
     /// The event source mapping after the change.
-    Mapping(Arc<Mapping>),
+    Mapping(#[serde(deserialize_with = "Payload::inline::<MAPPINGS, OUTCOME, _>")] Payload),
     /// A resource policy was set or deleted.
     ResourcePolicy {
         /// The revision of the new or the deleted policy.
@@ -404,5 +399,9 @@ pub enum Outcome {
     /// The id of the backup, export, import or bulk operation that was started.
     Job(crate::JobId),
     /// The export that this request, or an earlier request with the same client token, started.
-    Export(Arc<crate::export::Export>),
+    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, OUTCOME, _>")] Payload),
+    /// An outcome of any other section. See [`Outcome::of`] and [`Outcome::get`].
+    Section(
+        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<OUTCOME, _>")] Payload,
+    ),
 }

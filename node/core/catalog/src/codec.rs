@@ -4,11 +4,14 @@
 //! read the catalog until that feature is used.
 
 use crate::{
-    Acceleration, CaRotation, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable,
-    GlobalTable, JoinToken, JoinTokenHash, LinkedRegion, MembershipPlan, NodeDescription, Outcome,
-    PartitionDescription, RegionToken, RegionTokenHash, ScalableDimension, ScalableTarget, Stamp, TableDescription,
-    TableReplica, authority::PreviousCa, catalog::LastIds, global_table::settings::SettingVersions,
+    CaRotation, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable, GlobalTable, JoinToken,
+    JoinTokenHash, LinkedRegion, MembershipPlan, NodeDescription, Outcome, PartitionDescription, RegionToken,
+    RegionTokenHash, ScalableDimension, ScalableTarget, Stamp, TableDescription, TableReplica,
+    authority::PreviousCa,
+    catalog::LastIds,
+    global_table::settings::{ReplicaSettings, SettingVersions},
     region::UnlinkedRegion,
+    section::{self, Payload, number::DAX},
 };
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, first_version};
@@ -33,134 +36,142 @@ pub fn encode_change(change: &Change, at: &Stamp) -> Vec<u8> {
     stator_format::encode_as(LoggedChange::VERSION, &(change, at), 256)
 }
 
-/// Decodes an entry of the catalog's Raft log. Fails if the entry is damaged or has an unknown version.
+/// Decodes an entry of the catalog's Raft log. Fails if the entry is damaged, has an unknown version, or belongs to a
+/// section that is not registered.
 pub fn decode_change(bytes: &[u8]) -> Result<(Change, Stamp), FormatError> {
-    stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at))
+    stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at)).map_err(section::explain)
 }
 
-macro_rules! sections {
-    ($($number:literal $section:ident { $($field:ident: $content:ty),+ $(,)? },)+) => {
+/// Defines the records of the engine's own state. Each is the listed fields of the catalog, in this order.
+macro_rules! records {
+    ($($number:literal $record:ident $name:literal { $($($path:ident).+: $content:ty),+ $(,)? },)+) => {
         $(
-            #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
-            struct $section {
-                $($field: $content,)+
-            }
+            #[derive(PartialEq, Default, Serialize, Deserialize)]
+            struct $record($($content,)+);
+
+            first_version!(1, $record => $name);
         )+
 
-        impl Catalog {
-            /// Encodes the whole catalog, for snapshots and for nodes that watch the catalog. The result contains
-            /// secrets.
-            pub fn encode(&self) -> Vec<u8> {
-                let mut sections = Vec::new();
-                $(
-                    let section = $section { $($field: self.$field.clone(),)+ };
-                    if section != $section::default() {
-                        sections.push(($number, stator_format::encode(&section, 256)));
-                    }
-                )+
-                let bytes = sections.iter().map(|(_, section)| section.len() + 8).sum();
-                stator_format::encode(&Sections(sections), bytes)
-            }
-
-            /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged or has an unknown section or version.
-            pub fn decode(bytes: &[u8]) -> Result<Catalog, FormatError> {
-                let mut catalog = Catalog::default();
-                let Sections(sections) = stator_format::decode(bytes)?;
-                for (number, section) in sections {
-                    match number {
-                        $($number => {
-                            let section: $section = stator_format::decode(&section)?;
-                            $(catalog.$field = section.$field;)+
-                        })+
-                        _ => return Err(FormatError::UnknownVersion { what: "catalog section", version: number }),
-                    }
+        fn encode_records(catalog: &Catalog) -> BTreeMap<u8, Vec<u8>> {
+            let mut records = BTreeMap::new();
+            $(
+                let record = $record($(catalog.$($path).+.clone(),)+);
+                if record != $record::default() {
+                    records.insert($number, stator_format::encode(&record, 256));
                 }
-                catalog.derive();
-                Ok(catalog)
+            )+
+            records
+        }
+
+        fn decode_record(catalog: &mut Catalog, number: u8, bytes: &[u8]) -> Result<(), FormatError> {
+            match number {
+                $($number => $record($(catalog.$($path).+,)+) = stator_format::decode::<$record>(bytes)?,)+
+                _ => drop(catalog.sections.insert(number, Payload::state(number, bytes)?)),
             }
+            Ok(())
         }
     };
 }
 
-// Append new sections at the end. A new section must stay empty until the cluster format supports it.
-sections! {
-    1 Cluster { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
-    2 Nodes { nodes: BTreeMap<NodeId, NodeDescription>, join_tokens: BTreeMap<JoinTokenHash, JoinToken> },
-    3 Keys { access_keys: crate::cluster::AccessKeys },
-    4 Changes { recent_outcomes: VecDeque<(ChangeId, Outcome)> },
-    5 Partitions {
-        partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
-        plans: BTreeMap<PartitionId, MembershipPlan>,
-        lost_replicas: BTreeSet<ReplicaId>,
+// A new record must stay empty until the cluster format supports it. The gaps are in `section::number`, except for 22,
+// which is unused.
+records! {
+    1 Cluster "catalog's cluster" { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
+    2 Nodes "catalog's nodes" {
+        membership.nodes: BTreeMap<NodeId, NodeDescription>,
+        membership.join_tokens: BTreeMap<JoinTokenHash, JoinToken>,
     },
-    6 Tables {
+    3 Keys "catalog's access keys" { access_keys: crate::cluster::AccessKeys },
+    4 Changes "catalog's recent changes" { recent_outcomes: VecDeque<(ChangeId, Outcome)> },
+    5 Partitions "catalog's partitions" {
+        placement.partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
+        placement.plans: BTreeMap<PartitionId, MembershipPlan>,
+        placement.lost_replicas: BTreeSet<ReplicaId>,
+    },
+    6 Tables "catalog's tables" {
         tables: BTreeMap<TableId, Arc<TableDescription>>,
         deleted_tables: BTreeMap<TableId, DeletedTable>,
-        on_demand_switches: BTreeMap<TableId, Vec<u64>>,
+        per_table.on_demand_switches: BTreeMap<TableId, Vec<u64>>,
     },
-    7 Insights { insights: BTreeMap<TableId, ContributorInsights> },
-    8 Policies { resource_policies: crate::resource_policy::ResourcePolicies },
-    9 Scaling { scalable_targets: BTreeMap<ScalableDimension, ScalableTarget> },
-    10 Functions { functions: crate::function::Functions },
-    11 Mappings { mappings: crate::mapping::Mappings },
-    12 Regions {
-        regions: BTreeMap<RegionId, LinkedRegion>,
-        region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
-        unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
+    7 Insights "catalog's Contributor Insights" { per_table.insights: BTreeMap<TableId, ContributorInsights> },
+    8 Policies "catalog's resource policies" { per_table.resource_policies: crate::resource_policy::ResourcePolicies },
+    9 Scaling "catalog's scalable targets" { per_table.scalable_targets: BTreeMap<ScalableDimension, ScalableTarget> },
+    12 Regions "catalog's regions" {
+        replication.regions: BTreeMap<RegionId, LinkedRegion>,
+        replication.region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
+        replication.unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
     },
-    13 GlobalTables {
-        global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
-        former_replicas: VecDeque<(u128, TableReplica)>,
-        adopted_settings: BTreeMap<TableId, SettingVersions>,
-        disassociable: BTreeSet<TableId>,
+    13 GlobalTables "catalog's global tables" {
+        replication.global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
+        replication.former_replicas: VecDeque<(u128, TableReplica)>,
+        replication.adopted_settings: BTreeMap<TableId, SettingVersions>,
+        replication.disassociable: BTreeSet<TableId>,
     },
-    14 Authority { ca_version: u64, ca_rotation: Option<CaRotation>, previous_ca: Option<PreviousCa> },
-    15 Accelerations {
-        accelerations: BTreeMap<TableId, Acceleration>,
-        accelerators: BTreeSet<NodeId>,
-        dax: crate::acceleration::DaxResources,
+    14 Authority "catalog's certificate authority" {
+        ca.version: u64,
+        ca.rotation: Option<CaRotation>,
+        ca.previous: Option<PreviousCa>,
     },
-    16 Leaving { leaving: BTreeSet<NodeId> },
-    17 Recoveries { recoveries: Vec<crate::Recovery> },
-    18 Archive { archive: Arc<crate::archive::Inventory>, loading: BTreeSet<TableId> },
-    19 Exports { exports: crate::export::Exports },
-    20 Imports { imports: crate::import::Jobs<crate::import::TableParameters> },
-    21 BulkOperations { bulk_operations: crate::import::Jobs<crate::import::bulk::BulkSettings> },
-    23 AntiEntropy { anti_entropy: crate::anti_entropy::AntiEntropy },
-    24 ArchiveClocks { archive_clocks: crate::archive::Clocks },
-    25 ArchiveSessions { archive_sessions: BTreeMap<NodeId, u64> },
-    26 LatestDescriptions { latest_descriptions: BTreeMap<crate::FunctionId, String> },
-    27 CancelledReplicas { cancelled_replicas: BTreeSet<TableId> },
-    28 AppliedOverrides { applied_overrides: BTreeMap<TableId, crate::global_table::settings::ReplicaSettings> },
+    16 Leaving "catalog's leaving nodes" { membership.leaving: BTreeSet<NodeId> },
+    17 Recoveries "catalog's recoveries" { membership.recoveries: Vec<crate::Recovery> },
+    18 Archive "catalog's archive" { archive: Arc<crate::archive::Inventory>, per_table.loading: BTreeSet<TableId> },
+    23 AntiEntropy "catalog's anti-entropy" { anti_entropy: crate::anti_entropy::AntiEntropy },
+    24 ArchiveClocks "catalog's archive clocks" { archive_clocks: crate::archive::Clocks },
+    25 ArchiveSessions "catalog's archive sessions" { archive_sessions: BTreeMap<NodeId, u64> },
+    27 CancelledReplicas "catalog's cancelled replicas" { replication.cancelled_replicas: BTreeSet<TableId> },
+    28 AppliedOverrides "catalog's applied replica overrides" {
+        replication.applied_overrides: BTreeMap<TableId, ReplicaSettings>,
+    },
 }
 
-first_version!(
-    1,
-    Cluster => "catalog's cluster",
-    Nodes => "catalog's nodes",
-    Keys => "catalog's access keys",
-    Changes => "catalog's recent changes",
-    Partitions => "catalog's partitions",
-    Tables => "catalog's tables",
-    Insights => "catalog's Contributor Insights",
-    Policies => "catalog's resource policies",
-    Scaling => "catalog's scalable targets",
-    Functions => "catalog's functions",
-    Mappings => "catalog's event source mappings",
-    Regions => "catalog's regions",
-    GlobalTables => "catalog's global tables",
-    AntiEntropy => "catalog's anti-entropy",
-    Authority => "catalog's certificate authority",
-    Accelerations => "catalog's accelerator",
-    Leaving => "catalog's leaving nodes",
-    Recoveries => "catalog's recoveries",
-    Archive => "catalog's archive",
-    ArchiveClocks => "catalog's archive clocks",
-    ArchiveSessions => "catalog's archive sessions",
-    Exports => "catalog's exports",
-    Imports => "catalog's imports",
-    BulkOperations => "catalog's bulk operations",
-    LatestDescriptions => "catalog's function descriptions",
-    CancelledReplicas => "catalog's cancelled replicas",
-    AppliedOverrides => "catalog's applied replica overrides",
-);
+/// The record of the empty DAX section: version 1 and four empty collections.
+const EMPTY_DAX: [u8; 5] = [1, 0, 0, 0, 0];
+
+/// Inserts the engine's accelerator settings into the DAX section's record, after its version byte.
+fn encode_accelerator(catalog: &Catalog, records: &mut BTreeMap<u8, Vec<u8>>) {
+    let settings = (&catalog.per_table.accelerations, &catalog.membership.accelerators);
+    if records.contains_key(&DAX) || !settings.0.is_empty() || !settings.1.is_empty() {
+        let record = records.entry(DAX).or_insert_with(|| EMPTY_DAX.to_vec());
+        *record = [&stator_format::encode_as(record[0], &settings, 64)[..], &record[1..]].concat();
+    }
+}
+
+/// Decodes the record that [`encode_accelerator`] has written.
+fn decode_accelerator(catalog: &mut Catalog, bytes: &[u8]) -> Result<(), FormatError> {
+    let damaged = |error: postcard::Error| FormatError::Damaged {
+        record_name: "catalog's accelerator",
+        reason: error.to_string(),
+    };
+    let (version, body) = bytes.split_at(bytes.len().min(1));
+    let (settings, rest) = postcard::take_from_bytes(body).map_err(damaged)?;
+    (catalog.per_table.accelerations, catalog.membership.accelerators) = settings;
+    let dax = [version, rest].concat();
+    if dax == EMPTY_DAX { Ok(()) } else { decode_record(catalog, DAX, &dax) }
+}
+
+impl Catalog {
+    /// Encodes the whole catalog, for snapshots and for nodes that watch the catalog. The result contains secrets.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut records = encode_records(self);
+        records.extend(self.sections.iter().map(|(number, state)| (*number, (state.section.encode_state)(state))));
+        encode_accelerator(self, &mut records);
+        let bytes = records.values().map(|record| record.len() + 8).sum();
+        stator_format::encode(&Sections(records.into_iter().collect()), bytes)
+    }
+
+    /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged, has an unknown version, or has a section that
+    /// is not registered.
+    pub fn decode(bytes: &[u8]) -> Result<Catalog, FormatError> {
+        let mut catalog = Catalog::default();
+        let Sections(records) = stator_format::decode(bytes)?;
+        for (number, record) in records {
+            match number {
+                DAX => decode_accelerator(&mut catalog, &record)?,
+                _ => decode_record(&mut catalog, number, &record).map_err(section::explain)?,
+            }
+        }
+        catalog.remove_empty_sections();
+        catalog.derive();
+        Ok(catalog)
+    }
+}

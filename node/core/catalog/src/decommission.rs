@@ -60,7 +60,7 @@ impl Decommission {
         }
         self.check(catalog)?;
         if is_alive {
-            catalog.leaving.insert(self.node);
+            catalog.membership.leaving.insert(self.node);
         } else {
             remove(catalog, self.node);
         }
@@ -70,7 +70,7 @@ impl Decommission {
 
 /// Returns whether the node is being decommissioned. Such a node is removed as soon as it has no replicas.
 pub fn is_leaving(catalog: &Catalog, node: NodeId) -> bool {
-    catalog.leaving.contains(&node)
+    catalog.membership.leaving.contains(&node)
 }
 
 /// Returns the number of Raft groups that have a current or planned member on the node.
@@ -81,7 +81,7 @@ pub fn groups_count(catalog: &Catalog, node: NodeId) -> usize {
 
 /// Removes the leaving nodes that no longer have any replicas. Runs after every catalog change.
 pub(crate) fn reconcile(catalog: &mut Catalog) {
-    for node in catalog.leaving.clone() {
+    for node in catalog.membership.leaving.clone() {
         if groups_count(catalog, node) == 0 {
             remove(catalog, node);
         }
@@ -89,7 +89,7 @@ pub(crate) fn reconcile(catalog: &mut Catalog) {
 }
 
 pub(crate) fn remove(catalog: &mut Catalog, node: NodeId) {
-    catalog.leaving.remove(&node);
-    catalog.nodes.entry(node).and_modify(|node| node.state = NodeState::Removed);
+    catalog.membership.leaving.remove(&node);
+    catalog.membership.nodes.entry(node).and_modify(|node| node.state = NodeState::Removed);
     catalog.raise_format();
 }

@@ -44,7 +44,10 @@ pub enum GlobalTableChange {
     },
     /// Completes the deletion or disassociation of this region's replica once the other regions have received all its
     /// writes. The table is deleted or leaves the replication group.
-    Leave { table: TableId },
+    Leave {
+        /// The local table's id.
+        table: TableId,
+    },
     /// Applies the next step that brings the table's settings in line with the other regions.
     SyncSettings {
         /// The table's id.
@@ -55,9 +58,19 @@ pub enum GlobalTableChange {
         avoid: Vec<NodeId>,
     },
     /// Sets the replica's `DisassociationProtectionEnabled` (UpdateTable).
-    ProtectReplica { table: String, enabled: bool },
+    ProtectReplica {
+        /// The table name.
+        table: String,
+        /// The new `DisassociationProtectionEnabled`.
+        enabled: bool,
+    },
     /// Updates the table's anti-entropy passes. Requires cluster format 5.
-    AntiEntropy { table: TableId, change: crate::anti_entropy::PassChange },
+    AntiEntropy {
+        /// The local table's id.
+        table: TableId,
+        /// The change to the table's anti-entropy pass.
+        change: crate::anti_entropy::PassChange,
+    },
 }
 
 /// A request to change a global table's replica in one region.
@@ -168,7 +181,7 @@ pub fn is_disassociating(catalog: &Catalog, table: TableId) -> bool {
 
 /// Returns this region's replica record for the table, even if all other replicas have since been removed.
 fn own_replica(catalog: &Catalog, table: TableId) -> Option<&TableReplica> {
-    catalog.global_tables.get(&table)?.replicas.get(&catalog.regions().own()?)
+    catalog.replication.global_tables.get(&table)?.replicas.get(&catalog.regions().own()?)
 }
 
 /// Returns the named table with the status that clients see: CREATING while the replica receives its initial data,
@@ -217,13 +230,17 @@ pub fn needs_merge(catalog: &Catalog, known: &GlobalTable) -> bool {
 /// Returns whether the newest time to live setting known to this region expires items by `attribute`. The table's own
 /// description may be older than that setting. Always true for a table that never had replicas.
 pub fn expires_by(catalog: &Catalog, table: TableId, attribute: &str) -> bool {
-    let setting = catalog.global_tables.get(&table).and_then(|global| global.settings.0.get(&SettingName::TimeToLive));
+    let setting = catalog
+        .replication
+        .global_tables
+        .get(&table)
+        .and_then(|global| global.settings.0.get(&SettingName::TimeToLive));
     setting.is_none_or(|setting| matches!(&setting.value, SettingValue::TimeToLive(Some(name)) if name == attribute))
 }
 
 /// Returns whether this region has ever deleted, disassociated or failed to create a replica.
 pub fn has_former_replicas(catalog: &Catalog) -> bool {
-    !catalog.former_replicas.is_empty()
+    !catalog.replication.former_replicas.is_empty()
 }
 
 /// Returns whether `table` has the name of this region's former replica of `group` but is not replicated to `region`,
@@ -234,7 +251,7 @@ pub fn is_split_from(catalog: &Catalog, table: TableId, (region, group): (Region
         // When a table leaves its replication group, its group id becomes the bitwise complement of the old id.
         has_replica || global.group == !group
     };
-    former_replica(catalog, group).is_some() && !catalog.global_tables.get(&table).is_some_and(is_related)
+    former_replica(catalog, group).is_some() && !catalog.replication.global_tables.get(&table).is_some_and(is_related)
 }
 
 /// Returns this region's table in the given replication group.
@@ -244,7 +261,7 @@ pub fn table_of(catalog: &Catalog, group: u128) -> Option<(TableId, &Arc<GlobalT
 
 /// Returns this region's replica record for a replication group that has no table in this region.
 fn former_replica(catalog: &Catalog, group: u128) -> Option<&TableReplica> {
-    catalog.former_replicas.iter().find(|(former, _)| *former == group).map(|(_, replica)| replica)
+    catalog.replication.former_replicas.iter().find(|(former, _)| *former == group).map(|(_, replica)| replica)
 }
 
 /// Returns whether the table is ACTIVE and all its global indexes are queryable, so that only deletion protection could

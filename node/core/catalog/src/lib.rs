@@ -1,4 +1,5 @@
-//! The cluster's metadata as a pure state machine: nodes, tables, partitions, access keys, event source mappings.
+//! The cluster's metadata as a pure state machine: nodes, tables, partitions and access keys. Services add their own
+//! state as a [`section`].
 //!
 //! The catalog is the source of truth for names, ids and descriptions. A partition's own Raft log is the source of
 //! truth for its token range, replicas and epoch. The catalog keeps a copy of these, in which the higher epoch wins.
@@ -7,6 +8,7 @@
 //! effect. [`placement`] only proposes where replicas should be, and never changes the catalog itself.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 pub mod acceleration;
 pub mod anti_entropy;
@@ -18,10 +20,7 @@ pub mod clone;
 pub mod cluster;
 pub mod codec;
 pub mod decommission;
-pub mod export;
-pub mod function;
 pub mod global_table;
-pub mod import;
 mod job;
 pub mod loading;
 pub mod mapping;
@@ -34,15 +33,14 @@ pub mod resource_policy;
 pub mod routing;
 pub mod scaling;
 pub mod secret;
+pub mod section;
 mod step;
 pub mod system_table;
 pub mod table;
+#[doc(hidden)]
+pub mod testing;
 
-pub use acceleration::{
-    Acceleration, AcceleratorChange, AcceleratorView, ConsistencyLevel, DaxAction, DaxChange, DaxCluster,
-    DaxClusterUpdate, DaxEvent, DaxKind, DaxParameterGroup, DaxRefusal, DaxResource, DaxResources, DaxSubnetGroup,
-    DaxUpdate,
-};
+pub use acceleration::{Acceleration, AcceleratorChange, AcceleratorView, ConsistencyLevel};
 pub use authority::{CaChange, CaRefusal, CaRotation, CaRotationStep, ClusterKeys, TrustedAuthorities};
 pub use catalog::{Catalog, DeletedTable};
 pub use change::{
@@ -52,19 +50,9 @@ pub use change::{
 pub use cluster::{AccessKey, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeInfo, NodeState};
 pub use codec::{decode_change, encode_change};
 pub use decommission::Decommission;
-pub use function::{
-    Alias, AliasUpdate, CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, EventInvokeConfig, EventInvokeConfigUpdate,
-    FUNCTION_TAGS_MAX, FUNCTIONS_BYTES_MAX, Function, FunctionChange, FunctionChangeKind, FunctionCode,
-    FunctionConfiguration, FunctionId, FunctionRefusal, FunctionSpec, FunctionUpdate, FunctionVersion, LATEST,
-    LoggingConfig, POLICY_BYTES_MAX, Policy, ResolvedQualifier, UNRESERVED_CONCURRENCY_MIN, UPLOAD_AGE_MS_MAX,
-    UploadedCode,
-};
 pub use global_table::{GlobalTableChange, ReplicaAction, ReplicaUpdate};
 pub use job::{JobId, JobIdError};
-pub use mapping::{
-    Destination, MAPPINGS_MAX, MAPPINGS_OF_STREAM_MAX, Mapping, MappingChange, MappingId, MappingSettings,
-    MappingState, ProcessingResult, StartingPosition,
-};
+pub use mapping::{MappingId, StartingPosition};
 pub use partition::{
     Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange, learners, voters,
 };

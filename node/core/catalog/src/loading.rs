@@ -44,25 +44,26 @@ impl From<TableSpec> for NewTable {
 
 /// Returns whether a restore or an import is still loading items into the table.
 pub fn is_loading(catalog: &Catalog, table: TableId) -> bool {
-    catalog.loading.contains(&table)
+    catalog.per_table.loading.contains(&table)
 }
 
-/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called.
-pub(crate) fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
+/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called. Like those, it may be used only
+/// while a change is applied.
+pub fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
     let NewTable { spec, partitions, tables_max, avoid } = new;
     let table = catalog.create_table(spec, partitions, tables_max, &avoid, at)?;
-    catalog.loading.insert(table.id);
+    catalog.per_table.loading.insert(table.id);
     Ok(table)
 }
 
 /// Marks the table as fully loaded, so that it can become ACTIVE like any new table.
-pub(crate) fn finish(catalog: &mut Catalog, table: TableId) -> Outcome {
-    step::done_if(catalog.loading.remove(&table))
+pub fn finish(catalog: &mut Catalog, table: TableId) -> Outcome {
+    step::done_if(catalog.per_table.loading.remove(&table))
 }
 
 /// Deletes a table that is still being loaded, including the items written so far.
-pub(crate) fn abandon(catalog: &mut Catalog, table: TableId) -> Outcome {
-    match catalog.tables.get(&table).filter(|_| catalog.loading.remove(&table)) {
+pub fn abandon(catalog: &mut Catalog, table: TableId) -> Outcome {
+    match catalog.tables.get(&table).filter(|_| catalog.per_table.loading.remove(&table)) {
         Some(table) => step::begin_deletion(catalog, TableDescription::clone(table)),
         None => Outcome::Unchanged,
     }

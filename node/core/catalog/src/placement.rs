@@ -49,7 +49,7 @@ pub(crate) fn partitions_of_new_table(warm: Throughput, nodes_count: usize, sett
 }
 
 /// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.
-fn replicas_wanted(partition: PartitionId, nodes_count: usize) -> usize {
+fn target_replica_count(partition: PartitionId, nodes_count: usize) -> usize {
     let most = if partition == PartitionId::CATALOG && nodes_count >= CATALOG_REPLICAS_MAX {
         CATALOG_REPLICAS_MAX
     } else {
@@ -149,8 +149,8 @@ impl ReplicaPlacer {
         }
         let partition =
             Arc::new(PartitionDescription { id: catalog.last_ids.partition, table, tokens, epoch: 1, members });
-        catalog.routing.put(&partition);
-        catalog.partitions.insert(partition.id, partition);
+        catalog.derived.routing.put(&partition);
+        catalog.placement.partitions.insert(partition.id, partition);
     }
 
     /// Returns the nodes for a new partition's replicas, starting with its initial leader. `number` is the partition's

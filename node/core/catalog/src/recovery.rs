@@ -70,7 +70,7 @@ pub struct Loss {
 
 /// Returns the cluster's most recent recoveries from a lost majority, oldest first.
 pub fn recoveries(catalog: &Catalog) -> &[Recovery] {
-    &catalog.recoveries
+    &catalog.membership.recoveries
 }
 
 impl Recover {
@@ -83,7 +83,7 @@ impl Recover {
             let loss = losses.entry(table.name.clone()).or_default();
             let indexes = table.global_indexes.iter().filter(|index| owner == table.id || owner == index.id);
             loss.indexes.extend(indexes.map(|index| index.name.clone()));
-            loss.is_global |= catalog.global_tables.contains_key(&owner);
+            loss.is_global |= catalog.replication.global_tables.contains_key(&owner);
             match survivor {
                 _ if owner != table.id => {}
                 Some(Survivor { written_ms, .. }) => {
@@ -103,10 +103,10 @@ impl Recover {
         {
             return Err(CatalogRefusal::BadPlan(PartitionId::CATALOG));
         }
-        if catalog.recoveries.len() >= RECOVERIES_MAX {
-            catalog.recoveries.remove(0);
+        if catalog.membership.recoveries.len() >= RECOVERIES_MAX {
+            catalog.membership.recoveries.remove(0);
         }
-        catalog.recoveries.push(self.record(catalog, at.now_ms));
+        catalog.membership.recoveries.push(self.record(catalog, at.now_ms));
         // Skip ahead, because nodes accept only higher catalog revisions and ids must never be reused.
         if self.known_revision > catalog.revision {
             catalog.revision = self.known_revision;
@@ -114,21 +114,21 @@ impl Recover {
             [&mut ids.table.0, &mut ids.partition.0, &mut ids.replica.0].into_iter().for_each(|id| *id += IDS_SKIPPED);
         }
         crate::archive::break_chains_after_recovery(catalog, at);
-        crate::import::fail_jobs_after_recovery(catalog);
+        catalog.notify(crate::section::Event::Recovered);
         // Cancel all decommissions, because every surviving node is needed now.
-        catalog.leaving.clear();
+        catalog.membership.leaving.clear();
         self.lost.iter().for_each(|node| decommission::remove(catalog, *node));
         let mut placer = ReplicaPlacer::of(catalog, &[]);
         for (id, survivor) in self.groups {
-            let Some(former) = catalog.partitions.remove(&id) else { continue };
-            let epoch = catalog.plans.remove(&id).map_or(former.epoch, |plan| plan.epoch) + 1;
-            catalog.lost_replicas.retain(|lost| former.members.iter().all(|member| member.replica != *lost));
+            let Some(former) = catalog.placement.partitions.remove(&id) else { continue };
+            let epoch = catalog.placement.plans.remove(&id).map_or(former.epoch, |plan| plan.epoch) + 1;
+            catalog.placement.lost_replicas.retain(|lost| former.members.iter().all(|member| member.replica != *lost));
             match survivor {
                 Some(Survivor { member, .. }) => {
                     let members = vec![Member { role: Role::Voter, ..member }];
                     let partition = Arc::new(PartitionDescription { epoch, members, ..*former });
-                    catalog.routing.put(&partition);
-                    catalog.partitions.insert(id, partition);
+                    catalog.derived.routing.put(&partition);
+                    catalog.placement.partitions.insert(id, partition);
                 }
                 None => placer.add_partition(catalog, former.table, former.tokens, id.0),
             }

@@ -1,12 +1,20 @@
 //! The errors with which the catalog refuses a change.
 
 use crate::{
-    CaRefusal, DaxRefusal, FunctionRefusal, MappingId, RegionRefusal, ScalingResource, TableStatus,
+    CaRefusal, MappingId, RegionRefusal, ScalingResource, TableStatus,
     cluster::format_nodes,
+    section::{
+        Payload, REFUSAL,
+        number::{DAX, EXPORTS, FUNCTIONS, IMPORTS},
+    },
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId};
 use std::collections::BTreeSet;
+
+fn group_name(partition: PartitionId) -> String {
+    if partition == PartitionId::CATALOG { "the catalog".to_owned() } else { format!("partition {partition}") }
+}
 
 /// The reason why a catalog change was refused. A refused change has no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -24,18 +32,34 @@ pub enum CatalogRefusal {
     #[error(
         "the limit of {max} join secrets has been reached: revoke some of those that `stator join-secret list` shows"
     )]
-    JoinTokensMax { max: usize },
+    JoinTokensMax {
+        /// The limit.
+        max: usize,
+    },
     /// The node never joined or was removed.
     #[error("node {0} does not exist or was removed")]
     NoSuchNode(NodeId),
     /// The node's start counter did not increase, so its data directory is a copy or was rolled back.
     #[error(
-        "node {id} reports start number {shown}, but has started {known} times already: its data directory was copied or rolled back"
+        "node {id} reports start number {reported}, but has started {known} times already: its data directory was \
+         copied or rolled back"
     )]
-    DirectoryRolledBack { id: NodeId, known: u64, shown: u64 },
+    DirectoryRolledBack {
+        /// The node that was refused.
+        id: NodeId,
+        /// The start counter that the catalog has recorded.
+        known: u64,
+        /// The start counter that the node has reported.
+        reported: u64,
+    },
     /// The node's release cannot read the cluster's data format.
     #[error("the data has format {needed}, this program reads up to {reads}: start the version that wrote it or later")]
-    ReleaseTooOld { reads: u32, needed: u32 },
+    ReleaseTooOld {
+        /// The newest format that the node can read.
+        reads: u32,
+        /// The cluster's format.
+        needed: u32,
+    },
     /// The node's id belongs to a different data directory.
     #[error("node {0} joined with a different data directory")]
     DirectoryMismatch(NodeId),
@@ -43,13 +67,22 @@ pub enum CatalogRefusal {
     #[error("node {0} is the last storage node and cannot be removed")]
     LastNode(NodeId),
     #[error(
-        "node {node} has the only voting replica of partition {partition}: wait until `stator status` shows replicas on other nodes, then remove it"
+        "node {node} has the only voting replica of partition {partition}: wait until `stator status` shows \
+         replicas on other nodes, then remove it"
     )]
     /// The node has the only voting replica of a partition.
-    OnlyVoter { node: NodeId, partition: PartitionId },
+    OnlyVoter {
+        /// The node that was to be removed.
+        node: NodeId,
+        /// The affected partition.
+        partition: PartitionId,
+    },
     /// The limit on nodes that ever joined is reached.
     #[error("the limit of {max} nodes has been reached")]
-    NodesMax { max: usize },
+    NodesMax {
+        /// The limit.
+        max: usize,
+    },
     /// A table with this name already exists.
     #[error("Table already exists: {0}")]
     TableExists(String),
@@ -58,7 +91,12 @@ pub enum CatalogRefusal {
     NoSuchTable(String),
     /// The table is being created, updated or deleted.
     #[error("table {name} is busy: {status:?}")]
-    TableBusy { name: String, status: TableStatus },
+    TableBusy {
+        /// The table name.
+        name: String,
+        /// The table's current status.
+        status: TableStatus,
+    },
     /// The named table has deletion protection enabled.
     #[error("the table is protected against deletion")]
     DeletionProtected(String),
@@ -77,7 +115,12 @@ pub enum CatalogRefusal {
     NoSuchPartition(PartitionId),
     /// The partition has changed since the proposal was made.
     #[error("partition {partition} has changed and is now at epoch {current}")]
-    StaleEpoch { partition: PartitionId, current: u64 },
+    StaleEpoch {
+        /// The affected partition.
+        partition: PartitionId,
+        /// The partition's current epoch.
+        current: u64,
+    },
     /// The partition already has a pending membership change.
     #[error("partition {0} already has a pending membership change")]
     PlanExists(PartitionId),
@@ -92,7 +135,10 @@ pub enum CatalogRefusal {
     NoSuchAccessKey(String),
     /// The limit on access keys is reached.
     #[error("the limit of {max} access keys has been reached")]
-    AccessKeysMax { max: usize },
+    AccessKeysMax {
+        /// The limit.
+        max: usize,
+    },
     /// The table or index has no capacity that auto scaling can manage.
     #[error("the table or index has no capacity that can be scaled")]
     NothingToScale(ScalingResource),
@@ -104,7 +150,12 @@ pub enum CatalogRefusal {
     NoSuchTargetNumber(u64),
     /// The scalable target has no policy with this name.
     #[error("scaling policy {name} does not exist")]
-    NoSuchPolicy { resource: ScalingResource, name: String },
+    NoSuchPolicy {
+        /// The capacity that the target manages.
+        resource: ScalingResource,
+        /// The policy name.
+        name: String,
+    },
     /// No event source mapping with this id exists.
     #[error("event source mapping {0} does not exist")]
     NoSuchMapping(MappingId),
@@ -122,10 +173,13 @@ pub enum CatalogRefusal {
     NoSuchResourcePolicy,
     /// The resource would have too many tags.
     #[error("the limit of {max} tags would be exceeded")]
-    TooManyTags { max: usize },
+    TooManyTags {
+        /// The limit.
+        max: usize,
+    },
     /// A change to a Lambda function was refused.
-    #[error(transparent)]
-    Function(#[from] FunctionRefusal),
+    #[error("{0}")]
+    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, REFUSAL, _>")] Payload),
     /// A replica of the global table is being created or deleted.
     #[error("a replica in another region is being created or deleted")]
     ReplicasBusy,
@@ -136,22 +190,36 @@ pub enum CatalogRefusal {
     #[error(transparent)]
     Authority(#[from] CaRefusal),
     /// A change to a DAX resource was refused.
-    #[error(transparent)]
-    Dax(#[from] DaxRefusal),
+    #[error("{0}")]
+    Dax(#[serde(deserialize_with = "Payload::inline::<DAX, REFUSAL, _>")] Payload),
     #[error(
-        "without node {node}, {} would have no majority of live voters: no answer from {}. Start the nodes that are down, or remove permanently lost nodes before any running node. If that is also refused, see `stator recover`",
-        if *.partition == PartitionId::CATALOG { "the catalog".to_owned() } else { format!("partition {}", .partition) },
+        "without node {node}, {} would have no majority of live voters: no answer from {}. Start the nodes that \
+         are down, or remove permanently lost nodes before any running node. If that is also refused, see \
+         `stator recover`",
+        group_name(*.partition),
         format_nodes(.silent)
     )]
-    /// Removing the node would leave a Raft group without a live majority. `silent` lists the unresponsive nodes.
-    NoMajorityLeft { node: NodeId, partition: PartitionId, silent: BTreeSet<NodeId> },
+    /// Removing the node would leave a Raft group without a live majority.
+    NoMajorityLeft {
+        /// The node that was to be removed.
+        node: NodeId,
+        /// The affected partition.
+        partition: PartitionId,
+        /// The unresponsive nodes.
+        silent: BTreeSet<NodeId>,
+    },
     /// A backup or restore request was refused.
     #[error(transparent)]
     Archive(#[from] crate::archive::ArchiveRefusal),
     /// An export request was refused.
-    #[error(transparent)]
-    Export(#[from] crate::export::ExportRefusal),
+    #[error("{0}")]
+    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, REFUSAL, _>")] Payload),
     /// A request about an import or a bulk operation was refused.
-    #[error(transparent)]
-    Import(#[from] crate::import::ImportRefusal),
+    #[error("{0}")]
+    Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, REFUSAL, _>")] Payload),
+    /// A change to any other section was refused. See [`CatalogRefusal::of`] and [`CatalogRefusal::get`].
+    #[error("{0}")]
+    Section(
+        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<REFUSAL, _>")] Payload,
+    ),
 }

@@ -40,7 +40,7 @@ impl<'a> Regions<'a> {
 
     /// Returns the clusters (regions) that this cluster is linked with.
     pub fn linked(self) -> impl ExactSizeIterator<Item = &'a LinkedRegion> {
-        self.0.regions.values()
+        self.0.replication.regions.values()
     }
 
     /// Returns the linked region with the given name.
@@ -50,29 +50,29 @@ impl<'a> Regions<'a> {
 
     /// Returns whether a region with this name was linked in the past, but none is linked now.
     pub fn was_linked(self, name: &str) -> bool {
-        self.named(name).is_none() && self.0.unlinked_regions.values().any(|region| region.name == name)
+        self.named(name).is_none() && self.0.replication.unlinked_regions.values().any(|region| region.name == name)
     }
 
     /// Returns the linked region with the given id.
     pub fn with_id(self, id: RegionId) -> Option<&'a LinkedRegion> {
-        self.0.regions.get(&id)
+        self.0.replication.regions.get(&id)
     }
 
     /// Returns the tables that have or had replicas in other regions.
     pub fn tables(self) -> impl ExactSizeIterator<Item = (TableId, &'a Arc<GlobalTable>)> {
-        self.0.global_tables.iter().map(|(id, table)| (*id, table))
+        self.0.replication.global_tables.iter().map(|(id, table)| (*id, table))
     }
 
     /// Returns whether this region's replica of the global table may be disassociated: leave the replication group but
     /// keep its table.
     pub fn may_disassociate(self, table: TableId) -> bool {
-        self.0.disassociable.contains(&table)
+        self.0.replication.disassociable.contains(&table)
     }
 
     /// Returns the table's global table metadata, or `None` if the table exists only in this region.
     pub fn table(self, table: TableId) -> Option<&'a Arc<GlobalTable>> {
         let own = self.own()?;
-        self.0.global_tables.get(&table).filter(|global| global.others(own).next().is_some())
+        self.0.replication.global_tables.get(&table).filter(|global| global.others(own).next().is_some())
     }
 }
 
@@ -168,13 +168,17 @@ pub enum RegionRefusal {
     #[error("some nodes run an older release that does not support regions: upgrade them first")]
     OldNodes,
     #[error(
-        "the region secret is unknown, was used by another cluster, or has expired: create a new one with `stator regions secret`"
+        "the region secret is unknown, was used by another cluster, or has expired: create a new one with `stator \
+         regions secret`"
     )]
     /// The region token is unknown, used by another cluster, or expired.
     BadToken,
     /// The limit on unexpired region tokens is reached.
     #[error("the limit of {max} region secrets has been reached: wait until some have expired")]
-    TokensMax { max: usize },
+    TokensMax {
+        /// The limit.
+        max: usize,
+    },
     /// The cluster tried to link with itself.
     #[error("both are the same cluster: give the address of a node in the other cluster")]
     SameCluster,
@@ -195,24 +199,42 @@ pub enum RegionRefusal {
     CaMismatch(String),
     /// The two clusters have different account ids.
     #[error(
-        "this cluster has account id {own}, but the other cluster has {other}: recreate one of them with a matching --account-id"
+        "this cluster has account id {own}, but the other cluster has {other}: recreate one of them with a matching \
+         --account-id"
     )]
-    AccountMismatch { own: String, other: String },
+    AccountMismatch {
+        /// This cluster's account id.
+        own: String,
+        /// The other cluster's account id.
+        other: String,
+    },
     /// The limit on linked regions would be exceeded.
     #[error("the limit of {max} regions would be exceeded: remove a region with `stator regions remove`")]
-    RegionsMax { max: usize },
+    RegionsMax {
+        /// The limit.
+        max: usize,
+    },
     /// The description of the named region is invalid.
     #[error("the description of region {0:?} is not valid")]
     Malformed(String),
     #[error(
-        "region {region} has replicas of tables ({}). Remove each replica first: UpdateTable with ReplicaUpdates `Delete={{RegionName={region}}}`. If that region has already removed this region, it keeps its tables",
+        "region {region} has replicas of tables ({}). Remove each replica first: UpdateTable with ReplicaUpdates \
+         `Delete={{RegionName={region}}}`. If that region has already removed this region, it keeps its tables",
         .tables.join(", ")
     )]
     /// The region cannot be unlinked while it has replicas of global tables.
-    HasReplicas { region: String, tables: Vec<String> },
+    HasReplicas {
+        /// The region's name.
+        region: String,
+        /// The names of the tables with a replica in that region.
+        tables: Vec<String>,
+    },
     /// Copying the other region's access keys would exceed the limit.
     #[error("the limit of {max} access keys would be exceeded: delete some access keys")]
-    AccessKeysMax { max: usize },
+    AccessKeysMax {
+        /// The limit.
+        max: usize,
+    },
 }
 
 /// The replication metadata of a global table, which is a table with replicas in several regions.

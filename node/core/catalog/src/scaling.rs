@@ -1,14 +1,8 @@
-//! Application Auto Scaling: scalable targets with their policies and activities, and the logic that decides when to
-//! scale.
+//! Application Auto Scaling: scalable targets with their policies and activities. They are not a section, because
+//! global tables replicate them as part of a table's settings.
 //!
-//! Sources: Amazon DynamoDB Developer Guide, "Managing throughput capacity automatically with DynamoDB auto scaling"; Application
-//! Auto Scaling User Guide, "Target tracking scaling policies".
-
-mod decide;
-#[cfg(test)]
-mod tests;
-
-pub use decide::{ScalingDecision, decide};
+//! Sources: Amazon DynamoDB Developer Guide, "Managing throughput capacity automatically with DynamoDB auto scaling";
+//! Application Auto Scaling User Guide, "Target tracking scaling policies".
 
 use crate::table::CapacityKind;
 use serde::{Deserialize, Serialize};
@@ -124,13 +118,20 @@ pub enum ScalingCause {
     /// The capacity was above the target's maximum.
     Maximum,
     /// Utilisation was above the named policy's target.
-    High { policy: String },
+    High {
+        /// The policy name.
+        policy: String,
+    },
     /// Utilisation was far below the named policy's target.
-    Low { policy: String },
+    Low {
+        /// The policy name.
+        policy: String,
+    },
 }
 
 impl ScalingCause {
-    fn is_scale_out(&self) -> bool {
+    /// Returns whether the cause leads to a capacity increase.
+    pub fn is_scale_out(&self) -> bool {
         matches!(self, ScalingCause::Minimum | ScalingCause::High { .. })
     }
 }
@@ -153,7 +154,8 @@ pub struct ScalingActivity {
 }
 
 impl ScalableTarget {
-    pub(crate) fn record(&mut self, activity: ScalingActivity) {
+    /// Adds an activity, which starts a cooldown. Only the last [`SCALING_ACTIVITIES_MAX`] activities are kept.
+    pub fn record(&mut self, activity: ScalingActivity) {
         let at_ms = Some(activity.at_ms);
         match (&activity.failure, activity.cause.is_scale_out()) {
             (Some(_), _) => self.last_failed_ms = at_ms,

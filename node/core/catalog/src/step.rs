@@ -4,11 +4,8 @@ mod access_keys;
 mod authority;
 mod capacity;
 mod date;
-mod function_descriptions;
-mod functions;
 mod global_indexes;
 pub(crate) mod global_tables;
-mod mappings;
 mod nodes;
 mod partitions;
 mod regions;
@@ -22,7 +19,7 @@ pub(crate) mod tests;
 mod time_to_live;
 mod vector_indexes;
 
-use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp};
+use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, section::section_change};
 pub(crate) use tables::begin_deletion;
 
 /// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog
@@ -49,7 +46,7 @@ impl Catalog {
                 let join_token = JoinToken { created_ms: at.now_ms, expires_ms, nodes_max, nodes: Vec::new() };
                 self.add_join_token(token, join_token)
             }
-            Change::RemoveJoinToken { token } => Ok(done_if(self.join_tokens.remove(&token).is_some())),
+            Change::RemoveJoinToken { token } => Ok(done_if(self.membership.join_tokens.remove(&token).is_some())),
             Change::CreateTable { table, partitions, tables_max, avoid } => {
                 self.create_table(*table, partitions, tables_max, &avoid, at).map(Outcome::Table)
             }
@@ -63,8 +60,8 @@ impl Catalog {
             Change::ChangeTags { table, set, remove } => self.change_tags(&table, set, &remove),
             Change::ChangeInsights { table, index, mode } => self.change_insights(&table, index.as_deref(), mode, at),
             Change::ChangeTimeToLive { table, attribute, enabled, at_any_time } => {
-                let wanted = (attribute, enabled);
-                let change = |catalog: &mut Catalog| catalog.change_time_to_live(&table, wanted, at_any_time, at);
+                let requested = (attribute, enabled);
+                let change = |catalog: &mut Catalog| catalog.change_time_to_live(&table, requested, at_any_time, at);
                 global_tables::apply_client_change(self, &table, at, change)
             }
             Change::TimeToLiveReady { table, changed_ms } => Ok(self.time_to_live_ready(table, changed_ms)),
@@ -80,22 +77,20 @@ impl Catalog {
             Change::SetAccessKeyDisabled { id, disabled } => self.access_keys.set_disabled(id, disabled),
             Change::DeleteAccessKey { id } => self.access_keys.delete(id),
             Change::IndexBackfilled { table, index } => Ok(self.index_backfilled(table, index)),
-            Change::Mapping(change) => self.mappings.change(*change, &self.tables, at),
             Change::ResourcePolicy(change) => self.change_resource_policy(*change, at),
             Change::Region(change) => change.apply(self, at).map_err(CatalogRefusal::from),
             Change::Authority(change) => change.apply(self).map_err(CatalogRefusal::from),
             Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
-            Change::Function(change) => Ok(function_descriptions::change_function(self, *change, at)?),
+            section_change!(change) => (change.section.apply)(&change, self, at),
             Change::IndexDeleted { table, index } => Ok(self.index_deleted(table, index)),
             Change::ForgetStreams { table, now_ms } => Ok(self.forget_streams(table, now_ms)),
             Change::Accelerator(change) => change.apply(self, at),
             Change::Archive(change) => change.apply(self, at),
-            Change::Export(change) => change.apply(self, at),
-            Change::Import(change) => change.apply(self, at),
-            Change::Bulk(change) => change.apply(self, at),
             Change::GlobalTable(change) => global_tables::change(self, *change, at),
-        }?;
+        };
+        self.remove_empty_sections();
+        let outcome = outcome?;
         if outcome != Outcome::Unchanged {
             self.revision += 1;
             reconcile(self, at);

@@ -18,6 +18,18 @@ pub enum SystemTable {
     FunctionLogs,
     /// Lists of attribute names that DAX clients refer to by a numeric id. This table has no range key.
     AttributeLists,
+    /// A table that a service has declared with [`SystemTable::declare`].
+    Declared(DeclaredTable),
+}
+
+/// The definition of a service's system table. The name is stored inline, so that [`SystemTable`] can be a constant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct DeclaredTable {
+    name: [u8; 32],
+    name_length: u8,
+    has_range: bool,
+    expires: bool,
+    format: u32,
 }
 
 impl SystemTable {
@@ -30,15 +42,27 @@ impl SystemTable {
     /// Prefix of every system table name. It cannot clash with client tables, whose names cannot contain a colon.
     const PREFIX: &str = "stator:";
 
+    /// Declares a service's system table. `name` must start with `stator:` and have at most 32 bytes. `format` is the
+    /// first cluster format in which all nodes run the service, and must be at least 7.
+    pub const fn declare(name: &str, has_range: bool, expires: bool, format: u32) -> SystemTable {
+        let mut bytes = [0; 32];
+        bytes.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
+        SystemTable::Declared(DeclaredTable { name: bytes, name_length: name.len() as u8, has_range, expires, format })
+    }
+
     /// Returns the name in the system table's description. [`Catalog::table`](crate::Catalog::table) does not look up
     /// system tables by name.
-    pub fn name(self) -> &'static str {
+    pub fn name(&self) -> &str {
         match self {
             SystemTable::FunctionCode => "stator:function-code",
             SystemTable::FunctionEvents => "stator:function-events",
             SystemTable::RequestTokens => "stator:request-tokens",
             SystemTable::FunctionLogs => "stator:function-logs",
             SystemTable::AttributeLists => "stator:attribute-lists",
+            SystemTable::Declared(table) => {
+                let name = table.name.get(..table.name_length.into()).unwrap_or_default();
+                str::from_utf8(name).unwrap_or_default()
+            }
         }
     }
 
@@ -59,12 +83,17 @@ impl SystemTable {
         match self {
             SystemTable::FunctionCode | SystemTable::FunctionEvents | SystemTable::FunctionLogs => true,
             SystemTable::RequestTokens | SystemTable::AttributeLists => false,
+            SystemTable::Declared(table) => table.has_range,
         }
     }
 
     /// Returns the first cluster format that supports this system table.
     pub(crate) fn format(self) -> u32 {
-        if self == SystemTable::AttributeLists { 2 } else { 1 }
+        match self {
+            SystemTable::Declared(table) => table.format,
+            SystemTable::AttributeLists => 2,
+            _ => 1,
+        }
     }
 
     /// Returns whether items of this table expire, using [`SystemTable::EXPIRES`] as the time to live attribute.
@@ -72,6 +101,7 @@ impl SystemTable {
         match self {
             SystemTable::FunctionCode | SystemTable::FunctionEvents | SystemTable::AttributeLists => false,
             SystemTable::RequestTokens | SystemTable::FunctionLogs => true,
+            SystemTable::Declared(table) => table.expires,
         }
     }
 }

@@ -165,7 +165,10 @@ mod tests {
         }
 
         #[test]
-        fn decoding_arbitrary_bytes_round_trips_or_returns_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), known in any::<bool>()) {
+        fn decoding_arbitrary_bytes_round_trips_or_returns_error(
+            mut bytes in proptest::collection::vec(any::<u8>(), 0..64),
+            known in any::<bool>(),
+        ) {
             if let (Some(first), true) = (bytes.first_mut(), known) {
                 *first = RECORD_VERSION;
             }

@@ -29,7 +29,10 @@ pub enum ChangedBy {
     TimeToLive,
     /// A Lambda function. `hops` (at least 1) is the length of the chain of function invocations that led to the write,
     /// where each invocation was caused by the previous one.
-    Function { hops: u8 },
+    Function {
+        /// The number of invocations in the chain.
+        hops: u8,
+    },
 }
 
 /// Offset added to the hop count when `ChangedBy::Function` is encoded. The sum must fit in one byte.

@@ -54,7 +54,12 @@ impl Kind {
 pub enum ExpressionError {
     /// The expression of the given `kind` has a syntax error or another `problem`.
     #[error("Invalid {kind}: {problem}")]
-    Invalid { kind: Kind, problem: Problem },
+    Invalid {
+        /// The kind of expression.
+        kind: Kind,
+        /// The error in the expression.
+        problem: Problem,
+    },
     /// The key condition has no predicate on the named key attribute.
     #[error("Query condition missed key schema element: {0}")]
     KeyMissing(String),
@@ -64,22 +69,28 @@ pub enum ExpressionError {
     /// An attribute of a multi-attribute partition key is not compared with `=`. The wording is Stator's own: DynamoDB
     /// gives the same information in other words.
     #[error(
-        "Query key condition not supported: every HASH key attribute must have an equality condition; HASH key attribute: {0}"
+        "Query key condition not supported: every HASH key attribute must have an equality condition; HASH key \
+         attribute: {0}"
     )]
     KeyHashNotEqual(String),
     /// An attribute of a multi-attribute sort key has no `=` predicate, although a later attribute has a predicate. The
     /// wording is Stator's own.
     #[error(
-        "Query key condition not supported: every RANGE key attribute before the last one in the conditions must have an \
-         equality condition; RANGE key attribute: {0}"
+        "Query key condition not supported: every RANGE key attribute before the last one in the conditions must have \
+         an equality condition; RANGE key attribute: {0}"
     )]
     KeyRangeNotEqual(String),
     /// The key condition has more predicates than the key has attributes.
     #[error(
-        "The number of query conditions ({conditions_count}) exceeds the number of key attributes defined in the schema \
-         ({attributes_count})"
+        "The number of query conditions ({conditions_count}) exceeds the number of key attributes defined in the \
+         schema ({attributes_count})"
     )]
-    KeyConditionsCount { conditions_count: usize, attributes_count: usize },
+    KeyConditionsCount {
+        /// The number of conditions found.
+        conditions_count: usize,
+        /// The number of key attributes in the schema.
+        attributes_count: usize,
+    },
     /// The key condition uses an unsupported operator or function.
     #[error("Invalid operator used in KeyConditionExpression: {0}")]
     KeyOperator(&'static str),
@@ -129,13 +140,27 @@ pub enum ExpressionError {
         "SearchConditionExpression allows this operator only on Number (N) attributes; operator: {operator}, \
          attribute: {name}, attribute type: {schema_type}"
     )]
-    SearchRangeType { operator: &'static str, name: String, schema_type: &'static str },
+    SearchRangeType {
+        /// The operator or function.
+        operator: &'static str,
+        /// The attribute's name.
+        name: String,
+        /// The attribute's type in the schema, such as `S`.
+        schema_type: &'static str,
+    },
     /// A value in the search condition does not have the type that the `SearchSchema` declares.
     #[error(
         "Type of '{name}' attribute in SearchConditionExpression ({value_type}) does not match type in search schema \
          ({schema_type})"
     )]
-    SearchValueType { name: String, value_type: &'static str, schema_type: &'static str },
+    SearchValueType {
+        /// The attribute's name.
+        name: String,
+        /// The value's type, such as `N`.
+        value_type: &'static str,
+        /// The attribute's type in the schema, such as `S`.
+        schema_type: &'static str,
+    },
     /// The named placeholder map is present but empty.
     #[error("{0} must not be empty")]
     PlaceholdersEmpty(&'static str),
@@ -144,13 +169,25 @@ pub enum ExpressionError {
     PlaceholdersWithoutExpression(&'static str),
     /// A key of a placeholder map is not a well-formed `#name` or `:value`.
     #[error("{map} contains invalid key: Syntax error; key: \"{key}\"")]
-    PlaceholderKey { map: &'static str, key: String },
+    PlaceholderKey {
+        /// The request parameter: `ExpressionAttributeNames` or `ExpressionAttributeValues`.
+        map: &'static str,
+        /// The rejected key.
+        key: String,
+    },
     /// A key of a placeholder map is too long.
     #[error(
         "{map} contains invalid key: The expression attribute map key exceeded its maximum length; \
          maximum length: {bytes_max}, key: \"{key}\""
     )]
-    PlaceholderKeyTooLong { map: &'static str, key: String, bytes_max: usize },
+    PlaceholderKeyTooLong {
+        /// The request parameter: `ExpressionAttributeNames` or `ExpressionAttributeValues`.
+        map: &'static str,
+        /// The rejected key.
+        key: String,
+        /// The limit in bytes.
+        bytes_max: usize,
+    },
     /// The attribute name that a `#name` placeholder maps to is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
@@ -158,10 +195,22 @@ pub enum ExpressionError {
     #[error(
         "{map} exceeds max size; size of the attribute names and values in all expressions: {bytes}, limit: {bytes_max}"
     )]
-    PlaceholdersTooLarge { map: &'static str, bytes: usize, bytes_max: usize },
+    PlaceholdersTooLarge {
+        /// The request parameter: `ExpressionAttributeNames` or `ExpressionAttributeValues`.
+        map: &'static str,
+        /// The size in bytes.
+        bytes: usize,
+        /// The limit in bytes.
+        bytes_max: usize,
+    },
     /// Some placeholders are not used by any expression of the request.
     #[error("Value provided in {map} unused in expressions: keys: {{{}}}", keys.join(", "))]
-    PlaceholdersUnused { map: &'static str, keys: Vec<String> },
+    PlaceholdersUnused {
+        /// The request parameter: `ExpressionAttributeNames` or `ExpressionAttributeValues`.
+        map: &'static str,
+        /// The unused placeholders.
+        keys: Vec<String>,
+    },
 }
 
 /// The specific error in an invalid expression.
@@ -172,16 +221,27 @@ pub enum Problem {
     Empty,
     /// The expression exceeds the length limit.
     #[error("Expression size has exceeded the maximum allowed size; expression size: {bytes}")]
-    TooLong { bytes: usize },
+    TooLong {
+        /// The size in bytes.
+        bytes: usize,
+    },
     /// An update expression exceeds the length limit. Its message omits the size.
     #[error("Expression size has exceeded the maximum allowed size;")]
     UpdateTooLong,
     /// The expression has too many operators and functions.
     #[error("The expression contains too many operators; operator count: {operators_count}")]
-    TooManyOperators { operators_count: usize },
+    TooManyOperators {
+        /// The number of operators and functions found.
+        operators_count: usize,
+    },
     /// The parser did not expect `token`. `near` is that token with the tokens before and after it.
     #[error("Syntax error; token: \"{token}\", near: \"{near}\"")]
-    Syntax { token: String, near: String },
+    Syntax {
+        /// The unexpected token.
+        token: String,
+        /// The token with the tokens before and after it.
+        near: String,
+    },
     /// A pair of parentheses directly encloses another pair.
     #[error("The expression has redundant parentheses;")]
     RedundantParentheses,
@@ -199,7 +259,10 @@ pub enum Problem {
     #[error(
         "The expression attribute names and values that the expression uses exceed the maximum size; limit: {bytes_max}"
     )]
-    ExpandedPlaceholdersTooLarge { bytes_max: usize },
+    ExpandedPlaceholdersTooLarge {
+        /// The limit in bytes.
+        bytes_max: usize,
+    },
     /// A document path has too many elements.
     #[error("The document path has too many nesting elements; nesting levels: {0}")]
     PathTooDeep(usize),
@@ -211,7 +274,12 @@ pub enum Problem {
     UnknownFunction(String),
     /// The function exists, but not in this kind of expression.
     #[error("The function is not allowed in {}; function: {function}", kind.phrase())]
-    FunctionNotAllowed { kind: Kind, function: &'static str },
+    FunctionNotAllowed {
+        /// The kind of expression.
+        kind: Kind,
+        /// The function's name.
+        function: &'static str,
+    },
     /// The function is not allowed at this position in the expression.
     #[error("The function is not allowed to be used this way in an expression; function: {0}")]
     FunctionMisplaced(&'static str),
@@ -220,18 +288,34 @@ pub enum Problem {
         "Incorrect number of operands for operator or function; operator or function: {operator}, \
          number of operands: {operands_count}"
     )]
-    OperandsCount { operator: &'static str, operands_count: usize },
+    OperandsCount {
+        /// The operator or function.
+        operator: &'static str,
+        /// The number of operands found.
+        operands_count: usize,
+    },
     /// An operand has a type that its operator or function does not accept.
     #[error(
-        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {operand_type}"
+        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: \
+         {operand_type}"
     )]
-    OperandType { operator: &'static str, operand_type: &'static str },
+    OperandType {
+        /// The operator or function.
+        operator: &'static str,
+        /// The operand's type, as DynamoDB names it in this message.
+        operand_type: &'static str,
+    },
     /// The value of an `ADD` or `DELETE` action has an unsupported type.
     #[error(
         "Incorrect operand type for operator or function; operator: {operator}, operand type: {operand_type}, \
          typeSet: ALLOWED_FOR_{operator}_OPERAND"
     )]
-    SectionOperandType { operator: &'static str, operand_type: &'static str },
+    SectionOperandType {
+        /// The operator or function.
+        operator: &'static str,
+        /// The operand's type, as DynamoDB names it in this message.
+        operand_type: &'static str,
+    },
     /// The named function requires a document path as its first operand.
     #[error("Operator or function requires a document path; operator or function: {0}")]
     PathRequired(&'static str),
@@ -243,19 +327,34 @@ pub enum Problem {
         "The first operand must be distinct from the remaining operands for this operator or function; \
          operator: {operator}, first operand: {operand}"
     )]
-    OperandsNotDistinct { operator: &'static str, operand: Path },
+    OperandsNotDistinct {
+        /// The operator or function.
+        operator: &'static str,
+        /// The repeated path.
+        operand: Path,
+    },
     /// The bounds of `BETWEEN` have different types.
     #[error(
         "The BETWEEN operator requires same data type for lower and upper bounds; \
          lower bound operand: AttributeValue: {lower}, upper bound operand: AttributeValue: {upper}"
     )]
-    BoundsOfDifferentTypes { lower: String, upper: String },
+    BoundsOfDifferentTypes {
+        /// The lower bound, formatted as in DynamoDB's message.
+        lower: String,
+        /// The upper bound, formatted as in DynamoDB's message.
+        upper: String,
+    },
     /// The lower bound of `BETWEEN` is greater than the upper bound.
     #[error(
         "The BETWEEN operator requires upper bound to be greater than or equal to lower bound; \
          lower bound operand: AttributeValue: {lower}, upper bound operand: AttributeValue: {upper}"
     )]
-    BoundsReversed { lower: String, upper: String },
+    BoundsReversed {
+        /// The lower bound, formatted as in DynamoDB's message.
+        lower: String,
+        /// The upper bound, formatted as in DynamoDB's message.
+        upper: String,
+    },
     /// A search condition refers to a nested attribute.
     #[error("SearchConditionExpression cannot have conditions on nested attributes")]
     SearchNested,
@@ -271,15 +370,24 @@ pub enum Problem {
     SearchListOfNames,
     /// An `IN` list in a search condition has too many operands.
     #[error("The IN operator is provided with too many operands; number of operands: {operands_count}")]
-    SearchListTooLong { operands_count: usize },
+    SearchListTooLong {
+        /// The number of operands found.
+        operands_count: usize,
+    },
     /// A `BETWEEN` bound in a search condition is an attribute name.
     #[error("The BETWEEN operator bounds must be expression attribute values (:value), not attribute names")]
     SearchBoundsOfNames,
     /// A search condition has too many predicates.
     #[error(
-        "The expression contains too many conditions; number of conditions: {conditions_count}, maximum: {conditions_max}"
+        "The expression contains too many conditions; number of conditions: {conditions_count}, maximum: \
+         {conditions_max}"
     )]
-    TooManyConditions { conditions_count: usize, conditions_max: usize },
+    TooManyConditions {
+        /// The number of conditions found.
+        conditions_count: usize,
+        /// The maximum number of conditions.
+        conditions_max: usize,
+    },
     /// An update expression repeats a `SET`, `REMOVE`, `ADD` or `DELETE` section.
     #[error("The \"{0}\" section can only be used once in an update expression;")]
     SectionRepeated(&'static str),

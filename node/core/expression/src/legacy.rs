@@ -25,7 +25,12 @@ pub enum LegacyError {
          {{{}}} Expression parameters: {{{}}}",
         legacy.join(", "), expressions.join(", ")
     )]
-    Mixed { legacy: Vec<&'static str>, expressions: Vec<&'static str> },
+    Mixed {
+        /// The names of the legacy parameters in the request.
+        legacy: Vec<&'static str>,
+        /// The names of the expression parameters in the request.
+        expressions: Vec<&'static str>,
+    },
     /// `AttributeValueList` has the wrong number of values for the operator.
     #[error("One or more parameter values were invalid: Invalid number of argument(s) for the {0} ComparisonOperator")]
     ArgumentsCount(Operator),
@@ -34,7 +39,12 @@ pub enum LegacyError {
         "One or more parameter values were invalid: ComparisonOperator {operator} is not valid for {value_type} \
          AttributeValue type"
     )]
-    ArgumentType { operator: Operator, value_type: &'static str },
+    ArgumentType {
+        /// The operator or function.
+        operator: Operator,
+        /// The value's type, such as `N`.
+        value_type: &'static str,
+    },
     /// The values in `AttributeValueList` have different types.
     #[error(
         "One or more parameter values were invalid: AttributeValues inside AttributeValueList must be of same type"
@@ -72,12 +82,23 @@ pub enum LegacyError {
         "One or more parameter values were invalid: Value or AttributeValueList must be used with ComparisonOperator: \
          {operator} for Attribute: {name}"
     )]
-    OperatorWithoutValue { operator: Operator, name: String },
+    OperatorWithoutValue {
+        /// The operator or function.
+        operator: Operator,
+        /// The attribute's name.
+        name: String,
+    },
     /// An `Expected` entry has no `Value`, although `Exists` is true or unset.
     #[error(
-        "One or more parameter values were invalid: Value must be provided when Exists is {exists} for Attribute: {name}"
+        "One or more parameter values were invalid: Value must be provided when Exists is {exists} for Attribute: \
+         {name}"
     )]
-    ValueMissing { exists: &'static str, name: String },
+    ValueMissing {
+        /// The value of `Exists`, as the message prints it.
+        exists: &'static str,
+        /// The attribute's name.
+        name: String,
+    },
     /// An `Expected` entry has a `Value`, although `Exists` is false.
     #[error("One or more parameter values were invalid: Value cannot be used when Exists is false for Attribute: {0}")]
     ValueNotAllowed(String),
@@ -104,7 +125,10 @@ pub enum LegacyError {
     /// The request has more conditions than an expression may have operators. This limit is Stator's own, because every
     /// condition is evaluated for every item.
     #[error("The request has too many conditions; number of conditions: {conditions_count}, limit: {OPERATORS_MAX}")]
-    TooManyConditions { conditions_count: usize },
+    TooManyConditions {
+        /// The number of conditions found.
+        conditions_count: usize,
+    },
 }
 
 /// Rejects a request that has both legacy and expression parameters. Pass the names of the parameters that are present,

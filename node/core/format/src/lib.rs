@@ -6,6 +6,7 @@
 //! the new release is used.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 pub mod versioned;
 
@@ -89,11 +90,21 @@ macro_rules! first_version {
 pub enum FormatError {
     /// The record's version is not supported, usually because a newer release wrote it. A replica must stop at such a
     /// record, and a receiver must reject it.
-    #[error("version {version} of a {what} is not supported by this release")]
-    UnknownVersion { what: &'static str, version: u8 },
+    #[error("version {version} of a {record_name} is not supported by this release")]
+    UnknownVersion {
+        /// The name of the kind of record.
+        record_name: &'static str,
+        /// The record's version byte.
+        version: u8,
+    },
     /// The bytes are corrupt: they are not a valid encoding of the record.
-    #[error("a {what} is corrupt: {reason}")]
-    Damaged { what: &'static str, reason: String },
+    #[error("a {record_name} is corrupt: {reason}")]
+    Damaged {
+        /// The name of the kind of record.
+        record_name: &'static str,
+        /// Why decoding failed.
+        reason: String,
+    },
 }
 
 /// Encodes a record in the oldest version that can represent it: one version byte, then the value in postcard format.
@@ -125,7 +136,7 @@ pub fn take<T: Record>(bytes: &[u8]) -> Result<(T, &[u8]), FormatError> {
 }
 
 fn damaged<T: Record>(reason: impl ToString) -> FormatError {
-    FormatError::Damaged { what: T::NAME, reason: reason.to_string() }
+    FormatError::Damaged { record_name: T::NAME, reason: reason.to_string() }
 }
 
 fn take_version<T: Record>(version: u8, body: &[u8]) -> Result<(T, &[u8]), FormatError> {
@@ -133,7 +144,7 @@ fn take_version<T: Record>(version: u8, body: &[u8]) -> Result<(T, &[u8]), Forma
         return postcard::take_from_bytes(body).map_err(damaged::<T>);
     }
     if version > T::VERSION || T::Former::VERSION == Never::VERSION {
-        return Err(FormatError::UnknownVersion { what: T::NAME, version });
+        return Err(FormatError::UnknownVersion { record_name: T::NAME, version });
     }
     let (former, rest) = take_version::<T::Former>(version, body)?;
     Ok((T::from_former(former), rest))

@@ -50,7 +50,7 @@ fn encode_uses_oldest_version_that_can_represent_the_record() {
     );
     assert_eq!(decode(&open), Ok(street(false)));
     assert_eq!(decode(&closed), Ok(street(true)));
-    assert_eq!(decode::<OldStreet>(&closed), Err(FormatError::UnknownVersion { what: "street", version: 2 }));
+    assert_eq!(decode::<OldStreet>(&closed), Err(FormatError::UnknownVersion { record_name: "street", version: 2 }));
 }
 
 #[test]
@@ -63,13 +63,13 @@ fn nested_record_is_versioned_independently() {
     }
     let mut newer = encode(&Town { street: street(true), people: 300 }, 9);
     newer[1] = 3;
-    assert!(matches!(decode::<Town>(&newer), Err(FormatError::Damaged { what: "town", .. })));
+    assert!(matches!(decode::<Town>(&newer), Err(FormatError::Damaged { record_name: "town", .. })));
 }
 
 #[test]
 fn decoding_empty_input_unknown_version_or_trailing_bytes_fails() {
     assert!(matches!(decode::<Street>(&[]), Err(FormatError::Damaged { .. })));
-    assert_eq!(decode::<Street>(&[0, 1]), Err(FormatError::UnknownVersion { what: "street", version: 0 }));
+    assert_eq!(decode::<Street>(&[0, 1]), Err(FormatError::UnknownVersion { record_name: "street", version: 0 }));
     let mut longer = encode(&street(true), 9);
     longer.push(0);
     assert!(matches!(decode::<Street>(&longer), Err(FormatError::Damaged { .. })));

@@ -1,74 +1,22 @@
-//! Commands that let a read over several partitions pass capacity enforcement once, as a whole.
-//!
-//! The sender first sends [`CheckCapacity`], which costs nothing, to the partitions' leaders. If no leader throttles
-//! the check, the sender sends its reads as [`AdmittedRead`]. So a throttled request consumes no capacity, and an
-//! admitted request is not throttled because of the capacity that its own first commands consumed.
+//! Executes the capacity check of a read over several partitions, and the reads that have passed it.
 
 use crate::{
-    command::{Answer, Command, Read},
-    insights::AccessedKey,
-    items::Page,
-    reply::Reply,
-    rows::ReadRows,
+    command::{Answer, Read},
     state::{PartitionState, ReadState},
-    transactions::TransactGet,
 };
-use serde::{Deserialize, Serialize};
-
-/// The first cluster format in which all nodes support [`CheckCapacity`] and [`AdmittedRead`].
-pub const ADMISSION_FORMAT: u32 = 6;
-
-/// Checks whether a read would be throttled, without reading anything or consuming capacity. Replies `Reply::Done`.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct CheckCapacity;
-
-/// A read that is exempt from throttling by the table's capacity. It still consumes capacity, and the partition's hard
-/// limit applies. The reply is the same as for the wrapped read.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub enum AdmittedRead {
-    /// Continues a Query or Scan whose earlier commands have read, and been charged for, `paid_bytes`. The size of the
-    /// whole request is rounded up to capacity units once, as in its `ConsumedCapacity`.
-    Page { page: Box<Page>, paid_bytes: u64 },
-    /// A transactional read of items. Must be sent as a strongly consistent read.
-    TransactGet(TransactGet),
-}
-
-impl Command {
-    /// Turns a `Page` into [`AdmittedRead::Page`]. Other commands are returned unchanged.
-    pub fn into_admitted_page(self, paid_bytes: u64) -> Command {
-        match self {
-            Command::Page(page) => AdmittedRead::Page { page: Box::new(page), paid_bytes }.into(),
-            other => other,
-        }
-    }
-}
+use stator_commands::{
+    Reply,
+    admission::{AdmittedRead, CheckCapacity},
+};
+use stator_rows::ReadRows;
 
 impl Read for CheckCapacity {
-    const REQUIRES_LEADER: bool = false;
-
-    fn is_metered(&self) -> bool {
-        true
-    }
-
     fn read(&self, _state: &ReadState, _rows: &dyn ReadRows) -> Answer {
         Ok(Ok(Reply::Done))
     }
 }
 
 impl Read for AdmittedRead {
-    const REQUIRES_LEADER: bool = false;
-
-    fn keys(&self) -> Vec<AccessedKey> {
-        match self {
-            AdmittedRead::Page { page, .. } => page.keys(),
-            AdmittedRead::TransactGet(get) => get.keys(),
-        }
-    }
-
-    fn is_metered(&self) -> bool {
-        true
-    }
-
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
         match self {
             AdmittedRead::Page { page, .. } => page.prepare(state, read),

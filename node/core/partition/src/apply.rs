@@ -12,16 +12,16 @@ mod tests;
 
 use crate::{
     change_log::trim_gaps,
-    effects::{CountChange, Effects, Entry, EntryNumber, ItemEffects, RowWrite, StateChange},
-    items::IndexCount,
+    effects::{CountChange, Effects, Entry, ItemEffects, StateChange},
     keys::{self, tag},
     parts::{ApplyContext, Parts},
-    rows::{FamilyKind, RowWrites},
     state::{PartitionState, RememberedIds, WrittenBytes},
 };
 use stator_changelog::{ChangeRecord, encode_record};
+use stator_commands::{EntryNumber, items::IndexCount};
 use stator_item::{Bounds, IndexNumber, Timestamp};
 use stator_mutants::Mutant;
+use stator_rows::{FamilyKind, RowWrite, RowWrites};
 use std::sync::Arc;
 
 /// Whether applying a Raft entry changed the partition.

@@ -2,10 +2,10 @@
 //! point in time, and is loaded by restores and imports.
 //!
 //! Guarantees:
-//! - After a [`ArchiveBarrier`], no write happens at or before the barrier's time, except by transactions that had
+//! - After an [`ArchiveBarrier`], no write happens at or before the barrier's time, except by transactions that had
 //!   intents then.
 //! - Once [`KeepChains`] has started a chain, every change stays in the log until that chain has stored it.
-//! - After [`Seal`], a [`Fill`] has no effect.
+//! - After [`Seal`](stator_commands::archive::Seal), a `Fill` has no effect.
 
 mod fill;
 mod read;
@@ -13,72 +13,24 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use fill::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal};
-pub use read::{ArchiveStatus, BaseSnapshotPage, Changes, ItemChange, ReadBaseSnapshot, ReadChanges, Row, ShowArchive};
-pub use state::{Archive, ArchiveChange, BaseSnapshotFile, BaseSnapshotProgress, ChainCursor, LogProgress};
+pub use state::{Archive, ArchiveChange};
 
 use crate::{
-    command::{Write, impl_ask},
+    command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::PartChange,
-    regions::CLOCK_SKEW_MS_MAX,
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
-use serde::{Deserialize, Serialize};
-use stator_catalog::archive::{ChainId, PointInTime};
+use stator_catalog::archive::PointInTime;
 use stator_changelog::ChangeRecord;
+use stator_commands::{
+    Refusal, Reply,
+    archive::{ArchiveBarrier, KeepChains, MoveChain},
+    regions::CLOCK_SKEW_MS_MAX,
+};
 use stator_item::{IndexNumber, Timestamp};
 use stator_mutants::{Mutant, is};
-use std::collections::BTreeSet;
-
-/// Sets the backup chains for which the partition retains its changes. A delayed command changes nothing, because chain
-/// ids only increase and a chain is never started twice.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KeepChains {
-    /// The highest backup chain id assigned so far. The command does not affect chains with higher ids.
-    pub last: ChainId,
-    /// The active backup chains. All other chains up to `last` are ended.
-    pub chains: BTreeSet<ChainId>,
-}
-
-/// A backup barrier: every later write gets a timestamp after `at_ms`. The backup chains then store all changes up to
-/// that time. The reply contains `at_ms` or the partition's latest timestamp, whichever is later.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ArchiveBarrier {
-    /// The barrier's time, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-}
-
-/// Saves a backup chain's progress. The command has no effect unless it continues from the saved progress.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum MoveChain {
-    /// Advances the backup chain's base snapshot.
-    BaseSnapshot {
-        /// The backup chain to advance.
-        chain: ChainId,
-        /// The number of snapshot files that the backup chain must have before this command.
-        files: usize,
-        /// The snapshot file to append, if one was written.
-        file: Option<BaseSnapshotFile>,
-        /// The new progress of the snapshot.
-        to: BaseSnapshotProgress,
-    },
-    /// Advances the backup chain's position in the change log.
-    Log {
-        /// The backup chain to advance.
-        chain: ChainId,
-        /// The progress that the backup chain must have before this command.
-        from: LogProgress,
-        /// The new progress.
-        to: LogProgress,
-    },
-}
-
-impl_ask!(KeepChains, Done);
-impl_ask!(ArchiveBarrier, Barrier(PointInTime));
-impl_ask!(MoveChain, Done);
+use stator_rows::ReadError;
 
 fn changed(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, change: ArchiveChange) -> Outcome {
     ctx.done(if reader.is_closed() { Err(Refusal::NoSuchTable) } else { Ok(Some(PartChange::Archive(change))) })

@@ -7,7 +7,6 @@ mod read;
 mod size;
 
 pub(crate) use gaps::{LastGapEnd, contiguous_from, kept_ranges, trim_gaps};
-pub use gaps::{TRIM_GAPS_FORMAT, TrimGaps};
 pub(crate) use images::Consumers;
 pub(crate) use read::{changes_after, record};
 pub use size::LogSize;

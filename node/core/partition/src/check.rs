@@ -10,17 +10,22 @@ mod tests;
 pub use across::{IndexComparison, StoredPartition, compare_index};
 
 use crate::{
-    change_log, expiry,
-    global_indexes::Backfill,
-    items::{IndexCount, collection_row_key, encode_collection_size, local_indexes::index_entry_of_row},
+    change_log,
+    items::encode_collection_size,
     keys::{change_sequence, changes_bounds},
-    rows::{COLLECTION_SIZES, Direction, EXPIRIES, FamilyKind, ReadError, ReadRows, every_items_bounds, visit_all},
     state::PartitionState,
 };
 use bytes::Bytes;
 use stator_catalog::{LocalIndex, TableDescription};
 use stator_changelog::decode_record;
+use stator_commands::{global_indexes::Backfill, items::IndexCount};
 use stator_item::{IndexNumber, Item, Key, KeyPart, KeyType, key, row, size};
+use stator_rows::{
+    Direction, FamilyKind, ReadError, ReadRows, expiry,
+    items::{COLLECTION_SIZES, EXPIRIES, collection_row_key, every_items_bounds},
+    local_index::index_entry_of_row,
+    visit_all,
+};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 /// Maximum number of findings kept for one partition. Further findings are only counted.
@@ -264,7 +269,8 @@ fn check_counts(state: &PartitionState, totals: &RowTotals, report: &mut CheckRe
         if recorded != found {
             report.add_finding(|| {
                 format!(
-                    "index number {}: the counters say {} items of {} bytes, but the stored items add up to {} items of {} bytes",
+                    "index number {}: the counters say {} items of {} bytes, but the stored items add up to {} items \
+                     of {} bytes",
                     index.0, recorded.items, recorded.bytes, found.items, found.bytes
                 )
             });

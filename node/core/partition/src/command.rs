@@ -1,104 +1,23 @@
-//! The list of all commands that a partition accepts. Each command's reads, cost, effects and reply are defined with
-//! its type, in its feature's module.
+//! Dispatches each command to its implementation, which is in its feature's module.
+
+#[cfg(test)]
+mod tests;
 
 use crate::{
-    admission::{AdmittedRead, CheckCapacity},
-    archive::{ArchiveBarrier, Fill, KeepChains, MoveChain, ReadBaseSnapshot, ReadChanges, Seal, ShowArchive},
-    caches::Load,
-    change_log::TrimGaps,
-    description::{AdvanceLowWaterMark, Close, ShowLatestStartTs},
-    evaluate::EvalReader,
-    evaluate::{EvalContext, Outcome},
-    expiry::{Expire, IndexExpiries, ReadUnindexed, ShowExpiries},
-    global_indexes::{Delivery, MoveFeed, ReadFeed, ShowFeeds},
-    insights::AccessedKey,
-    items::{Count, Delete, Get, Page, Put, UpdateItem},
-    regions::{
-        self, DropTombstones, FenceWrites, Merge, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, ReleaseLog,
-        Replicate, ShowRegionFeeds, Watermark,
-        anti_entropy::{DropVerifiedTombstones, RaiseFloor, ReadDigest, ReadVersions, Repair},
-    },
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRows},
+    evaluate::{EvalContext, EvalReader, Outcome},
+    regions,
     state::{PartitionState, ReadState},
-    streams::{FindRecord, KeepStreams, ReadShard, ShowShards},
-    transactions::{
-        Decide, Finish, Forget, ForgetRequests, Prepare, ShowDecision, TransactGet, TransactOne, TransactionWrite,
-    },
-    triggers::{BeginTrigger, ShowTrigger, TriggerChange},
-    vectors::Search,
 };
-use serde::{Deserialize, Serialize};
-use stator_catalog::{CapacityKind, TableDescription};
-use stator_expression::{Condition, Projection, Update};
-
-/// Identifies a command across retries. A retry has no second effect, and gets the reply of the first attempt.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
-pub struct CommandId(pub u128);
-
-/// Associates a command with the type of its reply.
-pub trait Ask: Into<Command> {
-    /// The payload of a successful reply to this command.
-    type Answer;
-
-    /// Extracts this command's payload from a reply. Returns `None` if the reply is of the wrong type.
-    fn answer(reply: Reply) -> Option<Self::Answer>;
-
-    /// Converts a command's outcome to its typed payload. A reply of the wrong type becomes `Refusal::Unavailable`.
-    fn parse_outcome(outcome: Result<Reply, Refusal>) -> Result<Self::Answer, Refusal> {
-        let wrong_type = || Refusal::Unavailable("the partition sent a reply of an unexpected type".to_owned());
-        Self::answer(outcome?).ok_or_else(wrong_type)
-    }
-}
-
-/// Implements [`Ask`] for a command, given its [`Reply`] variant. Pass `any` if the command has several possible
-/// variants.
-macro_rules! impl_ask {
-    ($command:ty, $variant:ident($answer:ty)) => {
-        impl $crate::Ask for $command {
-            type Answer = $answer;
-
-            fn answer(reply: $crate::Reply) -> Option<$answer> {
-                if let $crate::Reply::$variant(answer) = reply { Some(answer) } else { None }
-            }
-        }
-    };
-    ($command:ty, Done) => {
-        impl $crate::Ask for $command {
-            type Answer = ();
-
-            fn answer(reply: $crate::Reply) -> Option<()> {
-                (reply == $crate::Reply::Done).then_some(())
-            }
-        }
-    };
-    ($command:ty, any) => {
-        impl $crate::Ask for $command {
-            type Answer = $crate::Reply;
-
-            fn answer(reply: $crate::Reply) -> Option<$crate::Reply> {
-                Some(reply)
-            }
-        }
-    };
-}
-pub(crate) use impl_ask;
+use stator_catalog::TableDescription;
+use stator_commands::{Command, Refusal, Reply};
+use stator_rows::{ReadError, ReadRows};
 
 /// A command that may change the partition. It carries an id and goes through the Raft log, and only the leader accepts
 /// it.
 pub(crate) trait Write {
-    /// Whether this is a client's write of items, whose retries must be deduplicated. Internal commands are idempotent,
-    /// because the values that they set only increase.
-    const IS_CLIENT_WRITE: bool = false;
-
     /// Returns the keys of the `Items` rows that evaluation will read under this table description, so that they can be
     /// prefetched.
     fn rows_needed(&self, _table: &TableDescription) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
-
-    /// Returns the keys that the command accesses, as Contributor Insights counts them.
-    fn keys(&self) -> Vec<AccessedKey> {
         Vec::new()
     }
 
@@ -110,18 +29,6 @@ pub type Answer = Result<Result<Reply, Refusal>, ReadError>;
 
 /// A command that does not change the partition.
 pub(crate) trait Read {
-    /// Whether only the leader may serve this read.
-    const REQUIRES_LEADER: bool = true;
-
-    fn keys(&self) -> Vec<AccessedKey> {
-        Vec::new()
-    }
-
-    /// Returns whether the read consumes read capacity.
-    fn is_metered(&self) -> bool {
-        false
-    }
-
     /// Copies into the read state any data that a strongly consistent read must see, but that is not stored in a row
     /// yet.
     fn prepare(&self, _state: &PartitionState, _read: &mut ReadState) {}
@@ -140,99 +47,49 @@ macro_rules! by_kind {
     };
 }
 
-macro_rules! commands {
+macro_rules! dispatch {
     ($($(#[$doc:meta])* $kind:ident $name:ident($command:ty as $held:ty),)+) => {
-        /// A request to a partition. The `api` crate has already validated it, so the partition checks only the rules
-        /// that depend on its own state: conditions, sizes after an update, index keys and its token range.
-        #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-        pub enum Command {
-            $($(#[$doc])* $name($held),)+
-        }
-
-        $(impl From<$command> for Command {
-            fn from(command: $command) -> Command {
-                Command::$name(command.into())
-            }
-        })+
-
-        impl Command {
-            /// Returns whether the command may change the partition, and so carries an id and goes through the Raft
-            /// log.
-            pub fn is_write(&self) -> bool {
-                match self {
-                    $(Command::$name(_) => by_kind!($kind, true, false),)+
-                }
-            }
-
-            /// Returns whether only the leader may serve the command.
-            pub fn must_be_strong(&self) -> bool {
-                match self {
-                    $(Command::$name(_) => by_kind!($kind, true, <$command as Read>::REQUIRES_LEADER),)+
-                }
-            }
-
-            /// Returns whether this is a client's write of items, whose retries must be deduplicated.
-            pub(crate) fn is_clients_write(&self) -> bool {
-                match self {
-                    $(Command::$name(_) => by_kind!($kind, <$command as Write>::IS_CLIENT_WRITE, false),)+
-                }
-            }
-
-            /// Returns whether the command consumes read or write capacity. Returns `None` for internal commands, and
-            /// if another command of the same request is charged instead.
-            pub fn capacity_kind(&self) -> Option<CapacityKind> {
-                match self {
-                    $(Command::$name(_command) => by_kind!(
-                        $kind,
-                        <$command as Write>::IS_CLIENT_WRITE.then_some(CapacityKind::Write),
-                        <$command as Read>::is_metered(_command).then_some(CapacityKind::Read)
-                    ),)+
-                }
-            }
-
-            /// Returns the keys that the command accesses in the partition's table or index. Empty if it targets no
-            /// particular key.
-            pub(crate) fn keys(&self) -> Vec<AccessedKey> {
-                match self {
-                    $(Command::$name(command) => command.keys(),)+
-                }
-            }
-
-            /// Returns the keys of the `Items` rows that evaluation will read, so that they can be prefetched. Empty
-            /// for a read, which is not evaluated, and for a `Finish`, whose intents determine the rows.
+        impl PartitionState {
+            /// Returns the keys of the `Items` rows that evaluation of `command` will read, so that they can be
+            /// prefetched. Empty for a read, which is not evaluated, and for a `Finish`, whose intents determine the
+            /// rows.
             ///
             /// Guarantees: evaluation under the same table description reads no other row.
-            pub fn rows_needed(&self, state: &PartitionState) -> Vec<Vec<u8>> {
-                let Some(table) = state.description() else { return Vec::new() };
-                let rows = match self {
+            pub fn rows_needed(&self, command: &Command) -> Vec<Vec<u8>> {
+                let Some(table) = self.description() else { return Vec::new() };
+                let rows = match command {
                     $(Command::$name(_command) => by_kind!($kind, _command.rows_needed(table), Vec::new()),)+
                 };
-                regions::with_tombstones(rows, state)
+                regions::with_tombstones(rows, self)
             }
+        }
 
-            pub(crate) fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-                match self {
+        impl EvalContext<'_> {
+            pub(crate) fn dispatch(&self, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+                match self.call.command {
                     $(Command::$name(_command) => by_kind!(
                         $kind,
-                        _command.evaluate(ctx, reader),
-                        Ok(ctx.refused(Refusal::Invalid("a read command cannot be evaluated as a write".to_owned())))
+                        _command.evaluate(self, reader),
+                        Ok(self.refused(Refusal::Invalid("a read command cannot be evaluated as a write".to_owned())))
                     ),)+
                 }
             }
+        }
 
-            pub(crate) fn prepare_read(&self, _state: &PartitionState, _read: &mut ReadState) {
-                match self {
-                    $(Command::$name(_command) => by_kind!($kind, (), _command.prepare(_state, _read)),)+
+        impl ReadState {
+            pub(crate) fn prepare(&mut self, command: &Command, state: &PartitionState) {
+                match command {
+                    $(Command::$name(_command) => by_kind!($kind, (), _command.prepare(state, self)),)+
                 }
             }
 
-            /// Executes a read command. `state` and `rows` must reflect the same point in time.
-            pub fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-                match self {
+            /// Executes a read command. This state and `rows` must reflect the same point in time.
+            pub fn read(&self, command: &Command, rows: &dyn ReadRows) -> Answer {
+                match command {
                     $(Command::$name(_command) => by_kind!(
                         $kind,
                         Ok(Err(Refusal::Invalid("a write command cannot be executed as a read".to_owned()))),
-                        _command.read(state, rows)
+                        _command.read(self, rows)
                     ),)+
                 }
             }
@@ -240,195 +97,4 @@ macro_rules! commands {
     };
 }
 
-// The wire format identifies a command by its position in this list, so add new commands at the end.
-commands! {
-    /// Creates or replaces an item (PutItem).
-    write Put(Put as Put),
-    /// Updates or creates an item (UpdateItem).
-    write Update(UpdateItem as UpdateItem),
-    /// Deletes an item (DeleteItem).
-    write Delete(Delete as Delete),
-    /// Reads an item (GetItem).
-    read Get(Get as Get),
-    /// Reads this partition's part of one page of a Query or Scan.
-    read Page(Page as Page),
-    /// Reads the item and byte counts of the table and its local indexes.
-    read Count(Count as Count),
-    /// Installs a newer version of the table description.
-    #[serde(with = "stator_format::versioned")]
-    write Describe(TableDescription as Box<TableDescription>),
-    /// Closes the partition of a deleted table.
-    write Close(Close as Close),
-    /// Advances the low-water mark, below which command ids are forgotten.
-    write AdvanceLowWaterMark(AdvanceLowWaterMark as AdvanceLowWaterMark),
-    /// Commits a transaction's writes to this partition in a single Raft entry.
-    write TransactOne(TransactOne as Box<TransactOne>),
-    /// Evaluates a transaction's writes and leaves an intent on each item.
-    write Prepare(Prepare as Box<Prepare>),
-    /// Records a transaction's commit or abort decision, unless one exists.
-    write Decide(Decide as Box<Decide>),
-    /// Commits or discards a transaction's intents.
-    write Finish(Finish as Finish),
-    /// Deletes commit decisions that all participants have applied.
-    write Forget(Forget as Forget),
-    /// Deletes old client request tokens of transactions.
-    write ForgetRequests(ForgetRequests as ForgetRequests),
-    /// Reads a transaction's commit or abort decision.
-    read ShowDecision(ShowDecision as ShowDecision),
-    /// Reads several items of this partition at one point in time.
-    read TransactGet(TransactGet as Box<TransactGet>),
-    /// Writes changes from a table partition to a global index partition.
-    write Deliver(Delivery as Box<Delivery>),
-    /// Reads the next batch of changes for a global index.
-    read ReadFeed(ReadFeed as ReadFeed),
-    /// Saves a global index's position in the change log.
-    write MoveFeed(MoveFeed as MoveFeed),
-    /// Reads the progress of each global index.
-    read ShowFeeds(ShowFeeds as ShowFeeds),
-    /// Runs this partition's part of a vector search.
-    read Search(Search as Box<Search>),
-    /// Lists a stream's shards.
-    read ShowShards(ShowShards as ShowShards),
-    /// Finds a position in a stream shard to read from.
-    read FindRecord(FindRecord as FindRecord),
-    /// Reads records from a stream shard.
-    read ReadShard(ReadShard as Box<ReadShard>),
-    /// Rolls over old stream shards and deletes expired ones.
-    write KeepStreams(KeepStreams as KeepStreams),
-    /// Sets the starting position of a new event source mapping.
-    write BeginTrigger(BeginTrigger as BeginTrigger),
-    /// Updates the state of an event source mapping.
-    write ChangeTrigger(TriggerChange as TriggerChange),
-    /// Reads the progress of an event source mapping.
-    read ShowTrigger(ShowTrigger as ShowTrigger),
-    /// Deletes items whose TTL has expired.
-    write Expire(Expire as Box<Expire>),
-    /// Reads the next page of items for the TTL backfill.
-    read ReadUnindexed(ReadUnindexed as ReadUnindexed),
-    /// Adds a page of existing items to the TTL expiry index.
-    write IndexExpiries(IndexExpiries as Box<IndexExpiries>),
-    /// Reads the TTL attribute and whether its backfill is complete.
-    read ShowExpiries(ShowExpiries as ShowExpiries),
-    /// Sets the other regions to which the table is replicated.
-    write Replicate(Replicate as Replicate),
-    /// Merges items that another region wrote.
-    write Merge(Merge as Merge),
-    /// Reads the next batch of changes for another region.
-    read ReadRegionFeed(ReadRegionFeed as ReadRegionFeed),
-    /// Saves another region's position in the change log.
-    write MoveRegionFeed(MoveRegionFeed as MoveRegionFeed),
-    /// Replaces a lagging region's backlog with a full copy, if the backlog is too large.
-    write ReleaseLog(ReleaseLog as ReleaseLog),
-    /// Reads the replication progress of each other region.
-    read ShowRegionFeeds(ShowRegionFeeds as ShowRegionFeeds),
-    /// Records the time up to which all writes of another region have arrived.
-    write Watermark(Watermark as Watermark),
-    /// Lists tombstones that are no longer needed.
-    read ReadOldTombstones(ReadOldTombstones as ReadOldTombstones),
-    /// Deletes tombstones that are no longer needed.
-    write DropTombstones(DropTombstones as DropTombstones),
-    /// Reads an item or a page for a cache.
-    read Load(Load as Box<Load>),
-    /// Reads a start timestamp that the partition would not reject as too old.
-    read ShowLatestStartTs(ShowLatestStartTs as ShowLatestStartTs),
-    /// Sets the backup chains for which changes are retained.
-    write KeepChains(KeepChains as KeepChains),
-    /// Forces all later writes to have timestamps after a backup's point in time.
-    write ArchiveBarrier(ArchiveBarrier as ArchiveBarrier),
-    /// Reads a page of items for a backup's base snapshot.
-    read ReadBaseSnapshot(ReadBaseSnapshot as ReadBaseSnapshot),
-    /// Reads item changes for the backup archive.
-    read ReadChanges(ReadChanges as ReadChanges),
-    /// Saves a backup chain's progress.
-    write MoveChain(MoveChain as Box<MoveChain>),
-    /// Reads the progress of the backup chains.
-    read ShowArchive(ShowArchive as ShowArchive),
-    /// Bulk-writes items for a restore or an import.
-    write Fill(Fill as Fill),
-    /// Marks a restore or import as complete.
-    write Seal(Seal as Seal),
-    /// Raises the lower bound for new item versions to the current time, so that anti-entropy can compare the latest
-    /// writes.
-    write RaiseFloor(RaiseFloor as RaiseFloor),
-    /// Reads the digest of a range, for comparison between regions.
-    read ReadDigest(ReadDigest as Box<ReadDigest>),
-    /// Reads the item or tombstone version of each given key.
-    read ReadVersions(ReadVersions as ReadVersions),
-    /// Repairs items that differ between regions.
-    write Repair(Repair as Repair),
-    /// Deletes tombstones in a range that anti-entropy has found equal across regions.
-    write DropVerifiedTombstones(DropVerifiedTombstones as DropVerifiedTombstones),
-    /// Makes the partition refuse writes from clients.
-    write FenceWrites(FenceWrites as FenceWrites),
-    /// Deletes change records in the middle of the log that no consumer needs.
-    write TrimGaps(TrimGaps as TrimGaps),
-    /// Checks whether a read would be throttled.
-    read CheckCapacity(CheckCapacity as CheckCapacity),
-    /// Runs a read that has already passed the capacity check.
-    read AdmittedRead(AdmittedRead as Box<AdmittedRead>),
-}
-
-impl Command {
-    /// Returns whether the command has a `ClientRequestToken`, so that it may be a replay of a request that was already
-    /// executed.
-    pub fn has_request_token(&self) -> bool {
-        match self {
-            Command::TransactOne(one) => one.request.is_some(),
-            Command::Prepare(prepare) => prepare.request.is_some(),
-            _ => false,
-        }
-    }
-
-    /// Returns whether the command adds new data from a client or another region. Deletes do not, nor do follow-up
-    /// commands of writes that were already accepted.
-    pub fn adds_data(&self) -> bool {
-        let adds = |write: &TransactionWrite| matches!(write, TransactionWrite::Put(_) | TransactionWrite::Update(_));
-        match self {
-            Command::Put(_) | Command::Update(_) | Command::Merge(_) | Command::Fill(_) => true,
-            Command::Repair(_) => true,
-            Command::TransactOne(one) => one.writes.iter().any(adds),
-            Command::Prepare(prepare) => prepare.writes.iter().any(adds),
-            _ => false,
-        }
-    }
-
-    /// Returns the approximate memory in bytes that the command's expressions use. This can be many times their encoded
-    /// size.
-    pub fn expression_bytes(&self) -> usize {
-        let condition = |condition: &Option<Condition>| condition.as_ref().map_or(0, Condition::memory_bytes);
-        let projection = |projection: &Option<Projection>| projection.as_ref().map_or(0, Projection::memory_bytes);
-        let of_page = |page: &Page| condition(&page.filter) + projection(&page.projection);
-        let of_gets = |read: &TransactGet| read.gets.iter().map(|get| projection(&get.projection)).sum::<usize>();
-        match self {
-            Command::Put(put) => condition(&put.options.condition),
-            Command::Update(item) => {
-                condition(&item.options.condition) + item.update.as_ref().map_or(0, Update::memory_bytes)
-            }
-            Command::Delete(delete) => condition(&delete.options.condition),
-            Command::Get(get) => projection(&get.projection),
-            Command::Page(page) => of_page(page),
-            Command::Search(search) => projection(&search.projection),
-            Command::TransactGet(read) => of_gets(read),
-            Command::TransactOne(one) => one.writes.iter().map(TransactionWrite::expression_bytes).sum(),
-            Command::Prepare(prepare) => prepare.writes.iter().map(TransactionWrite::expression_bytes).sum(),
-            Command::Load(load) => match &**load {
-                Load::Item(get) => projection(&get.projection),
-                Load::Page(page) => of_page(page),
-            },
-            Command::AdmittedRead(read) => match &**read {
-                AdmittedRead::Page { page, .. } => of_page(page),
-                AdmittedRead::TransactGet(read) => of_gets(read),
-            },
-            _ => 0,
-        }
-    }
-
-    /// Returns whether the command completes a transaction that has already started. An overloaded partition reserves
-    /// capacity for such commands.
-    pub fn ends_transaction(&self) -> bool {
-        matches!(self, Command::Decide(_) | Command::Finish(_) | Command::Forget(_))
-    }
-}
-
-#[cfg(test)]
-mod tests;
+stator_commands::with_commands!(dispatch);

@@ -1,9 +1,10 @@
 //! Reports the progress of a partition's consumers, for the monitor that detects stalled work. Reads no rows.
 
-use crate::{global_indexes::Backfill, state::PartitionState};
+use crate::state::PartitionState;
 use bytes::Bytes;
 use stator_catalog::{MappingId, StreamLabel};
 use stator_changelog::SequenceNumber;
+use stator_commands::global_indexes::Backfill;
 use stator_item::{RegionId, TableId};
 
 /// The saved position of a consumer that copies the existing items and follows the change log.

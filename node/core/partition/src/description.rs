@@ -1,41 +1,15 @@
-//! Commands for the partition as a whole: set or update the table description, close the partition, and forget old
-//! command ids. All are idempotent, because the values that they set only increase.
+//! Executes the commands that set the table description, close the partition, and advance the low-water mark.
 
 use crate::{
-    command::{Answer, Read, Write, impl_ask},
+    command::{Answer, Read, Write},
     effects::{Effects, StateChange},
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::Parts,
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
 };
-use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
-
-/// Closes the partition of a deleted table. The partition deletes its rows and refuses further requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Close;
-
-/// Advances the low-water mark. The partition may forget the ids of commands that started before it, and rejects client
-/// writes that old.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct AdvanceLowWaterMark {
-    /// The new low-water mark: the wall-clock part of a start timestamp, in milliseconds since the Unix epoch.
-    pub start_ms: u64,
-}
-
-/// Reads a start timestamp that the partition would not reject as too old: the latest start timestamp of any remembered
-/// command, or the low-water mark if that is later. Requires cluster format 3.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShowLatestStartTs;
-
-// A table description from the catalog is itself a command. It has no effect unless its version is newer than the
-// partition's.
-impl_ask!(TableDescription, Done);
-impl_ask!(Close, Done);
-impl_ask!(AdvanceLowWaterMark, Done);
-impl_ask!(ShowLatestStartTs, StartTs(u64));
+use stator_commands::{AdvanceLowWaterMark, Close, Refusal, Reply, ShowLatestStartTs};
+use stator_rows::{ReadError, ReadRows};
 
 impl Write for TableDescription {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {

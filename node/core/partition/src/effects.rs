@@ -1,21 +1,17 @@
 //! The fully evaluated effects of commands, and the Raft entry in which the leader replicates them.
 
-use crate::{command::CommandId, parts::PartChange};
+#[cfg(test)]
+mod tests;
+
+use crate::parts::PartChange;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 use stator_changelog::ChangeRecord;
+use stator_commands::{CommandId, EntryNumber};
 use stator_format::first_version;
 use stator_item::{IndexNumber, Timestamp, row::ROW_HEADER_BYTES};
-
-/// A put or delete of one row in the `Items` column family.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RowWrite {
-    /// The row key.
-    pub key: Bytes,
-    /// The encoded row, or `None` to delete the row.
-    pub value: Option<Bytes>,
-}
+use stator_rows::RowWrite;
 
 /// A change to the item and byte counters of a table or index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -124,7 +120,7 @@ pub struct DedupRecord {
     pub id: CommandId,
     /// The command's start timestamp. The record may be dropped once the low-water mark passes it.
     pub start_ts: Timestamp,
-    /// The command's reply or refusal, [encoded](crate::codec::encode_outcome()).
+    /// The command's reply or refusal, [encoded](stator_commands::codec::encode_outcome()).
     pub outcome: Bytes,
 }
 
@@ -136,17 +132,13 @@ pub enum StateChange {
     /// Closes the partition, because its table is deleted.
     Close,
     /// Advances the low-water mark for commands' start timestamps, in milliseconds since the Unix epoch.
-    AdvanceLowWaterMark { start_ms: u64 },
+    AdvanceLowWaterMark {
+        /// The new low-water mark.
+        start_ms: u64,
+    },
     /// Deletes the change records in the middle of the log that no consumer needs.
     TrimGaps,
 }
-
-/// Identifies a Raft entry within its partition. Numbers start at 1 and increase.
-///
-/// A number is never reused within a term, because an abandoned proposal may still be committed. If its replacement had
-/// the same number, entries that were evaluated on top of the replacement would be applied on top of the wrong entry.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub struct EntryNumber(pub u64);
 
 /// One Raft entry, with the effects of all commands that were waiting when it was built.
 ///
@@ -168,6 +160,3 @@ pub struct Entry {
 }
 
 first_version!(10, Entry => "log entry");
-
-#[cfg(test)]
-mod tests;

@@ -13,17 +13,15 @@ mod tests;
 pub use reader::EvalReader;
 
 use crate::{
-    codec,
-    command::{Command, CommandId},
-    effects::{DedupRecord, Effects, EntryNumber},
+    effects::{DedupRecord, Effects},
     overlay::Overlay,
     parts::PartChange,
-    reply::{Refusal, RefusalKind, Reply},
-    rows::{ReadError, ReadRow},
     state::PartitionState,
 };
 use serde::{Deserialize, Serialize};
+use stator_commands::{Command, CommandId, EntryNumber, Refusal, RefusalKind, Reply, codec::encode_outcome};
 use stator_item::Timestamp;
+use stator_rows::{ReadError, ReadRow};
 
 /// Whether an earlier attempt of the command may have reached the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -128,15 +126,15 @@ impl EvalContext<'_> {
     fn evaluate(&self, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         // Only client writes can be too old. Internal commands are idempotent, so it does not matter if their ids are
         // forgotten.
-        if self.call.start_ts.wall_ms < reader.low_water_mark_ms() && self.call.command.is_clients_write() {
+        if self.call.start_ts.wall_ms < reader.low_water_mark_ms() && self.call.command.is_client_write() {
             return Ok(self.refused(Refusal::TooOld));
         }
         // Use a retryable refusal: the deletion of this region's table replica may be cancelled, and a delayed attempt
         // of this write can then still be applied.
-        if self.call.command.is_clients_write() && reader.is_fenced() {
+        if self.call.command.is_client_write() && reader.is_fenced() {
             return Ok(self.refused(Refusal::Unavailable("the table is being deleted in this region".to_owned())));
         }
-        self.call.command.evaluate(self, reader)
+        self.dispatch(reader)
     }
 
     pub fn refused(&self, refusal: Refusal) -> Outcome {
@@ -158,13 +156,13 @@ impl EvalContext<'_> {
     fn add_dedup_record(&self, effects: Option<Effects>, reply: &Result<Reply, Refusal>) -> Option<Effects> {
         let decided = reply.as_ref().err().is_none_or(|refusal| refusal.kind() == RefusalKind::Final);
         let repeated = self.call.attempt == Attempt::Repeated && decided;
-        if !self.call.command.is_clients_write() || effects.is_none() && !repeated {
+        if !self.call.command.is_client_write() || effects.is_none() && !repeated {
             // Internal commands need no deduplication: they set cursors, low-water marks and versions, which only
             // increase.
             return effects;
         }
         let Call { id, start_ts, .. } = *self.call;
-        let dedup_record = Some(DedupRecord { id, start_ts, outcome: codec::encode_outcome(reply).into() });
+        let dedup_record = Some(DedupRecord { id, start_ts, outcome: encode_outcome(reply).into() });
         Some(Effects { dedup_record, ..effects.unwrap_or_default() })
     }
 }

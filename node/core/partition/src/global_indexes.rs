@@ -1,7 +1,7 @@
 //! Maintenance of global secondary indexes, on both the table's side and the index's side.
 //!
 //! A table partition is a *source*: it turns its change records into changes of index rows, and tracks each index's
-//! position in its log ([`feed`]). An index partition is a *receiver*: it accepts deliveries ([`delivery`]) and tracks
+//! position in its log (`feed`). An index partition is a *receiver*: it accepts deliveries (`delivery`) and tracks
 //! its position for each source. A consumer moves batches from source to receiver. Even if it loses, repeats or
 //! reorders them, the index rows converge to the projection of the items.
 //!
@@ -10,18 +10,12 @@
 //!   missed or applied twice, and an outdated change never overwrites a newer one.
 //! - Change records are retained until every receiver of every index has them.
 
-pub mod delivery;
-pub mod entry;
-pub mod feed;
+mod delivery;
+mod feed;
 mod feeds;
 mod received;
-pub mod session;
 #[cfg(test)]
 mod tests;
 
-pub use delivery::{Delivery, DeliveryReply};
-pub use entry::IndexRow;
-pub use feed::{Backfill, Feed, FeedStatus, ReadFeed};
-pub use feeds::{CHANGE_LOG_BYTES_MAX, Feeds, IndexFeed, MoveFeed, ShowFeeds};
+pub use feeds::{CHANGE_LOG_BYTES_MAX, Feeds, IndexFeed};
 pub use received::{DeliveryReceipt, SourcePositions};
-pub use session::{Receiver, Session, SessionError};

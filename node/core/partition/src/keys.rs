@@ -4,9 +4,9 @@
 //! writes only the changed rows. The replica's own rows (applied position, snapshot marker, owner) sort first and are
 //! not part of the partition's state.
 
-use crate::effects::EntryNumber;
 use bytes::Bytes;
 use stator_changelog::SequenceNumber;
+use stator_commands::EntryNumber;
 use stator_item::{Bounds, PartitionId, key::prefix_end};
 
 /// The tag byte that follows the partition id in a `State` key. Tags are persisted, so never reuse one.

@@ -10,13 +10,13 @@
 mod tests;
 
 use crate::{
-    command::CommandId,
-    effects::{Effects, EntryNumber, StateChange},
+    effects::{Effects, StateChange},
     parts::PartsInFlight,
     state::PartitionState,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
+use stator_commands::{CommandId, EntryNumber};
 use stator_item::Timestamp;
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -4,9 +4,10 @@
 //! [`ENTRY_BYTES_MAX`], provided that the caller checks [`is_full`](Pack::is_full) before each command.
 
 use crate::{
-    effects::{Effects, Entry, EntryNumber},
+    effects::{Effects, Entry},
     overlay::Overlay,
 };
+use stator_commands::EntryNumber;
 use stator_item::{
     Timestamp,
     size::{ITEM_BYTES_MAX, encoded_bytes_max},

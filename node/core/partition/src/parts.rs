@@ -7,14 +7,11 @@ mod tests;
 use crate::{
     archive::Archive,
     change_log::ChangeLog,
-    effects::EntryNumber,
     evaluate::EvalReader,
     expiry::Expiries,
     global_indexes::{Feeds, SourcePositions},
     keys,
     regions::Regions,
-    reply::Refusal,
-    rows::{FamilyKind, ReadError, RowWrites},
     state::Progress,
     streams::Streams,
     transactions::Transactions,
@@ -24,8 +21,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 use stator_changelog::SequenceNumber;
+use stator_commands::{EntryNumber, Refusal};
 use stator_format::Record;
 use stator_item::{Bounds, IndexNumber, PartitionId, Token};
+use stator_rows::{FamilyKind, ReadError, RowWrites};
 
 /// The state of one feature in a partition. It changes only when log entries are applied, and is identical on every
 /// replica.
@@ -201,19 +200,19 @@ macro_rules! parts {
         /// The views of all features' state that are used to serve reads.
         #[derive(Clone, Debug)]
         pub struct ReadParts {
-            $(pub $name: <$part as Part>::Read,)+
+            $($(#[doc = $doc])+ pub $name: <$part as Part>::Read,)+
         }
 
         /// The unapplied changes of all features.
         #[derive(Debug, Default)]
         pub struct PartsInFlight {
-            $(pub $name: <$part as Part>::InFlight,)+
+            $($(#[doc = $doc])+ pub $name: <$part as Part>::InFlight,)+
         }
 
         /// A change to the state of one feature.
         #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
         pub enum PartChange {
-            $($part(#[serde(with = "stator_format::versioned")] <$part as Part>::Change),)+
+            $($(#[doc = $doc])+ $part(#[serde(with = "stator_format::versioned")] <$part as Part>::Change),)+
         }
 
         impl Parts {

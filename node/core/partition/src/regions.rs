@@ -1,6 +1,6 @@
 //! Global tables: tables that are replicated across regions and accept writes in each of them. Every region is a
-//! separate cluster. A partition reads its local writes from the change log ([`ReadRegionFeed`]) and applies the writes
-//! of other regions ([`Merge`]).
+//! separate cluster. A partition reads its local writes from the change log (`ReadRegionFeed`) and applies the writes
+//! of other regions (`Merge`).
 //!
 //! Guarantees: the greater of two versions of an item wins in every region, regardless of delivery order and
 //! duplicates. Regions that have exchanged all writes therefore hold identical items. A deleted item leaves a
@@ -19,85 +19,16 @@ mod fence;
 mod merge;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tombstones;
 mod watermarks;
 
-pub use feed::{ReadRegionFeed, RegionFeed};
-pub use feeds::{MoveRegionFeed, Regions, RegionsChange, ReleaseLog, ShowRegionFeeds};
-pub use fence::FenceWrites;
-pub use merge::{Conflict, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply};
-pub use watermarks::{DropTombstones, OldTombstones, ReadOldTombstones, Watermark};
+pub use feeds::{Regions, RegionsChange};
 
-use crate::{
-    command::impl_ask, evaluate::EvalReader, global_indexes::Backfill, rows::ReadError, state::PartitionState,
-};
+use crate::{evaluate::EvalReader, state::PartitionState};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use stator_changelog::{ChangedBy, SequenceNumber};
-use stator_item::{Key, RegionId, Timestamp};
+use stator_commands::{global_indexes::Backfill, regions::CLOCK_SKEW_MS_MAX};
+use stator_item::{RegionId, Timestamp};
 use stator_mutants::{Mutant, is};
-use std::collections::BTreeSet;
-
-/// Clock skew between regions, in milliseconds, above which a region's clock is considered wrong. Writes to one item in
-/// two regions may well be closer together than this.
-pub const CLOCK_SKEW_MS_MAX: u64 = 1_000;
-
-/// Maximum bytes of change records retained for a lagging region. Beyond this, the region catches up through a scan of
-/// the partition instead.
-pub const LOG_BYTES_MAX: u64 = if cfg!(test) { 2 } else { 256 } * 1024 * 1024;
-
-/// One version of an item, as it is replicated between regions.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ItemVersion {
-    /// The item's primary key.
-    pub key: Key,
-    /// The item's version, identical in all regions. Its last component is the region that wrote the item. The greater
-    /// version wins.
-    pub version: Timestamp,
-    /// The whole item in the encoding of `stator_item::row`, or `None` if it was deleted.
-    pub item: Option<Bytes>,
-    /// The originator of the write, for the change record in the receiving region.
-    pub by: ChangedBy,
-}
-
-/// Sets the regions to which a partition's table is replicated.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Replicate {
-    /// Version of the region list. The command is ignored unless this is greater than the stored version.
-    pub version: u64,
-    /// The region of this cluster.
-    pub region: RegionId,
-    /// The other regions. If empty, the table becomes single-region and its tombstones are dropped. If it contains only
-    /// `region` itself, there is currently no receiver, but the tombstones are kept.
-    pub to: BTreeSet<RegionId>,
-    /// Regions that have left the global table. Their last writes may have reached only some of the remaining regions,
-    /// so the remaining regions copy all their items to each other.
-    pub lost: BTreeSet<RegionId>,
-}
-
-/// The progress of replication from one partition to another region.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RegionFeedStatus {
-    /// The receiving region.
-    pub region: RegionId,
-    /// Whether the table copy is complete. A region needs a copy when it joins and after it has lagged too far behind.
-    pub is_backfilled: bool,
-    /// The last change record that the region has received.
-    pub cursor: SequenceNumber,
-    /// The partition's latest change record.
-    pub last_change: SequenceNumber,
-    /// Creation time of the oldest change record that the region has not received, in milliseconds since 1970.
-    pub oldest_pending_ms: Option<u64>,
-}
-
-impl RegionFeedStatus {
-    /// Returns whether the region has received all writes up to and including change record `up_to`.
-    pub fn has(&self, up_to: SequenceNumber) -> bool {
-        self.is_backfilled && self.cursor >= up_to
-    }
-}
-
-impl_ask!(Replicate, Done);
+use stator_rows::{ReadError, tombstones};
 
 /// Returns whether `region` wrote this item version. Versions from before the table became global count as written by
 /// `region`.

@@ -4,8 +4,8 @@
 //! the same applied entry.
 //!
 //! Bounds: remembered command ids are limited by count, size and age
-//! ([`low_water_mark_due`](PartitionState::low_water_mark_due)). Everything else is limited by the table description or by its
-//! feature's [part](crate::parts) of the state.
+//! ([`low_water_mark_due`](PartitionState::low_water_mark_due)). Everything else is limited by the table description or
+//! by its feature's [part](crate::parts) of the state.
 
 mod deletes;
 mod remembered;
@@ -16,21 +16,18 @@ pub use remembered::{REMEMBERED_AGE_MS_MAX, REMEMBERED_BYTES_MAX, REMEMBERED_COU
 
 use crate::{
     change_log::{ChangeLog, LastGapEnd, LogSize, contiguous_from},
-    command::{Command, CommandId},
-    effects::EntryNumber,
-    items::IndexCount,
     keys::{self, tag},
     parts::{Parts, ReadParts, number, stored},
-    reply::Refusal,
-    rows::{FamilyKind, ReadError, ReadRows, RowWrites, items_bounds, visit_all},
 };
 use bytes::Bytes;
 use deletes::LastDeletes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{GlobalIndex, LocalIndex, TableDescription, TokenRange};
 use stator_changelog::SequenceNumber;
+use stator_commands::{Command, CommandId, EntryNumber, Refusal, items::IndexCount};
 use stator_format::first_version;
 use stator_item::{Bounds, IndexNumber, Key, PartitionId, TableId, Timestamp};
+use stator_rows::{FamilyKind, ReadError, ReadRows, RowWrites, items::items_bounds, visit_all};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The initial epoch of a partition of a new table.
@@ -72,7 +69,12 @@ struct Counters(Vec<IndexCount>);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WrittenBytes(pub u64);
 
-first_version!(1, Progress => "partition's progress", Counters => "partition's counters", WrittenBytes => "change log size checkpoint");
+first_version!(
+    1,
+    Progress => "partition's progress",
+    Counters => "partition's counters",
+    WrittenBytes => "change log size checkpoint"
+);
 
 /// The in-memory state of one partition, as of the last applied entry.
 #[derive(Clone, PartialEq, Debug)]
@@ -83,7 +85,7 @@ pub struct PartitionState {
     pub(crate) remembered: RememberedIds,
     pub(crate) counts: BTreeMap<IndexNumber, IndexCount>,
     pub(crate) log_size: LogSize,
-    /// The sequence number of the last change record that [`TrimGaps`](crate::TrimGaps) dropped, or 0 if none was
+    /// The sequence number of the last change record that `TrimGaps` dropped, or 0 if none was
     /// dropped.
     pub(crate) last_gap_end: SequenceNumber,
     last_deletes: LastDeletes,
@@ -272,7 +274,7 @@ impl PartitionState {
     /// do not show yet, such as intents.
     pub fn for_strong_read(&self, command: &Command) -> ReadState {
         let mut state = self.for_reads();
-        command.prepare_read(self, &mut state);
+        state.prepare(command, self);
         state
     }
 

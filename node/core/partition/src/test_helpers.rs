@@ -1,15 +1,16 @@
 //! Helpers shared by the feature tests: they run commands with typed replies and set up special partitions.
 
 use crate::{
-    Ask, Close, Command, FamilyKind, Outcome, Refusal,
+    Outcome,
     check::{CheckReport, check},
-    items::{Put, item_row_key},
     parts::{Parts, Split},
     testing::{Leader, PARTITION, Replica, TABLE, command, table},
 };
 use bytes::Bytes;
 use stator_catalog::{TableDescription, TokenRange};
+use stator_commands::{Ask, Close, Command, Refusal, items::Put};
 use stator_item::{IndexNumber, KeyType, PartitionId, Token, Value, key, row};
+use stator_rows::{FamilyKind, items::item_row_key};
 use std::collections::BTreeMap;
 
 pub(crate) fn ask<A: Ask>(leader: &Leader, request: A) -> A::Answer {

@@ -6,20 +6,24 @@ mod lines;
 pub(crate) use lines::{check_partition, command, condition, item, show_item};
 
 use crate::{
-    Attempt, Base, Call, Command, CommandId, EvalResult, Now, Outcome, Overlay, Pack, PartitionState, Refusal, Reply,
-    apply, codec,
-    effects::Entry,
+    Attempt, Base, Call, EvalResult, Now, Outcome, Overlay, Pack, PartitionState, apply, codec, effects::Entry,
     evaluate,
-    items::{ItemsAs, Page, PageRange},
-    rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, RowChange, RowWrites, Visit},
 };
 use bytes::Bytes;
 use stator_catalog::{
     Billing, IndexProjection, KeyAttribute, KeySchema, LocalIndex, StreamDescription, StreamLabel, StreamStatus,
     StreamView, TableClass, TableDescription, TableStatus, Throughput, TokenRange,
 };
+use stator_commands::{
+    Command, CommandId, Refusal, Reply,
+    items::{ItemsAs, Page, PageRange},
+};
 use stator_item::{Bounds, IndexNumber, KeyType, PartitionId, TableId, Timestamp};
-use std::{collections::BTreeMap, ops::Bound, ops::ControlFlow};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, RowChange, RowWrites, Visit};
+use std::{
+    collections::BTreeMap,
+    ops::{Bound, ControlFlow},
+};
 
 pub(crate) const PARTITION: PartitionId = PartitionId(7);
 pub(crate) const TABLE: TableId = TableId(3);
@@ -195,7 +199,7 @@ impl Leader {
     }
 
     pub fn evaluate_as(&mut self, call: &Call<'_>) -> EvalResult {
-        let needed = call.command.rows_needed(&self.replica.state).into_iter();
+        let needed = self.replica.state.rows_needed(&call.command).into_iter();
         let read_ahead: BTreeMap<Vec<u8>, Option<Bytes>> = needed
             .map(|key| (key.clone(), self.replica.store.get(&key).expect("the in-memory store is readable")))
             .collect();
@@ -250,7 +254,7 @@ impl Leader {
 
     /// Executes a strongly consistent read against the applied state.
     pub fn read(&self, command: &Command) -> Result<Reply, Refusal> {
-        command.read(&self.replica.state.for_strong_read(command), &self.replica.store).expect("rows can be read")
+        self.replica.state.for_strong_read(command).read(command, &self.replica.store).expect("rows can be read")
     }
 }
 

@@ -179,7 +179,8 @@ fn absent_condition_key_satisfies_only_negated_operators_ifexists_and_null_check
 #[test]
 fn allow_statement_has_no_effect_and_may_use_unsupported_features() {
     let allow = r#"{"Sid": "a", "Effect": "Allow", "Principal": "*", "Action": "dynamodb:*",
-        "Resource": ["*", "arn:aws:dynamodb:*:*:table/${aws:username}"], "Condition": {"StringLike": {"aws:SourceVpc": "*"}}}"#;
+        "Resource": ["*", "arn:aws:dynamodb:*:*:table/${aws:username}"],
+        "Condition": {"StringLike": {"aws:SourceVpc": "*"}}}"#;
     let deny = r#"{"Effect": "Deny", "Principal": "*", "Action": "dynamodb:GetItem", "Resource": "*"}"#;
     let ada = Caller::user(ACCOUNT, "ada");
     for (statements, denied) in [(allow.to_owned(), false), (format!("[{allow}, {deny}]"), true)] {
@@ -292,7 +293,8 @@ fn policy_like_json() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn parsing_and_evaluating_arbitrary_text_never_panics(text in prop_oneof![any::<String>(), policy_like_json()]) {
-        for text in [text.clone(), denying(&format!(r#""Principal": "*", "Action": "*", "Resource": "*", "Condition": {text}"#))] {
+        let statement = format!(r#""Principal": "*", "Action": "*", "Resource": "*", "Condition": {text}"#);
+        for text in [text.clone(), denying(&statement)] {
             if let Ok(policy) = Policy::parse(&text) {
                 policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE));
             }
@@ -305,7 +307,11 @@ proptest! {
             ("DateLessThan", "aws:CurrentTime"), ("NumericEquals", "aws:EpochTime"), ("IpAddress", "aws:SourceIp"),
             ("Bool", "aws:SecureTransport"), ("Null", "aws:username"), ("ArnLike", "aws:PrincipalArn"),
         ]),
-        value in prop_oneof!["[0-9eE+.:/TZWn-]{0,24}", "[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{2,9}Z?)?", "-?[0-9]e[0-9]{1,3}"],
+        value in prop_oneof![
+            "[0-9eE+.:/TZWn-]{0,24}",
+            "[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{2,9}Z?)?",
+            "-?[0-9]e[0-9]{1,3}",
+        ],
     ) {
         let condition = format!(r#""Condition": {{"{operator}": {{"{key}": "{value}"}}}}"#);
         let text = denying(&format!(r#""Principal": "*", "Action": "*", "Resource": "*", {condition}"#));

@@ -14,8 +14,8 @@ pub const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
 /// Maximum length in bytes of a client-supplied string in an event. Longer strings are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 /// Name prefixes that identify read-only operations.
-const READ_ONLY_PREFIXES: [&str; 11] =
-    ["Describe", "Get", "List", "Filter", "Find", "Status", "Tail", "Insights", "Authority", "Digests", "Discover"];
+const READ_ONLY_PREFIXES: [&str; 10] =
+    ["Describe", "Get", "List", "Filter", "Find", "Status", "Tail", "Insights", "Digests", "Discover"];
 
 /// The caller that performed an audited action.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -126,7 +126,9 @@ impl Identity {
                     ["user", name] => json!({ "type": "IAMUser", "principalId": name, "userName": name }),
                     ["assumed-role", role, session] => json!({
                         "type": "AssumedRole", "principalId": format!("{role}:{session}"),
-                        "sessionContext": { "sessionIssuer": { "type": "Role", "accountId": account, "userName": role } },
+                        "sessionContext": {
+                            "sessionIssuer": { "type": "Role", "accountId": account, "userName": role }
+                        },
                     }),
                     _ => json!({ "type": "Unknown" }),
                 };

@@ -36,7 +36,11 @@ impl Writer {
             let is_closing = self.dequeue();
             let written = self.write(is_closing);
             if let Err(error) = &written {
-                tracing::error!(%error, folder = %self.audit.settings.folder.display(), "failed to write the audit log");
+                tracing::error!(
+                    %error,
+                    folder = %self.audit.settings.folder.display(),
+                    "failed to write the audit log"
+                );
             }
             let mut queue = self.audit.queue.lock();
             (queue.is_failing, queue.is_closed) = (written.is_err(), is_closing);

@@ -10,9 +10,9 @@ use crate::{
     router::Router,
 };
 use futures::future::join_all;
+use stator_capacity::throttle::CapacityGrant;
 use stator_environment::Service;
 use stator_item::NodeId;
-use stator_partition::throttle::CapacityGrant;
 use stator_replica::CapacityRequest;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ impl CapacityRequester {
         }
     }
 
-    async fn request_grants(&self, CapacityRequest { rows: table_id, pool, wanted }: CapacityRequest) {
+    async fn request_grants(&self, CapacityRequest { rows: table_id, pool, shortfall }: CapacityRequest) {
         let client = &self.router.client;
         let catalog = client.copy.catalog();
         let others: BTreeSet<NodeId> = catalog
@@ -48,16 +48,16 @@ impl CapacityRequester {
             .flat_map(|partition| partition.members.iter().map(|member| member.node))
             .filter(|node| *node != client.node)
             .collect();
-        let mut wanted = wanted;
+        let mut shortfall = shortfall;
         for node in others {
-            if wanted.is_empty() {
+            if shortfall.is_empty() {
                 return;
             }
-            let request = encode(&Message::GrantCapacity { table_id, pool, wanted });
+            let request = encode(&Message::GrantCapacity { table_id, pool, shortfall });
             let reply = client.network.call(node, Service::Catalog, request, REQUEST_TIMEOUT).await;
             if let Some(Answer::CapacityGranted(grant)) = reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
                 self.router.host.deps.meters.receive_grant(table_id, pool, grant);
-                wanted = CapacityGrant::remaining(wanted, grant);
+                shortfall = CapacityGrant::remaining(shortfall, grant);
             }
         }
     }

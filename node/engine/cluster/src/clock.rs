@@ -117,7 +117,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn cluster_time_keeps_advancing_and_overrides_skewed_machine_clock() {
         let machine = TestClock::new();
-        let (right, clock) = (machine.twin(), ClusterClock::new(machine.clone()));
+        let (right, clock) = (machine.fork(), ClusterClock::new(machine.clone()));
         clock.set_from_readings(&[clock.read()]);
         sleep(SECOND).await;
         for (off_ms, is_used, is_wrong) in

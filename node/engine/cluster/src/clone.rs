@@ -10,7 +10,7 @@ use crate::{
     recovery::{Plan, RecoveryError},
 };
 use stator_catalog::{Catalog, Change, clone::NewIdentity};
-use stator_partition::{Refusal, archive::KeepChains};
+use stator_commands::{Refusal, archive::KeepChains};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Timeout of one step of cloning. It is long because partitions must replay their logs first.
@@ -22,7 +22,8 @@ pub enum CloneError {
     #[error("this node has no replica of the catalog: clone the data directory of another node")]
     NoCatalog,
     #[error(
-        "this node is missing partitions of these tables: {}. A clone needs a node with a replica of every partition. If there is none, start an empty cluster and fill it with `stator archive restore`",
+        "this node is missing partitions of these tables: {}. A clone needs a node with a replica of every partition. \
+         If there is none, start an empty cluster and fill it with `stator archive restore`",
         .0.join(", ")
     )]
     Incomplete(Vec<String>),

@@ -1,13 +1,11 @@
 //! Contributor Insights on this node: the keys of a table or global index that get the most requests.
 
 use parking_lot::{Mutex, RwLock};
+use stator_capacity::insights::{self, AccessOutcome, AccessedKey, Contributor, Insights};
 use stator_catalog::{Catalog, TableDescription};
+use stator_commands::{Command, Refusal, Reply};
 use stator_environment::Clock;
 use stator_item::{TableId, key::row_key_token};
-use stator_partition::{
-    Command, Refusal, Reply,
-    insights::{self, AccessOutcome, AccessedKey, Contributor, Insights},
-};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Maximum number of keys in each list of a Contributor Insights report.

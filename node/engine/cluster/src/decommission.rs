@@ -45,7 +45,8 @@ fn check_disk_space(node: &Node, catalog: &Catalog, id: NodeId) -> Result<(), Ca
     let is_needed = AcceleratorView(catalog).is_storage_node(id) && staying.len() < REPLICAS_MAX && !is_full(id);
     match staying.into_iter().find(|other| is_needed && is_full(*other)) {
         Some(full) => Err(CatalogRefusal::Invalid(format!(
-            "removing node {id} would block all writes, because the disk of node {full} is nearly full: free up space there, or add another node first"
+            "removing node {id} would block all writes, because the disk of node {full} is nearly full: free up space \
+             there, or add another node first"
         ))),
         None => Ok(()),
     }

@@ -24,7 +24,8 @@ pub enum ClusterError {
     Consensus(#[from] ConsensusError),
     /// This node is the only voter of the catalog and has lost its Raft log. A replica must not vote without its log.
     #[error(
-        "the Raft log of this node is gone, and no other node has the catalog: restore the log files, or start with an empty data directory"
+        "the Raft log of this node is gone, and no other node has the catalog: restore the log files, or start with \
+         an empty data directory"
     )]
     LogGone,
     /// The cluster rejected this node.

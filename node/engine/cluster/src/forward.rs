@@ -5,10 +5,11 @@ use crate::host::Host;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use stator_commands::{Command, CommandId, Refusal, Reply, codec, transactions::TransactionId};
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Service};
 use stator_format::{FormatError, first_version};
 use stator_item::{NodeId, PartitionId, Timestamp};
-use stator_partition::{Attempt, Command, CommandId, Refusal, Reply, codec, transactions::TransactionId};
+use stator_partition::Attempt;
 use stator_replica::{Consistency, Replica, Request};
 use std::{
     collections::BTreeMap,
@@ -167,9 +168,9 @@ impl Handler for ForwardHandler {
             let plan_bytes_max = (bytes_max / 2).saturating_sub(body.len());
             let plan_permit = reserve(request.command.expression_bytes().min(plan_bytes_max));
             let is_over_budget = (body_permit.is_err() || plan_permit.is_err()) && !request.command.ends_transaction();
-            let ctx = if is_over_budget { overdraft.admit(&request.command) } else { None };
+            let permit = if is_over_budget { overdraft.admit(&request.command) } else { None };
             let outcome = match host.replica(forwarded.partition) {
-                Some(_) if is_over_budget && ctx.is_none() => Err(Refusal::Overloaded),
+                Some(_) if is_over_budget && permit.is_none() => Err(Refusal::Overloaded),
                 Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
                 Some(replica) => return Ok(replies.read(&host, &replica, request).await),
                 None => Err(Refusal::NotLeader { leader: None }),
@@ -190,9 +191,9 @@ impl Overdraft {
     fn admit(&self, command: &Command) -> Option<Arc<TransactionId>> {
         let Command::Prepare(prepare) = command else { return None };
         let mut current = self.0.lock();
-        let ctx = current.upgrade().unwrap_or_else(|| Arc::new(prepare.transaction));
-        *current = Arc::downgrade(&ctx);
-        (*ctx == prepare.transaction).then_some(ctx)
+        let permit = current.upgrade().unwrap_or_else(|| Arc::new(prepare.transaction));
+        *current = Arc::downgrade(&permit);
+        (*permit == prepare.transaction).then_some(permit)
     }
 }
 

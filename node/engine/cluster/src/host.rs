@@ -5,11 +5,12 @@ use crate::{
     impairments::Impairments, removed::LastRemoval, requests::InFlightRequests, settings::Settings,
 };
 use parking_lot::RwLock;
+use stator_capacity::insights::Contributor;
 use stator_catalog::{Catalog, Change, Member, PartitionDescription, voters};
+use stator_commands::{Command, Refusal, Reply};
 use stator_consensus::{ConsensusError, Group};
 use stator_environment::{DiskError, InFlight, RaftLog, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
-use stator_partition::{Command, Refusal, Reply, insights::Contributor};
 use stator_replica::{Replica, ReplicaDeps, Request, StoredState, remove, stored_state};
 use std::{
     collections::BTreeMap,
@@ -188,7 +189,10 @@ impl Host {
     /// Reports these replicas to the catalog as lost, so that they are replaced. Returns `false` if a report failed.
     async fn report_lost(&self, lost: &[ReplicaId]) -> bool {
         for replica in lost {
-            tracing::error!(%replica, "the replica's Raft log is missing; reporting the replica as lost so that it is replaced");
+            tracing::error!(
+                %replica,
+                "the replica's Raft log is missing; reporting the replica as lost so that it is replaced"
+            );
             let deadline = crate::partition_client::Deadline(self.deps.environment.clock.elapsed() + BOOTSTRAP_TIMEOUT);
             if let Err(error) = self.client.change(Change::ReplicaLost { replica: *replica }, deadline).await {
                 tracing::warn!(%replica, %error, "could not report the lost replica to the catalog; will retry");

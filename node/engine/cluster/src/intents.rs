@@ -5,12 +5,12 @@ use crate::{
     partition_client::{Consistency, Deadline},
     router::Router,
 };
-use stator_item::{TableId, Token};
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Command, Refusal, Reply,
     transactions::{Decision, IntentRead, ShowDecision},
 };
+use stator_item::{TableId, Token};
+use stator_mutants::Mutant;
 use std::sync::Arc;
 
 impl Router {

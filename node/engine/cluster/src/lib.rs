@@ -1,7 +1,7 @@
 //! One node's view of the cluster: its copy of the catalog, command routing, membership, and the local replicas.
 //!
 //! This crate does not handle HTTP, DynamoDB JSON, expressions or sockets. Background work on table contents is in
-//! `node/consumers` and `node/controllers`.
+//! `stator_jobs` and the services.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

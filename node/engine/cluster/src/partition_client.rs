@@ -3,9 +3,9 @@
 
 use futures::future::join_all;
 use stator_catalog::{Catalog, TableDescription, TokenRange};
+use stator_commands::{Ask, Command, Refusal, Reply};
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, TableId, Timestamp, Token};
-use stator_partition::{Ask, Command, Refusal, Reply};
 use std::{sync::Arc, time::Duration};
 
 pub use stator_replica::Consistency;

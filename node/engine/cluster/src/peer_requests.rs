@@ -6,10 +6,10 @@ use crate::{
     node::Node,
     reporting::report,
 };
+use stator_capacity::insights::Contributor;
 use stator_catalog::Member;
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId, TableId};
-use stator_partition::insights::Contributor;
 use stator_replica::ConsumedHalfUnits;
 use std::{
     collections::{BTreeMap, BTreeSet},

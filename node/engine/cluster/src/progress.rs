@@ -1,6 +1,6 @@
 //! Tracks unfinished background work, and detects work that has stalled (`docs/configuration.md`, "Stalled work").
 //!
-//! The monitor in `stator_assembly` lists the work for which this node is responsible, each item with a position. An item
+//! The monitor in `stator_jobs` lists the work for which this node is responsible, each item with a position. An item
 //! is stalled when its position has not changed for [`WorkKind::stall_limit`]. That time is measured on the node's
 //! monotonic clock, from when this node first saw the item.
 

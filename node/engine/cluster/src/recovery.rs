@@ -36,10 +36,12 @@ pub enum RecoveryError {
     #[error("no responding node has a replica of the catalog: start all surviving nodes")]
     NoCatalog,
     #[error(
-        "every Raft group has a majority, so there is nothing to recover: use `stator nodes remove` to remove a lost node"
+        "every Raft group has a majority, so there is nothing to recover: use `stator nodes remove` to remove a lost \
+         node"
     )]
     NotNeeded,
-    #[error("there is no answer from {}: list exactly the nodes that are lost, and start all other nodes", format_nodes(.0))]
+    #[error("there is no answer from {}: list exactly the nodes that are lost, and start all other \
+        nodes", format_nodes(.0))]
     LostNodesMismatch(BTreeSet<NodeId>),
     #[error("node {0} runs an older release: start this release on all surviving nodes")]
     OldRelease(NodeId),

@@ -55,11 +55,12 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
         Message::LedPartitions => Answer::LedPartitions(led_partitions(client, host)),
-        Message::GrantCapacity { table_id, pool, wanted } => {
+        Message::GrantCapacity { table_id, pool, shortfall } => {
             let catalog = client.copy.catalog();
             let now = host.deps.environment.clock.elapsed();
-            let grant =
-                |table| host.deps.meters.grant_capacity(table, CapacityRequest { rows: table_id, pool, wanted }, now);
+            let grant = |table| {
+                host.deps.meters.grant_capacity(table, CapacityRequest { rows: table_id, pool, shortfall }, now)
+            };
             Answer::CapacityGranted(catalog.owning_table(table_id).map(|table| grant(table)).unwrap_or_default())
         }
         Message::Consumed => Answer::Consumed(host.deps.meters.consumed()),

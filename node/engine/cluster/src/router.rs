@@ -16,14 +16,15 @@ use stator_catalog::{
     CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, TokenRange,
     global_table::served_table,
 };
+use stator_commands::{
+    Ask, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestStartTs, admission::ADMISSION_FORMAT,
+    transactions::Verdict,
+};
 use stator_consensus::Leadership;
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
-use stator_partition::{
-    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestStartTs, admission::ADMISSION_FORMAT,
-    transactions::Verdict,
-};
+use stator_partition::Attempt;
 use stator_replica::Request;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

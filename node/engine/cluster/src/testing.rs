@@ -6,11 +6,12 @@
 mod machine;
 mod network;
 
-pub(crate) use machine::{Machine, TestClock};
-pub(crate) use network::{Call, Delivery, Payload, TestNetwork};
+pub(crate) use machine::Machine;
+pub(crate) use network::{Call, Delivery, Payload, ScriptedLinks};
 pub(crate) use stator_catalog::{Catalog, Change, Outcome};
 pub(crate) use stator_environment::{Clock, RaftLog, Rows};
 pub(crate) use stator_item::{NodeId, PartitionId, TableId};
+pub(crate) use stator_testkit::TestClock;
 pub(crate) use std::{sync::Arc, time::Duration};
 pub(crate) use tokio::time::{Instant, sleep};
 
@@ -23,13 +24,13 @@ use stator_catalog::{
     AcceleratorChange, BillingSpec, CapacityUpdate, GlobalIndexSpec, IndexProjection, MembershipPlan,
     MembershipProposal, NodeInfo, Role, TableDescription, TableSpec,
 };
-use stator_item::{Key, KeyPart};
-use stator_partition::{
+use stator_commands::{
     Command, Refusal, Reply,
     items::{Get, UpdateItem},
 };
+use stator_item::{Key, KeyPart};
+use stator_testkit::{TestNetwork, simulate};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::runtime::{Builder, RngSeed};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// A timeout that is long enough for any operation that is expected to succeed.
@@ -39,7 +40,7 @@ pub(crate) const CATALOG: PartitionId = PartitionId::CATALOG;
 
 /// The machines and the network of a test cluster. Changed settings apply to nodes that start afterwards.
 pub(crate) struct TestCluster {
-    pub network: Arc<TestNetwork>,
+    pub network: Arc<TestNetwork<ScriptedLinks>>,
     pub machines: BTreeMap<u64, Machine>,
     pub settings: Settings,
     pub replica_settings: stator_replica::Settings,
@@ -47,11 +48,9 @@ pub(crate) struct TestCluster {
 }
 
 pub(crate) fn run_test(test: impl AsyncFnOnce(&mut TestCluster)) {
-    let runtime =
-        Builder::new_current_thread().enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(b"")).build();
-    runtime.unwrap().block_on(async {
+    simulate(0, async {
         let mut cluster = TestCluster {
-            network: TestNetwork::new(),
+            network: TestNetwork::new(ScriptedLinks::new()),
             machines: BTreeMap::new(),
             settings: Settings::default(),
             replica_settings: Default::default(),
@@ -71,10 +70,10 @@ pub(crate) fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+pub(crate) async fn wait_until(description: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + LONG_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for condition: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for condition: {description}");
         sleep(ms(10)).await;
     }
 }
@@ -176,7 +175,7 @@ impl TestCluster {
             if id != 1 {
                 self.admit(&[id]).await;
             }
-            self.machines.insert(id, Machine::new(self.network.clock.twin(), id == 1));
+            self.machines.insert(id, Machine::new(self.network.clock.fork(), id == 1));
             self.start(id).await.expect("a new node should start");
         }
     }

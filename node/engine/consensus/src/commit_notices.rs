@@ -64,7 +64,7 @@ impl<S: Stream<Item: Append> + Unpin> Coalescer<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_environment::{Clock, SystemRandom, TokioTasks};
+    use stator_testkit::{TestClock, environment};
     use tokio::{sync::mpsc, time::Instant};
 
     const MS: Duration = Duration::from_millis(1);
@@ -78,18 +78,6 @@ mod tests {
     impl Append for TestRequest {
         fn has_entries(&self) -> bool {
             *self == TestRequest::Entry
-        }
-    }
-
-    struct PausedClock(Instant);
-
-    impl Clock for PausedClock {
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        fn elapsed(&self) -> Duration {
-            self.0.elapsed()
         }
     }
 
@@ -107,8 +95,7 @@ mod tests {
                 sender.send(request).await.expect("the receiver should be alive");
             }
         });
-        let clock = Arc::new(PausedClock(start));
-        let environment = Environment { clock, random: Arc::new(SystemRandom), tasks: Arc::new(TokioTasks) };
+        let environment = environment(TestClock::starting_at(0, Duration::ZERO));
         let output = Box::pin(coalesce(requests, Arc::new(environment)));
         let collected = output.map(|request| (start.elapsed().as_millis() as u64, request)).collect().await;
         source.await.expect("the sender task should finish");

@@ -31,8 +31,8 @@ pub(crate) fn encode<T: Record>(value: &T) -> Bytes {
     stator_format::encode(value, 0).into()
 }
 
-pub(crate) fn damaged(what: &'static str) -> FormatError {
-    FormatError::Damaged { what, reason: "the bytes are not a valid encoding".to_owned() }
+pub(crate) fn damaged(record_name: &'static str) -> FormatError {
+    FormatError::Damaged { record_name, reason: "the bytes are not a valid encoding".to_owned() }
 }
 
 /// A Raft vote in the form that is stored and sent.
@@ -107,7 +107,7 @@ pub(crate) fn entry_term(bytes: &[u8]) -> Result<u64, FormatError> {
             Ok(u64::from_le_bytes([*t0, *t1, *t2, *t3, *t4, *t5, *t6, *t7]))
         }
         [version, ..] if *version > VERSION => {
-            Err(FormatError::UnknownVersion { what: "log entry", version: *version })
+            Err(FormatError::UnknownVersion { record_name: "log entry", version: *version })
         }
         _ => Err(damaged("log entry")),
     }

@@ -15,6 +15,7 @@ mod confirmation;
 mod digest;
 mod encoding;
 mod error;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod group;
 mod groups;

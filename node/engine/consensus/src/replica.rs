@@ -85,17 +85,11 @@ pub(crate) struct Replica {
     pub(crate) incoming: tokio::sync::Mutex<Option<IncomingSnapshot>>,
     pub(crate) outgoing: OutgoingSnapshots,
     pub(crate) catch_up: Mutex<CatchUp>,
-    /// End of the no-vote period: the replica does not vote before this time on the node's monotonic clock.
-    votes_from: Mutex<Duration>,
-    /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
-    /// because a vote for the target may still be in flight and such votes ignore the no-vote period.
-    transfer_term: AtomicU64,
+    leases: Leases,
     /// Held during a voter change, and from checking the target of a leadership transfer until the transfer starts.
     /// Otherwise a leader could transfer to a replica that was just removed as voter. If the leader were the only voter
     /// left, it would wait for that replica forever.
     pub(crate) voter_change_lock: tokio::sync::Mutex<()>,
-    /// When the last cache lease granted by this replica expires, in milliseconds on the node's monotonic clock.
-    cache_lease_until_ms: AtomicU64,
     pub(crate) quiescence: Quiescence,
     pub(crate) check_quorum: CheckQuorum,
     pub(crate) confirmation: Confirmation,
@@ -103,6 +97,17 @@ pub(crate) struct Replica {
     /// Requests a purge of all applied entries, because openraft sends a follower a snapshot only after that.
     pub(crate) purge_all: AtomicBool,
     failed: Mutex<Option<Failure>>,
+}
+
+/// The state that keeps leader leases and cache leases safe.
+struct Leases {
+    /// End of the no-vote period: the replica does not vote before this time on the node's monotonic clock.
+    votes_from: Mutex<Duration>,
+    /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
+    /// because a vote for the target may still be in flight and such votes ignore the no-vote period.
+    transfer_term: AtomicU64,
+    /// When the last cache lease granted by this replica expires, in milliseconds on the node's monotonic clock.
+    cache_lease_until_ms: AtomicU64,
 }
 
 impl Replica {
@@ -125,10 +130,12 @@ impl Replica {
             incoming: tokio::sync::Mutex::new(None),
             outgoing: OutgoingSnapshots::default(),
             catch_up: Mutex::default(),
-            votes_from: Mutex::new(now),
-            transfer_term: AtomicU64::new(0),
+            leases: Leases {
+                votes_from: Mutex::new(now),
+                transfer_term: AtomicU64::new(0),
+                cache_lease_until_ms: AtomicU64::new(0),
+            },
             voter_change_lock: tokio::sync::Mutex::new(()),
-            cache_lease_until_ms: AtomicU64::new(0),
             quiescence: Quiescence::new(now),
             check_quorum: CheckQuorum::default(),
             confirmation: Confirmation::default(),
@@ -195,11 +202,11 @@ impl Replica {
     /// Returns how much longer this replica refuses to vote. The delay protects leader leases that the replica
     /// acknowledged before its restart.
     pub(crate) fn no_vote_left(&self) -> Duration {
-        self.votes_from.lock().saturating_sub(self.node.now())
+        self.leases.votes_from.lock().saturating_sub(self.node.now())
     }
 
     pub(crate) fn start_no_vote_period(&self) {
-        *self.votes_from.lock() = self.node.now() + self.node.settings.no_vote();
+        *self.leases.votes_from.lock() = self.node.now() + self.node.settings.no_vote();
     }
 
     /// Returns the index of the last applied entry, or 0 if there is no usable state.
@@ -415,24 +422,24 @@ impl Replica {
     }
 
     pub(crate) fn record_transfer(&self, term: u64) {
-        self.transfer_term.fetch_max(term, Ordering::SeqCst);
+        self.leases.transfer_term.fetch_max(term, Ordering::SeqCst);
     }
 
     /// Records a cache lease that lasts for `time`. Must be called before the leader lease is checked.
     pub(crate) fn record_cache_lease(&self, time: Duration) {
         let until = self.node.now() + CLOCK_RATIO * time;
-        self.cache_lease_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
+        self.leases.cache_lease_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
     }
 
     /// Returns the time until all cache leases granted by this replica have expired.
     pub(crate) fn cache_lease_remaining(&self) -> Duration {
-        Duration::from_millis(self.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.node.now())
+        Duration::from_millis(self.leases.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.node.now())
     }
 
     /// Returns whether this replica started a leadership transfer in `term`. If so, openraft sends no more heartbeats
     /// in that term, even if the transfer fails.
     pub(crate) fn is_transferring(&self, term: u64) -> bool {
-        self.transfer_term.load(Ordering::SeqCst) == term
+        self.leases.transfer_term.load(Ordering::SeqCst) == term
     }
 }
 

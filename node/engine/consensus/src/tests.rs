@@ -2,13 +2,13 @@
 //! response, including those that a group of real replicas sends only once in a thousand runs. Tests of whole groups
 //! are in `tests/groups`, whose harness, log and state machine are reused here.
 
+#[allow(dead_code, reason = "most of this harness is used only by the tests of whole groups")]
+#[path = "../tests/groups/harness.rs"]
+mod harness;
 #[path = "../tests/groups/log.rs"]
 mod log;
 #[path = "../tests/groups/state.rs"]
 mod state;
-#[allow(dead_code, reason = "most of this harness is used only by the tests of whole groups")]
-#[path = "../tests/groups/world.rs"]
-mod world;
 
 mod components;
 mod fixture;
@@ -30,10 +30,10 @@ use crate::{
 };
 use bytes::Bytes;
 use fixture::{ALL, APPENDS, Fixture, Kind, LAST, LEADER, Reaction, respond};
+use harness::{DEADLINE, TestCluster, members, node, payload, replica, settings, wait};
 use openraft::EntryPayload;
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::Instant;
-use world::{DEADLINE, TestCluster, members, node, payload, replica, settings, wait};
 
 /// The no-vote period and the lease duration of the default settings, in milliseconds.
 const NO_VOTE_MS: u64 = 1_250;
@@ -42,7 +42,7 @@ const LEASE_MS: u64 = 600;
 const ELECTION_MS: u64 = 3_500;
 
 fn run<T>(test: impl Future<Output = T>) -> T {
-    world::simulate(1, async {
+    harness::simulate(1, async {
         tokio::time::timeout(Duration::from_secs(600), test)
             .await
             .expect("the test should finish within 600 simulated seconds")

@@ -4,7 +4,8 @@
 use crate::shared::Shared;
 use parking_lot::Mutex;
 use stator_catalog::SystemTable;
-use stator_partition::{Command, Refusal, effects::Effects, transactions::TransactionId};
+use stator_commands::{Command, Refusal, transactions::TransactionId};
+use stator_partition::effects::Effects;
 use std::sync::Arc;
 
 /// A command's pending writes (effects) up to this size do not count against the memory budget, so ordinary writes are

@@ -1,7 +1,7 @@
 //! One scan for the TTL-expired items of a partition. Each scan records the expiry time from which the next scan must
 //! start.
 
-use stator_partition::expiry::{DueItems, Window};
+use stator_rows::expiry::{DueItems, Window};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},

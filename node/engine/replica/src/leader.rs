@@ -20,13 +20,11 @@ use crate::{mailbox::QueuedCommand, shared::Shared};
 use batch::Batch;
 use evaluation::{Evaluation, EvaluationOutcome, PendingReply};
 use futures::{StreamExt, stream::FuturesUnordered};
+use stator_commands::{AdvanceLowWaterMark, Command, CommandId, EntryNumber, Refusal, transactions::ForgetRequests};
 use stator_consensus::{Activity, Group, Leadership, ProposeError};
 use stator_environment::{AgeClock, BoxFuture, Family, MaxReadTier};
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
-use stator_partition::{
-    AdvanceLowWaterMark, Command, CommandId, Refusal, effects::EntryNumber, transactions::ForgetRequests,
-};
 use std::{
     sync::{
         Arc,
@@ -262,7 +260,7 @@ impl Leader {
             return false;
         }
         match &self.evaluation {
-            Some(evaluation) => evaluation.has_room(&self.shared.settings) && self.batch.has_room(),
+            Some(evaluation) => evaluation.has_capacity(&self.shared.settings) && self.batch.has_capacity(),
             None => !self.leadership.borrow().leads,
         }
     }
@@ -314,7 +312,7 @@ impl Leader {
         self.shared.metrics.commands_prefetched.inc();
         let shared = self.shared.clone();
         self.reading_ahead.push(Box::pin(async move {
-            let keys = queued.request.command.rows_needed(&shared.state.read());
+            let keys = shared.state.read().rows_needed(&queued.request.command);
             let rows = shared.rows.clone();
             // Ignore read errors here. Evaluation will hit the same error and handle it.
             let read = move || keys.iter().for_each(|key| drop(rows.get(Family::Items, key)));

@@ -1,8 +1,8 @@
 //! Entries of the mailbox, the bounded FIFO queue of commands for the leader task.
 
 use crate::request::Request;
+use stator_commands::{Refusal, Reply};
 use stator_environment::MaxReadTier;
-use stator_partition::{Refusal, Reply};
 use tokio::sync::oneshot;
 
 /// A command, and the channel for its reply.

@@ -17,15 +17,18 @@ use crate::{
 };
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{TableDescription, TokenRange};
-use stator_item::{PartitionId, TableId};
-use stator_partition::{
-    Command, Refusal, Reply, Throttle, Throttled,
-    capacity::{CapacityKind, Cost, Units},
-    evaluate::Attempt,
-    throttle::{CapacityGrant, Pool},
+use stator_capacity::{
+    Cost,
+    throttle::{CapacityGrant, Pool, Throttle},
+};
+use stator_catalog::{CapacityKind, TableDescription, TokenRange};
+use stator_commands::{
+    Command, Refusal, Reply,
+    capacity::{Throttled, Units},
     transactions::TransactionId,
 };
+use stator_item::{PartitionId, TableId};
+use stator_partition::evaluate::Attempt;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -51,7 +54,7 @@ pub enum Throttling {
 pub struct CapacityRequest {
     pub rows: TableId,
     pub pool: Pool,
-    pub wanted: CapacityGrant,
+    pub shortfall: CapacityGrant,
 }
 
 /// The capacity of a table or index that clients have consumed on one node since it started, in half capacity units.
@@ -139,7 +142,7 @@ impl Meters {
         let meters: Vec<_> = self.meters.read().iter().map(|(rows, meter)| (*rows, meter.clone())).collect();
         let of = |(rows, meter): (TableId, Arc<Meter>)| {
             let demand = meter.throttle.lock().take_shortfalls();
-            demand.into_iter().map(move |(pool, wanted)| CapacityRequest { rows, pool, wanted })
+            demand.into_iter().map(move |(pool, shortfall)| CapacityRequest { rows, pool, shortfall })
         };
         meters.into_iter().flat_map(of).take(at_most).collect()
     }
@@ -148,7 +151,7 @@ impl Meters {
     /// response is lost.
     pub fn grant_capacity(&self, table: &TableDescription, request: CapacityRequest, now: Duration) -> CapacityGrant {
         let Some(meter) = self.meters.read().get(&request.rows).cloned() else { return CapacityGrant::default() };
-        meter.throttle.lock().grant(table, request.pool, request.wanted, now)
+        meter.throttle.lock().grant(table, request.pool, request.shortfall, now)
     }
 
     /// Records that a partition of a global index has no capacity left for the duration `full_for`. Until then, this

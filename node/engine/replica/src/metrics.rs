@@ -6,8 +6,8 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::Registry,
 };
+use stator_commands::capacity::Throttled;
 use stator_environment::Register;
-use stator_partition::Throttled;
 use std::collections::BTreeSet;
 
 /// Labels that identify the exceeded capacity. Only tables and indexes with throttled requests get a time series.
@@ -123,7 +123,8 @@ impl Metrics {
 mod tests {
     use super::*;
     use prometheus_client::encoding::text::encode;
-    use stator_partition::{capacity::CapacityKind, throttle::Limit};
+    use stator_catalog::CapacityKind;
+    use stator_commands::capacity::Limit;
 
     fn throttled(table: &str) -> Throttled {
         Throttled {

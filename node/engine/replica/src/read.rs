@@ -6,10 +6,12 @@ use crate::{
     rows::{LiveRows, ViewedRows, is_not_in_memory},
     shared::Shared,
 };
+use stator_commands::{Command, Refusal, Reply};
 use stator_consensus::{ConsensusError, Group, Leadership};
 use stator_environment::MaxReadTier;
 use stator_mutants::Mutant;
-use stator_partition::{Command, PartitionState, ReadState, Refusal, Reply, command::Answer, rows::ReadError};
+use stator_partition::{PartitionState, ReadState, command::Answer};
+use stator_rows::ReadError;
 use std::{sync::Arc, time::Duration};
 
 /// Reads the applied rows as of one point in time during this call. Rows that are not in memory are read on a blocking
@@ -35,8 +37,8 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
 
 fn read_within(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> Answer {
     let live = match &*request.command {
-        Command::Get(get) => read_live(shared, request, |state, rows| Some(get.read_live(state, rows)), read_tier)?,
-        Command::Load(load) => read_live(shared, request, |state, rows| load.read_live(state, rows), read_tier)?,
+        Command::Get(get) => read_live(shared, request, |state, rows| Some(state.get_live(get, rows)), read_tier)?,
+        Command::Load(load) => read_live(shared, request, |state, rows| state.load_live(load, rows), read_tier)?,
         _ => None,
     };
     live.map_or_else(|| read_viewed(shared, request, read_tier), Ok)
@@ -78,7 +80,7 @@ fn read_viewed(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> An
     // a snapshot.
     match shared.unusable() {
         Some(reason) => Ok(unavailable(reason)),
-        None => request.command.read(&state, &rows),
+        None => state.read(&request.command, &rows),
     }
 }
 

@@ -22,14 +22,12 @@ use crate::{
 };
 use parking_lot::Mutex;
 use stator_catalog::{PartitionDescription, TokenRange};
+use stator_commands::{Ask, Command, CommandId, EntryNumber, Refusal, Reply, transactions::ItemLocation};
 use stator_consensus::{CLOCK_RATIO, ConsensusError, Digest, Group, Groups, Leadership, StateMachine};
 use stator_environment::{DiskError, Environment, MaxReadTier, Rows};
 use stator_item::{PartitionId, ReplicaId, TableId, Timestamp};
-use stator_partition::{
-    Ask, Attempt, Command, CommandId, EntryNumber, PartitionState, Refusal, Reply,
-    expiry::{self, Window},
-    transactions::ItemLocation,
-};
+use stator_partition::{Attempt, PartitionState};
+use stator_rows::expiry::{self, Window};
 use std::{
     sync::{
         Arc,

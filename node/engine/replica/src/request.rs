@@ -1,7 +1,8 @@
 //! A command, and the conditions under which a replica may execute it.
 
+use stator_commands::{Command, CommandId};
 use stator_item::Timestamp;
-use stator_partition::{Command, CommandId, evaluate::Attempt};
+use stator_partition::evaluate::Attempt;
 use std::{sync::Arc, time::Duration};
 
 /// The consistency that a read requires.

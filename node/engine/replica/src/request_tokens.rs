@@ -5,11 +5,8 @@
 //! passed on the wall clock, and this replica has also held it for ten minutes on the monotonic clock.
 
 use parking_lot::Mutex;
-use stator_partition::{
-    Entry,
-    parts::PartChange,
-    transactions::{REQUEST_AGE_MS_MAX, TransactionChange},
-};
+use stator_commands::transactions::REQUEST_AGE_MS_MAX;
+use stator_partition::{Entry, parts::PartChange, transactions::TransactionChange};
 use std::{
     collections::VecDeque,
     sync::{

@@ -3,10 +3,8 @@
 use bytes::Bytes;
 use stator_environment::{DiskError, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch, disk};
 use stator_item::{Bounds, PartitionId, ReplicaId};
-use stator_partition::{
-    keys,
-    rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, RowChange, RowWrites, Visit},
-};
+use stator_partition::keys;
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, RowChange, RowWrites, Visit};
 use std::sync::Arc;
 
 /// Reads applied rows one at a time without a snapshot, so each read sees the latest value.

@@ -12,15 +12,12 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use stator_catalog::{PartitionDescription, SystemTable, TableDescription};
 use stator_changelog::SequenceNumber;
+use stator_commands::EntryNumber;
 use stator_consensus::{Applied, LogPosition};
 use stator_environment::{DiskError, Environment, Family, KeyRange, Rows};
 use stator_item::{PartitionId, RegionId, ReplicaId, TableId};
-use stator_partition::{
-    Attempt, PartitionState,
-    effects::EntryNumber,
-    keys,
-    rows::{ReadError, every_items_bounds},
-};
+use stator_partition::{Attempt, PartitionState, keys};
+use stator_rows::{ReadError, items::every_items_bounds};
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -80,8 +77,23 @@ pub(crate) struct Shared {
     pub waiting_reads: AtomicUsize,
     /// The caches that receive invalidations while this replica leads.
     pub watchers: Watchers,
+    apply_results: ApplyResults,
+    health: Health,
+    pub request_tokens: RequestTokens,
+    pub effects_memory: Arc<EffectsMemory>,
+}
+
+/// The results of applying entries that are not part of the partition's state.
+#[derive(Default)]
+struct ApplyResults {
+    /// The encoded Raft membership as of the last applied entry.
     membership: Mutex<Bytes>,
+    /// Notices of applied entries that the leader task has not taken yet.
     notices: Mutex<Vec<AppliedNotice>>,
+}
+
+/// The conditions under which the replica serves no requests.
+struct Health {
     /// Set to the reason when rows can no longer be read, which stops the node.
     failure: Arc<watch::Sender<Option<String>>>,
     /// Set while a snapshot is being installed or is only partly installed. The replica then serves no requests.
@@ -90,8 +102,6 @@ pub(crate) struct Shared {
     broken: AtomicBool,
     /// Set before the rows may be deleted. Readers check this flag after reading.
     closed: AtomicBool,
-    pub request_tokens: RequestTokens,
-    pub effects_memory: Arc<EffectsMemory>,
 }
 
 impl Shared {
@@ -119,12 +129,13 @@ impl Shared {
             no_expiry_before_s: Arc::default(),
             waiting_reads: AtomicUsize::new(0),
             watchers: Watchers::default(),
-            membership: Mutex::new(Bytes::new()),
-            notices: Mutex::new(Vec::new()),
-            failure: deps.failure.clone(),
-            installing: AtomicBool::new(false),
-            broken: AtomicBool::new(false),
-            closed: AtomicBool::new(false),
+            apply_results: ApplyResults::default(),
+            health: Health {
+                failure: deps.failure.clone(),
+                installing: AtomicBool::new(false),
+                broken: AtomicBool::new(false),
+                closed: AtomicBool::new(false),
+            },
             request_tokens: RequestTokens::new(deps.request_tokens.clone()),
             effects_memory: deps.effects_memory.clone(),
         };
@@ -159,7 +170,7 @@ impl Shared {
         self.request_tokens.set(state.requests_count());
         self.request_tokens.hold_all(self.environment.clock.elapsed());
         self.set_applied(applied);
-        self.installing.store(false, Ordering::Release);
+        self.health.installing.store(false, Ordering::Release);
         Ok(())
     }
 
@@ -168,11 +179,11 @@ impl Shared {
         if self.is_installing() {
             return Applied::default();
         }
-        Applied { position: self.progress.borrow().position, membership: self.membership.lock().clone() }
+        Applied { position: self.progress.borrow().position, membership: self.apply_results.membership.lock().clone() }
     }
 
     pub fn set_applied(&self, applied: Applied) {
-        *self.membership.lock() = applied.membership;
+        *self.apply_results.membership.lock() = applied.membership;
         let term = applied.position.map_or(0, |position| position.term);
         self.progress.send_replace(Progress { position: applied.position, term });
     }
@@ -213,34 +224,40 @@ impl Shared {
     }
 
     pub fn is_installing(&self) -> bool {
-        self.installing.load(Ordering::Acquire)
+        self.health.installing.load(Ordering::Acquire)
     }
 
     pub fn set_installing(&self) {
-        self.installing.store(true, Ordering::Release);
+        self.health.installing.store(true, Ordering::Release);
     }
 
     /// Handles a disk read error: the replica stops serving requests, and the node shuts down.
     pub fn fail(&self, error: &dyn std::error::Error) {
-        if !self.broken.swap(true, Ordering::AcqRel) {
-            tracing::error!(partition = %self.partition, %error, "the partition's rows cannot be read; the node must stop");
+        if !self.health.broken.swap(true, Ordering::AcqRel) {
+            tracing::error!(
+                partition = %self.partition,
+                %error,
+                "the partition's rows cannot be read; the node must stop"
+            );
         }
-        self.failure.send_replace(Some(format!("the rows of partition {} cannot be read: {error}", self.partition)));
+        self.health
+            .failure
+            .send_replace(Some(format!("the rows of partition {} cannot be read: {error}", self.partition)));
     }
 
     pub fn set_broken(&self) {
-        self.broken.store(true, Ordering::Release);
+        self.health.broken.store(true, Ordering::Release);
     }
 
     pub fn set_closed(&self) {
-        self.closed.store(!stator_mutants::is(stator_mutants::Mutant::ReadDroppedRows), Ordering::SeqCst);
+        self.health.closed.store(!stator_mutants::is(stator_mutants::Mutant::ReadDroppedRows), Ordering::SeqCst);
     }
 
     /// Returns the reason why the replica's state cannot be used now, or `None` if it is usable.
     pub fn unusable(&self) -> Option<&'static str> {
-        if self.broken.load(Ordering::Acquire) {
+        if self.health.broken.load(Ordering::Acquire) {
             Some("the replica's disk has failed")
-        } else if self.closed.load(Ordering::SeqCst) {
+        } else if self.health.closed.load(Ordering::SeqCst) {
             Some("the replica is closed")
         } else if self.is_installing() {
             Some("the replica is installing a snapshot")
@@ -251,9 +268,9 @@ impl Shared {
 
     /// Queues notices of applied entries for the leader task. The queue is bounded by the number of entries in flight,
     /// and is empty on a follower.
-    pub fn notify(&self, applied: Vec<AppliedNotice>, wanted: bool) {
-        let mut notices = self.notices.lock();
-        if wanted {
+    pub fn notify(&self, applied: Vec<AppliedNotice>, is_leading: bool) {
+        let mut notices = self.apply_results.notices.lock();
+        if is_leading {
             notices.extend(applied);
         } else {
             notices.clear();
@@ -261,7 +278,7 @@ impl Shared {
     }
 
     pub fn take_notices(&self) -> Vec<AppliedNotice> {
-        std::mem::take(&mut *self.notices.lock())
+        std::mem::take(&mut *self.apply_results.notices.lock())
     }
 
     /// Returns the key ranges that make up a snapshot.

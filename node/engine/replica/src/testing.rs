@@ -13,15 +13,15 @@ use stator_catalog::{
     StreamDescription, StreamLabel, StreamStatus, StreamView, TableClass, TableDescription, TableStatus, Throughput,
     TimeToLive, TimeToLiveStatus, TokenRange,
 };
-use stator_expression::{Condition, Path, Test};
-use stator_item::{
-    IndexNumber, Item, Key, KeyPart, KeyType, Number, PartitionId, RegionId, TableId, Value, key::row_key, row,
-};
-use stator_partition::{
+use stator_commands::{
     Refusal, Reply,
     items::{Get, Put, WriteOptions},
     regions::Replicate,
     transactions::{ItemLocation, Prepare, RequestToken, TransactOne, TransactionId, TransactionWrite},
+};
+use stator_expression::{Condition, Path, Test};
+use stator_item::{
+    IndexNumber, Item, Key, KeyPart, KeyType, Number, PartitionId, RegionId, TableId, Value, key::row_key, row,
 };
 use std::{collections::BTreeMap, time::Duration};
 pub(crate) use tokio::time::sleep;

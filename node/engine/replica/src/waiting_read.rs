@@ -4,8 +4,8 @@
 //! from a strong read made after the record was applied.
 
 use crate::{read, request::Request, shared::Shared};
+use stator_commands::{Refusal, Reply};
 use stator_consensus::{Group, Leadership};
-use stator_partition::{Refusal, Reply};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,

@@ -7,10 +7,11 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use stator_commands::EntryNumber;
 use stator_environment::Environment;
 use stator_item::PartitionId;
 use stator_mutants::Mutant;
-use stator_partition::{Effects, EntryNumber, effects::StateChange};
+use stator_partition::{Effects, effects::StateChange};
 use std::{
     collections::VecDeque,
     sync::{

@@ -24,7 +24,8 @@ pub enum DirectoryError {
     )]
     InUse { path: String, by: String },
     #[error(
-        "{path} has data format {found}, but this program only supports up to {FORMAT_VERSION}: start the newer stator that wrote it"
+        "{path} has data format {found}, but this program only supports up to {FORMAT_VERSION}: start the newer \
+         stator that wrote it"
     )]
     Newer { path: String, found: u32 },
     #[error("{path} is not empty and is not a stator data directory: specify an empty or new directory with --data")]
@@ -223,6 +224,19 @@ fn classify(path: &Path, action: &'static str, error: &io::Error) -> DirectoryEr
 
 fn show(path: &Path) -> String {
     path.display().to_string()
+}
+
+/// Atomically replaces a file, making it readable only by its owner. The contents are durable when this returns.
+pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    match path.parent() {
+        Some(directory) => File::open(directory)?.sync_all(),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

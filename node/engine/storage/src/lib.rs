@@ -12,9 +12,11 @@ mod raft_log;
 mod rows;
 mod settings;
 
-pub use directory::{DataDirectory, DirectoryError};
+pub use directory::{DataDirectory, DirectoryError, replace_file};
 pub use metrics::LogMetrics;
-pub use raft_log::{FailureHook, FileLog, fuzz};
+#[cfg(feature = "fuzz")]
+pub use raft_log::fuzz;
+pub use raft_log::{FailureHook, FileLog};
 #[cfg(feature = "rocksdb")]
 pub use rows::{RocksRows, RowsMemory};
 pub use settings::{Durability, Settings};

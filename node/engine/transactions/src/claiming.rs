@@ -12,11 +12,11 @@ use crate::{
 };
 use stator_catalog::SystemTable;
 use stator_cluster::{ChangeError, Consistency, Deadline, known_system_table, system_table};
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Refusal,
     transactions::{CancellationReason, ClaimedTables, LocatedWrite, RequestToken},
 };
+use stator_mutants::Mutant;
 
 impl Coordinator {
     /// Claims the request's token, if it has one. Returns whether the token was already claimed, as it is for a retry.
@@ -76,7 +76,10 @@ impl Coordinator {
         let put = request.reset_claim(tables, self.environment.clock.wall_ms());
         let location = (table, put.key.token());
         if let Err(refusal) = self.partition_client.ask(location, put, Consistency::Strong, deadline).await {
-            tracing::debug!(%refusal, "could not reset the claim of a request token, which still refers to a deleted table");
+            tracing::debug!(
+                %refusal,
+                "could not reset the claim of a request token, which still refers to a deleted table"
+            );
         }
     }
 }

@@ -14,19 +14,19 @@ use crate::{
 use futures::future::{join, join_all};
 use replies::{all_prepared, check_prepared, classify_refusal, unexpected};
 use stator_cluster::{Consistency, Deadline, PartitionClient, Tables};
-use stator_environment::Environment;
-use stator_item::Timestamp;
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Command, Refusal, Reply,
+    capacity::Throttled,
     items::WriteReply,
-    throttle::Throttled,
     transactions::{
         CancellationReason, CancellationReasons, ClaimedTables, CommitRecord, Decide, Decision, DuplicateRequest,
         ItemLocation, LocatedWrite, Prepare, PreparedParticipants, RequestToken, TransactOne, TransactionId,
         TransactionWrite, Verdict,
     },
 };
+use stator_environment::Environment;
+use stator_item::Timestamp;
+use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 

@@ -3,12 +3,12 @@
 use crate::parts::parts;
 use futures::future::join_all;
 use stator_cluster::{Deadline, PartitionClient};
-use stator_environment::Environment;
-use stator_item::Timestamp;
-use stator_partition::{
+use stator_commands::{
     Ask, Command, Refusal,
     transactions::{Finish, FinishResult, Forget, ItemLocation, TransactionId},
 };
+use stator_environment::Environment;
+use stator_item::Timestamp;
 use std::time::Duration;
 
 /// Delay between two attempts to send a command to an overloaded partition.
@@ -87,6 +87,9 @@ pub(crate) async fn forget(
 ) {
     let Some(start_ts) = transactions.iter().map(|transaction| transaction.start_ts).max() else { return };
     if let Err(refusal) = ask(client, environment, (home, start_ts), Forget { transactions }, deadline).await {
-        tracing::debug!(%refusal, "could not drop the commit records of finished transactions; the partition's leader will do it later");
+        tracing::debug!(
+            %refusal,
+            "could not drop the commit records of finished transactions; the partition's leader will do it later"
+        );
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
-use stator_partition::transactions::{FORGET_AT_ONCE_MAX, ItemLocation, TransactionId};
+use stator_commands::transactions::{FORGET_AT_ONCE_MAX, ItemLocation, TransactionId};
 use std::{mem, sync::Arc, time::Duration};
 
 /// How long finished transactions are collected before their commit records are dropped in one batch.
@@ -45,7 +45,11 @@ impl Coordinator {
         let homes = match parts(&*self.partition_client, finished) {
             Ok(homes) => homes,
             Err(refusal) => {
-                tracing::debug!(%refusal, "could not drop the commit records of finished transactions; the partitions' leaders will do it later");
+                tracing::debug!(
+                    %refusal,
+                    "could not drop the commit records of finished transactions; the partitions' leaders will do it \
+                     later"
+                );
                 return;
             }
         };

@@ -2,11 +2,11 @@
 
 use stator_catalog::TokenRange;
 use stator_cluster::PartitionClient;
-use stator_item::{TableId, Token};
-use stator_partition::{
+use stator_commands::{
     Refusal,
     transactions::{ItemLocation, TRANSACTION_BYTES_MAX, TransactionWrite},
 };
+use stator_item::{TableId, Token};
 use std::collections::BTreeMap;
 
 /// Maximum bytes of expressions in a command with several writes. Together with its items (about 16 MiB at worst), such
@@ -91,11 +91,11 @@ pub(crate) fn in_order<T>(parts: Vec<(Vec<usize>, Vec<T>)>) -> Vec<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_item::{Item, Key, KeyPart, row::item_encoding};
-    use stator_partition::{
+    use stator_commands::{
         items::{Delete, Put, UpdateItem, WriteOptions},
         transactions::Check,
     };
+    use stator_item::{Item, Key, KeyPart, row::item_encoding};
 
     #[test]
     fn transaction_writes_are_split_into_commands_by_their_largest_possible_result_size() {

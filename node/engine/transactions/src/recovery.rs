@@ -16,13 +16,14 @@ use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::Catalog;
 use stator_cluster::{Deadline, Node, PartitionClient};
+use stator_commands::{
+    Refusal,
+    transactions::{Decide, Decision, Finish, ItemLocation, TransactionId, Verdict},
+};
 use stator_environment::{InFlight, Register};
 use stator_item::PartitionId;
 use stator_mutants::Mutant;
-use stator_partition::{
-    PartitionState, Refusal,
-    transactions::{Decide, Decision, Finish, ItemLocation, TransactionId, UnfinishedTransaction, Verdict},
-};
+use stator_partition::{PartitionState, transactions::UnfinishedTransaction};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

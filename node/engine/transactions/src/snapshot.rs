@@ -7,13 +7,13 @@ use crate::{
 };
 use futures::future::join_all;
 use stator_cluster::{Consistency, Deadline};
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Ask, Command, Refusal,
     admission::{AdmittedRead, CheckCapacity},
     items::{Get, GetReply},
     transactions::{CancellationReason, LocatedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult},
 };
+use stator_mutants::Mutant;
 
 /// Maximum number of attempts to read a consistent snapshot before the transaction is cancelled.
 const TRIES_MAX: usize = 4;
@@ -60,9 +60,9 @@ impl Coordinator {
                 None => vec![false; first.len()],
             };
             if !changed.contains(&true) {
-                let got: Vec<GetReply> = first.into_iter().map(|got| got.got).collect();
-                let bytes: u64 = got.iter().map(|got| got.read_bytes).sum();
-                return if bytes > TRANSACTION_BYTES_MAX { Err(Refusal::TransactionTooLarge) } else { Ok(got) };
+                let results: Vec<GetReply> = first.into_iter().map(|result| result.reply).collect();
+                let bytes: u64 = results.iter().map(|reply| reply.read_bytes).sum();
+                return if bytes > TRANSACTION_BYTES_MAX { Err(Refusal::TransactionTooLarge) } else { Ok(results) };
             }
         }
         Err(conflicts(&changed))
@@ -116,21 +116,25 @@ impl Coordinator {
                 Consistency::Strong,
                 deadline,
             );
-            let got = TransactGet::parse_outcome(outcome.await)?;
-            reserve(got.iter().flatten().filter_map(|one| one.got.item.as_ref()).map(|item| item.len()).sum())?;
-            Ok::<_, Refusal>(got)
+            let results = TransactGet::parse_outcome(outcome.await)?;
+            reserve(results.iter().flatten().filter_map(|one| one.reply.item.as_ref()).map(|item| item.len()).sum())?;
+            Ok::<_, Refusal>(results)
         });
         let outcomes = join_all(each).await;
         if let Some(cancelled) = throttled(parts, &outcomes) {
             return Err(cancelled);
         }
-        let mut got = Vec::with_capacity(parts.len());
+        let mut results = Vec::with_capacity(parts.len());
         for (part, outcome) in parts.iter().zip(outcomes) {
-            got.push((part.positions.clone(), outcome?));
+            results.push((part.positions.clone(), outcome?));
         }
-        let got = in_order(got);
-        let conflicting: Vec<bool> = got.iter().map(Option::is_none).collect();
-        if conflicting.contains(&true) { Err(conflicts(&conflicting)) } else { Ok(got.into_iter().flatten().collect()) }
+        let results = in_order(results);
+        let conflicting: Vec<bool> = results.iter().map(Option::is_none).collect();
+        if conflicting.contains(&true) {
+            Err(conflicts(&conflicting))
+        } else {
+            Ok(results.into_iter().flatten().collect())
+        }
     }
 }
 

@@ -9,13 +9,13 @@ mod writes;
 use crate::WriteOutcome;
 use partitions::FakePartitions;
 use stator_catalog::CapacityKind;
-use stator_item::Key;
-use stator_partition::{
-    Refusal, Throttled,
+use stator_commands::{
+    Refusal,
+    capacity::{Limit, Throttled},
     items::{Delete, WriteOptions},
-    throttle::Limit,
     transactions::{CancellationReason, LocatedWrite, RequestToken, TransactionWrite},
 };
+use stator_item::Key;
 
 /// Returns one delete per character of `layout`, in the partition of that name. Each item has a distinct token.
 fn deletes(layout: &str) -> Vec<LocatedWrite> {

@@ -6,7 +6,8 @@
 pub enum TransportError {
     /// The cluster id cannot be used in a certificate.
     #[error(
-        "invalid cluster id {0:?}: use 1 to 40 lowercase letters, digits and hyphens, with no hyphen at the start or end"
+        "invalid cluster id {0:?}: use 1 to 40 lowercase letters, digits and hyphens, with no hyphen at the start or \
+         end"
     )]
     ClusterId(String),
     /// A certificate or key is malformed, or does not match the other credentials.
@@ -14,7 +15,8 @@ pub enum TransportError {
     Credentials(String),
     /// The text is not a well-formed join secret or region secret.
     #[error(
-        "malformed secret: {0}. Expected TOKEN.FINGERPRINT, as printed by `stator join-secret` or `stator regions secret`"
+        "malformed secret: {0}. Expected TOKEN.FINGERPRINT, as printed by `stator join-secret` or `stator regions \
+         secret`"
     )]
     SecretMalformed(String),
     /// The contacted node does not belong to the cluster that issued the secret, or the secret's token is invalid.

@@ -127,7 +127,9 @@ fn connect_error(address: &str, error: &std::io::Error) -> TransportError {
         }
         // The server does not speak TLS. It may be the client port, for example.
         Some(rustls::Error::InvalidMessage(_)) => {
-            let reason = "the address is not a peer port, so nodes do not join there. Use the address that the node prints for other nodes".to_owned();
+            let reason = "the address is not a peer port, so nodes do not join there. Use the address that the node \
+                prints for other nodes"
+                .to_owned();
             TransportError::JoinRefused { address, reason }
         }
         _ => TransportError::JoinUnreachable { address, reason: error.to_string() },

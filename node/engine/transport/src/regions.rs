@@ -36,7 +36,8 @@ impl Regions for TonicNetwork {
             }
             tokio::select! {
                 biased;
-                () = region.unlinked.cancelled() => Err(RegionError::Unreachable(to, "the region was unlinked during the call".to_owned())),
+                () = region.unlinked.cancelled() => Err(RegionError::Unreachable(to, "the region was unlinked during \
+                    the call".to_owned())),
                 answer = local.environment.timeout(deadline, region.call(&local, body, deadline)) =>
                     answer.unwrap_or(Err(RegionError::TimedOut(to))),
             }

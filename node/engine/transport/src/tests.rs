@@ -30,13 +30,13 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Waits until `condition` holds.
-async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(tokio::time::timeout(LONG_TIMEOUT, waiting).await.is_ok(), "timed out waiting for {what}");
+    assert!(tokio::time::timeout(LONG_TIMEOUT, waiting).await.is_ok(), "timed out waiting for {description}");
 }
 
 /// The configuration of a test node.

@@ -91,7 +91,7 @@ mod tests {
     }
 
     fn evicted_count(slots: &[ConnectionSlot]) -> usize {
-        slots.iter().filter(|place| place.evicted.is_cancelled()).count()
+        slots.iter().filter(|slot| slot.evicted.is_cancelled()).count()
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::{
 };
 use tokio::sync::{Mutex, Notify};
 
-pub(crate) struct ReplyPool {
+pub struct ReplyPool {
     bytes_max: usize,
     /// The bytes currently reserved. Exceeds `bytes_max` while the pool is overdrawn.
     reserved: AtomicUsize,
@@ -23,7 +23,7 @@ pub(crate) struct ReplyPool {
 }
 
 /// A reserved part of the reply pool, released when dropped.
-pub(crate) struct ReplyReservation {
+pub struct ReplyReservation {
     pool: Arc<ReplyPool>,
     bytes: usize,
 }

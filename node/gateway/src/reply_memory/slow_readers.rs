@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const CONTENDED_CHECKS_MAX: u32 = 4;
 
 /// A reply that holds reserved memory until it has been sent.
-pub(crate) struct PendingReply {
+pub struct PendingReply {
     _reservation: ReplyReservation,
     sent_bytes: AtomicUsize,
 }
@@ -49,7 +49,7 @@ impl fmt::Debug for PendingReply {
 }
 
 /// Watches the progress of all pending replies.
-pub(crate) struct SlowReaders {
+pub struct SlowReaders {
     pool: Arc<ReplyPool>,
     /// Number of progress checks for which a reply may stall while no request waits for memory.
     checks_max: u32,

@@ -62,7 +62,7 @@ fn large_reads_wait_for_memory_in_arrival_order_but_query_pages_skip_the_queue()
 fn batch_reserves_memory_up_front_if_the_last_item_read_was_large() {
     let (pool, reserved) = pool();
     let read = |bytes| {
-        let result = stator_partition::items::GetReply { item: Some(vec![0; bytes].into()), read_bytes: 0 };
+        let result = stator_commands::items::GetReply { item: Some(vec![0; bytes].into()), read_bytes: 0 };
         ReplyMemory::new(&pool).admit_to_batch(TableId(1), Ok(Reply::Get(result)), MIB).unwrap();
     };
     let reserved_ahead = |table| {
@@ -82,7 +82,7 @@ fn batch_read_waits_for_its_estimated_memory_first_and_for_its_maximum_if_that_i
     let (_steady, sending) = (pending(&pool, 20 * MIB), pending(&pool, 44 * MIB));
     let memory = ReplyMemory::new(&pool);
     memory.reserve_for_batch(TableId(1), 100, 16 * MIB).unwrap();
-    let result = stator_partition::items::GetReply { item: Some(vec![0; 40_000].into()), read_bytes: 0 };
+    let result = stator_commands::items::GetReply { item: Some(vec![0; 40_000].into()), read_bytes: 0 };
     assert_eq!(memory.admit_to_batch(TableId(1), Ok(Reply::Get(result)), 16 * MIB), Err(Refusal::Overloaded));
     drop(sending);
     assert!(

@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn warning_repeated_every_second_is_logged_13_times_in_the_first_day() {
-        let (mut repeats, began) = (Repeats::default(), Instant::now());
-        let at = |second| began + Duration::from_secs(second);
+        let (mut repeats, started) = (Repeats::default(), Instant::now());
+        let at = |second| started + Duration::from_secs(second);
         let written: Vec<u64> = (0..86_400).filter_map(|second| repeats.admit(1, at(second))).collect();
         assert_eq!((written.len(), &written[..5]), (13, &[0, 0, 0, 59, 119][..]));
         assert_eq!(repeats.admit(2, at(86_400)), Some(0), "a different warning has its own rate limit");

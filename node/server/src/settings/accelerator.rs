@@ -1,8 +1,9 @@
 //! Settings for the node's read cache and for serving DynamoDB Accelerator (DAX) clients.
 
-use super::{address, size::Size};
+use super::address;
 use clap::Args;
 use prometheus_client::registry::Registry;
+use stator_admin_common::Size;
 use stator_cluster::Node;
 use stator_dax_service::{Accelerator, Settings, serve_cache_watches};
 use stator_environment::Network;

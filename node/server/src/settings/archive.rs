@@ -18,7 +18,8 @@ pub struct ArchiveSettings {
     #[command(flatten)]
     pub access: ArchiveAccess,
     /// Maximum delay before a change is archived, for tables with point-in-time recovery [default: 60s; dev: 5s]
-    #[arg(long, env = "STATOR_ARCHIVE_INTERVAL", value_name = "TIME", help_heading = "Backups", value_parser = interval)]
+    #[arg(long, env = "STATOR_ARCHIVE_INTERVAL", value_name = "TIME")]
+    #[arg(help_heading = "Backups", value_parser = interval)]
     pub archive_interval: Option<Duration>,
     /// Buckets for exports and imports: a directory whose subdirectories are buckets, `s3://` for all buckets that the
     /// node's credentials can access, or `none`. Use the same value on all nodes [default: on a single node, buckets/
@@ -40,7 +41,8 @@ pub struct ArchiveAccess {
     pub archive_key_file: Option<PathBuf>,
     /// S3 server for `s3://` locations; credentials and region come from the AWS environment variables [default:
     /// $AWS_ENDPOINT_URL_S3, else AWS]
-    #[arg(long, env = "STATOR_S3_ENDPOINT", value_name = "URL", help_heading = "Backups", value_parser = S3::check_endpoint)]
+    #[arg(long, env = "STATOR_S3_ENDPOINT", value_name = "URL")]
+    #[arg(help_heading = "Backups", value_parser = S3::check_endpoint)]
     pub s3_endpoint: Option<String>,
 }
 
@@ -115,7 +117,8 @@ impl ArchiveAccess {
             let source =
                 self.archive_key_file.as_ref().map_or(KEY_VARIABLE.to_owned(), |file| file.display().to_string());
             ServerError::Usage(format!(
-                "{source}: an archive key must be 32 bytes in hex or base64, such as the output of `openssl rand -hex 32`"
+                "{source}: an archive key must be 32 bytes in hex or base64, such as the output of `openssl rand -hex \
+                 32`"
             ))
         })
     }
@@ -147,9 +150,7 @@ mod tests {
     #[test]
     fn archive_location_accepts_only_directories_and_s3_urls() {
         assert_eq!("file:///a/b".parse(), Ok(ArchiveLocation::Folder("/a/b".into())));
-        assert!(
-            matches!("s3://bucket/a/".parse(), Ok(ArchiveLocation::S3(location)) if location.to_string() == "s3://bucket/a")
-        );
+        assert!(matches!("s3://bucket/a/".parse(), Ok(ArchiveLocation::S3(url)) if url.to_string() == "s3://bucket/a"));
         for wrong in ["", "s3://", "s3:/bucket", "s3://bucket//a", "s3://bucket/../a", "gs://bucket", "file://a"] {
             assert!(wrong.parse::<ArchiveLocation>().is_err(), "{wrong}");
         }

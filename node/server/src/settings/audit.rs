@@ -1,9 +1,7 @@
-//! Audit log settings, and the arguments of `stator audit`. Management operations and rejected requests are audited
-//! without any opt-in.
+//! Audit log settings. Management operations and rejected requests are audited without any opt-in.
 
-use super::{Target, size::Size};
-use clap::{Args, Subcommand, ValueEnum};
-use std::path::PathBuf;
+use clap::{Args, ValueEnum};
+use stator_admin_common::Size;
 
 #[derive(Args, Debug)]
 pub struct AuditSettings {
@@ -26,20 +24,4 @@ pub struct AuditSettings {
 pub enum AuditMode {
     BestEffort,
     Required,
-}
-
-#[derive(Subcommand, Debug)]
-pub enum AuditCommand {
-    /// Check that no line of a node's audit log is missing or modified; the node may be running
-    Verify {
-        #[command(flatten)]
-        target: Target,
-        /// Verify a copy of the audit files in this directory instead of those in the data directory
-        #[arg(long, value_name = "DIR")]
-        folder: Option<PathBuf>,
-        /// Public key that must have signed the files, as printed by this command [default: the key in the data
-        /// directory]
-        #[arg(long, value_name = "HEX")]
-        public_key: Option<String>,
-    },
 }

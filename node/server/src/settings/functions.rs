@@ -1,7 +1,8 @@
 //! Operator settings for functions.
 
-use super::{size::Size, time::Retention};
+use super::time::Retention;
 use clap::{Args, ValueEnum};
+use stator_admin_common::Size;
 use stator_functions::{RunnerSettings, SandboxMode};
 use std::{path::PathBuf, time::Duration};
 
@@ -83,13 +84,17 @@ impl FunctionSettings {
         runner.secrets = self.secrets.clone();
     }
 
+    /// Returns the settings of the log service.
+    pub fn logs(&self) -> stator_logs_service::Settings {
+        stator_logs_service::Settings { retention_days: self.functions_log_retention.0, ..Default::default() }
+    }
+
     /// Returns the settings of the invocation service. `is_tls` is whether clients are served over HTTPS.
     pub fn invocation(&self, is_tls: bool) -> stator_lambda_service::Settings {
         let delay = Duration::from_secs(self.functions_retry_delay);
         stator_lambda_service::Settings {
             code_bytes_max: self.functions_code_max.map(|size| size.0),
             retry_delays: [delay, delay * 2],
-            log_retention_days: self.functions_log_retention.0,
             is_tls,
             ..stator_lambda_service::Settings::default()
         }

@@ -1,7 +1,8 @@
 //! Reads secrets from files or environment variables. Flags are never used, because all users of the machine can see
 //! them.
 
-use crate::{access_key::KeyPair, error::ServerError};
+use crate::error::ServerError;
+use stator_admin::KeyPair;
 use stator_catalog::Secret;
 use std::{fs, path::Path};
 
@@ -33,7 +34,8 @@ pub fn root_key(id: Option<String>, file: Option<&Path>) -> Result<Option<KeyPai
             Ok(Some(KeyPair { id, secret: Secret(secret.into()) }))
         }
         (Some(_), Some(secret)) => Err(ServerError::Usage(format!(
-            "the root key's secret has only {} characters and could be guessed: use at least {SECRET_LENGTH_MIN}, such as the output of `openssl rand -hex 32`",
+            "the root key's secret has only {} characters and could be guessed: use at least {SECRET_LENGTH_MIN}, such \
+             as the output of `openssl rand -hex 32`",
             secret.len()
         ))),
         (None, Some(_)) => Err(ServerError::Usage(

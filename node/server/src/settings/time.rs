@@ -11,8 +11,6 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ago(pub Duration);
 
-const UNITS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-
 impl FromStr for Ago {
     type Err = String;
 
@@ -30,18 +28,17 @@ pub fn timestamp_ms(text: &str) -> Result<u64, String> {
             OffsetDateTime::parse(text, &Rfc3339).ok().map(|timestamp| timestamp.unix_timestamp_nanos() / 1_000_000)
         }
     };
-    let wrong = "expected a timestamp such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00+01:00, or a time ago such as 90s, 10m, 2h or 1d";
+    let wrong = "expected a timestamp such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00+01:00, or a time ago such as \
+         90s, 10m, 2h or 1d";
     ms.and_then(|ms| u64::try_from(ms).ok()).ok_or_else(|| wrong.to_owned())
 }
 
-/// Parses a duration: a whole number followed by `s`, `m`, `h` or `d`.
+/// Parses a duration of whole seconds, such as `90s`, `10m`, `2d` or `1h30m`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "expected a whole number followed by s, m, h or d, such as 30s, 10m or 2d".to_owned();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    number.checked_mul(*factor).map(Duration::from_secs).ok_or_else(wrong)
+    // Reject `10M`, which humantime reads as ten months, and a `0` without a unit.
+    let has_unit = text.ends_with(|c: char| c.is_ascii_lowercase()) && !text.contains('M');
+    let duration = humantime::parse_duration(text).ok().filter(|duration| has_unit && duration.subsec_nanos() == 0);
+    duration.ok_or_else(|| "expected a whole number followed by s, m, h or d, such as 30s, 10m or 2d".to_owned())
 }
 
 /// Log retention in days. `None` keeps logs until they are deleted.
@@ -79,7 +76,7 @@ mod tests {
         for (text, seconds) in [("0s", 0), ("90s", 90), ("10m", 600), ("2h", 7_200), ("1d", 86_400)] {
             assert_eq!(text.parse(), Ok(Ago(Duration::from_secs(seconds))), "{text}");
         }
-        for text in ["", "10", "m", "-1m", "1w", "99999999999999999999d", "18446744073709551615d"] {
+        for text in ["", "10", "m", "-1m", "0", "10M", "500ms", "99999999999999999999d", "18446744073709551615d"] {
             assert!(text.parse::<Ago>().is_err(), "{text}");
         }
     }

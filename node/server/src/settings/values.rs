@@ -1,6 +1,7 @@
 //! Parsers for individual flag values. Each error describes the expected format.
 
 use super::time;
+use stator_admin_common::Size;
 use std::{
     net::{SocketAddr, ToSocketAddrs},
     time::Duration,
@@ -17,6 +18,11 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
     let mut found =
         host_and_port(text)?.to_socket_addrs().map_err(|error| format!("cannot resolve the host: {error}"))?;
     found.next().ok_or_else(|| "the host has no address".to_owned())
+}
+
+pub fn positive_time(text: &str) -> Result<Duration, String> {
+    let time = time::duration(text)?;
+    if time.is_zero() { Err("the duration must be greater than zero".to_owned()) } else { Ok(time) }
 }
 
 pub fn lifetime(text: &str) -> Result<Duration, String> {
@@ -49,4 +55,11 @@ pub fn account_id(text: &str) -> Result<String, String> {
     } else {
         Err("an account ID must be 12 digits".to_owned())
     }
+}
+
+/// Parses `--stream-quota`. A partition tracks the size of its stream records only to within 1 MiB, so the quota must
+/// be well above that.
+pub fn stream_quota(text: &str) -> Result<Size, String> {
+    let size: Size = text.parse()?;
+    if size.0 >= 4 << 20 { Ok(size) } else { Err("the quota must be at least 4MiB".to_owned()) }
 }

@@ -16,7 +16,8 @@ use crate::{
     swarm::Mix,
 };
 use serde_json::{Value as Json, json};
-use stator_catalog::{Catalog, TableStatus, archive::SKEW_TOLERANCE_MS, export::ExportState};
+use stator_backup_state::{BackupCatalog, export::ExportState};
+use stator_catalog::{Catalog, TableStatus, archive::SKEW_TOLERANCE_MS};
 use stator_dynamodb_api::Operation;
 use stator_item::PartitionId;
 use stator_workloads::client::GLOBAL_INDEX;
@@ -221,7 +222,7 @@ impl Restores<'_> {
             .get("ExportArn")
             .ok_or_else(|| format!("the export was rejected: {response}"))?;
         let is_within_partition = |catalog: &Catalog| {
-            let mut states = catalog.exports.in_progress().map(|export| &export.state);
+            let mut states = catalog.exports().in_progress().map(|export| &export.state);
             states.any(|state| matches!(state, ExportState::Data(position) if position.after.is_some()))
         };
         let exporting = await_job(home, Operation::DescribeExport, json!({"ExportArn": arn}));
@@ -231,7 +232,7 @@ impl Restores<'_> {
         let lines = home.stores.lines(BUCKET, [&data, ".json.gz"]);
         let items = parse_items(&lines.into_iter().map(|mut line| line["Item"].take()).collect::<Vec<_>>())?;
         self.0.model.lock().check_items(&items, view)?;
-        let is_within_file = |catalog: &Catalog| catalog.imports.in_progress().any(|job| job.progress.records > 0);
+        let is_within_file = |catalog: &Catalog| catalog.imports().in_progress().any(|job| job.progress.records > 0);
         self.with_leader_change(import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name), is_within_file)
             .await?;
         compare((&items, "the export"), (&self.read_and_delete(name).await?, "its import"))

@@ -9,9 +9,10 @@ use crate::{
     wire,
 };
 use serde_json::{Value as Json, json};
-use stator_catalog::{Acceleration, AcceleratorChange, AcceleratorView, Change, ConsistencyLevel, MappingChange};
+use stator_catalog::{Acceleration, AcceleratorChange, AcceleratorView, Change, ConsistencyLevel};
 use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
+use stator_lambda_state::{LambdaCatalog, MappingChange};
 use stator_workloads::{Answer, Client as _, MappingOptions};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -223,7 +224,7 @@ impl CrossFeature {
         let label = table.stream().map(|stream| stream.label);
         let former = catalog.mappings().iter().find(|one| one.table == table.id && Some(one.stream) != label);
         let Some(id) = former.map(|mapping| mapping.id) else { return Ok(()) };
-        let delete = Change::Mapping(Box::new(MappingChange::Delete { id }));
+        let delete = Change::from(MappingChange::Delete { id });
         node.change(delete, node.deadline(CLIENT_TIMEOUT)).await.map_err(|error| error.to_string())?;
         Err("the mapping of an old stream is being deleted".to_owned())
     }

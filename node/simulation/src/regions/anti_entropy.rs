@@ -15,10 +15,10 @@ use std::{sync::Arc, time::Duration};
 /// Configures frequent anti-entropy passes, with pages so small that even a small table has several. Keeps the interval
 /// if a scenario has set its own.
 pub(crate) fn with_frequent_passes(mut settings: AllSettings) -> AllSettings {
-    if settings.controllers.anti_entropy.interval == AllSettings::default().controllers.anti_entropy.interval {
-        settings.controllers.anti_entropy.interval = Duration::from_secs(5);
+    if settings.global_tables.anti_entropy.interval == AllSettings::default().global_tables.anti_entropy.interval {
+        settings.global_tables.anti_entropy.interval = Duration::from_secs(5);
     }
-    settings.controllers.anti_entropy.page_bytes = 1_000;
+    settings.global_tables.anti_entropy.page_bytes = 1_000;
     settings
 }
 
@@ -29,15 +29,15 @@ pub(super) fn passes(cluster: &Cluster, table: &str) -> Option<Arc<TablePasses>>
 
 /// Waits until every region has completed an anti-entropy pass that started after this call.
 pub(crate) async fn await_passes(regions: &Regions, table: &str) -> Result<(), String> {
-    let mut wanted = vec![None; regions.clusters.len()];
+    let mut awaited_passes = vec![None; regions.clusters.len()];
     let mut waiting = String::new();
     for _ in 0..POLLS_MAX {
         waiting.clear();
-        for (cluster, wanted) in regions.clusters.iter().zip(&mut wanted) {
+        for (cluster, awaited_pass) in regions.clusters.iter().zip(&mut awaited_passes) {
             heal(cluster);
             let passes = passes(cluster, table);
             let is_complete = passes.as_ref().is_some_and(|passes| {
-                let number = *wanted.get_or_insert(passes.next_number());
+                let number = *awaited_pass.get_or_insert(passes.next_number());
                 passes.finished.as_ref().is_some_and(|pass| pass.number >= number)
             });
             if !is_complete {

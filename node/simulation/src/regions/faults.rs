@@ -18,10 +18,10 @@ use crate::{
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{Change, RegionChange};
+use stator_commands::regions::MERGE_ITEMS_MAX;
 use stator_dynamodb_api::Operation;
 use stator_environment::{DiskError, Family};
 use stator_item::{NodeId, TableId};
-use stator_partition::regions::MERGE_ITEMS_MAX;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -177,10 +177,10 @@ pub(crate) fn cannot_apply(seed: u64) -> ScenarioResult {
         regions.cut(1, 0);
         regions.cut(1, 2);
         regions.add_index(1).await?;
-        regions.put(0, "unfit", json!({"S": "text"})).await?;
+        regions.put(0, "wrong", json!({"S": "text"})).await?;
         sleep(SYNC_TIME).await;
         regions.links.heal_all();
-        regions.await_value(0..3, "unfit", json!({"S": "text"})).await?;
+        regions.await_value(0..3, "wrong", json!({"S": "text"})).await?;
         regions.await_equal_settings(&indexed_items).await?;
 
         regions.cut(1, 0);
@@ -192,7 +192,10 @@ pub(crate) fn cannot_apply(seed: u64) -> ScenarioResult {
         let values = json!({":one": number(1), ":text": {"S": "x".repeat(300_000)}});
         let keys = ["a", "b", "c", "d"];
         for pk in keys.iter().chain(&keys) {
-            let add = json!({"Key": {"pk": {"S": pk}}, "UpdateExpression": "ADD v :one SET t = :text", "ExpressionAttributeValues": values});
+            let add = json!({
+                "Key": {"pk": {"S": pk}}, "UpdateExpression": "ADD v :one SET t = :text",
+                "ExpressionAttributeValues": values,
+            });
             regions.send_until_ok(2, Operation::UpdateItem, add).await?;
         }
         regions.links.heal_all();

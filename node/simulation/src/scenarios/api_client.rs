@@ -42,8 +42,8 @@ async fn ask_until(
     body: Json,
     condition: impl Fn(u16, &Json) -> bool,
 ) -> Json {
-    let wanted = |status, answer: &Json| condition(status, answer).then(|| answer.clone());
-    RETRY_POLICY.retry_until(&ctx.cluster, (operation, body), wanted).await.unwrap_or_else(|error| panic!("{error}"))
+    let accept = |status, answer: &Json| condition(status, answer).then(|| answer.clone());
+    RETRY_POLICY.retry_until(&ctx.cluster, (operation, body), accept).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Retries the request until it succeeds, and returns the response body.

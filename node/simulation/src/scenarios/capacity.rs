@@ -54,7 +54,9 @@ impl Request {
             Request::Get => (Operation::GetItem, with(get, json!({"ConsistentRead": true}))),
             Request::TransactGet => (Operation::TransactGetItems, json!({"TransactItems": [{"Get": get}]})),
             Request::QueryIndex => {
-                let of_grade = json!({"KeyConditionExpression": "grade = :all", "ExpressionAttributeValues": {":all": {"S": "all"}}});
+                let of_grade = json!({
+                    "KeyConditionExpression": "grade = :all", "ExpressionAttributeValues": {":all": {"S": "all"}},
+                });
                 (Operation::Query, with(of_grade, json!({"TableName": table, "IndexName": "by-grade", "Limit": 1})))
             }
         }
@@ -73,7 +75,8 @@ async fn create_indexed_table(ctx: &mut ScenarioContext, name: &str, mode: &str,
     let index =
         json!({"IndexName": "by-grade", "KeySchema": keys(&["grade"]), "Projection": {"ProjectionType": "ALL"}});
     let table = json!({
-        "TableName": name, "BillingMode": mode, "KeySchema": keys(&["pk"]), "GlobalSecondaryIndexes": [with(index, of_index)],
+        "TableName": name, "BillingMode": mode, "KeySchema": keys(&["pk"]),
+        "GlobalSecondaryIndexes": [with(index, of_index)],
         "AttributeDefinitions": attributes(&[("pk", "S"), ("grade", "S")]),
     });
     create_test_table(ctx, with(table, of_table)).await;
@@ -159,7 +162,9 @@ pub(super) fn hot_partitions(seed: u64) -> ScenarioResult {
         // gets all writes.
         let large = |pk: String, grade: Option<&str>| {
             let item = json!({"pk": {"S": pk}, "body": {"S": "x".repeat(390_000)}});
-            json!({"TableName": "hot", "Item": with(item, grade.map_or(json!({}), |grade| json!({"grade": {"S": grade}})))})
+            json!({
+                "TableName": "hot", "Item": with(item, grade.map_or(json!({}), |grade| json!({"grade": {"S": grade}}))),
+            })
         };
         for (grade, keys, error_text) in
             [(Some("all"), TRIES_MAX, "IndexWriteKeyRange"), (None, 1, "TableWriteKeyRange")]

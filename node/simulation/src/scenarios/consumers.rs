@@ -52,8 +52,12 @@ async fn check_drained_within(cluster: &Cluster, time: Duration) -> Option<Strin
         let has_changes = leads && replica.applied(|state| state.has_unconsumed_changes()) == Some(true);
         let is_behind = backlogs.values().any(|backlog| !leads || *backlog != Backlog::default());
         let partition = replica.description().id;
-        (has_changes || is_behind)
-            .then(|| format!("partition {partition} did not become idle: leader: {leads}, unconsumed changes: {has_changes}, backlogs: {backlogs:?}"))
+        (has_changes || is_behind).then(|| {
+            format!(
+                "partition {partition} did not become idle: leader: {leads}, unconsumed changes: \
+                {has_changes}, backlogs: {backlogs:?}"
+            )
+        })
     };
     let deadline = cluster.world.now() + time;
     loop {
@@ -103,7 +107,8 @@ pub async fn add_index(ctx: &ScenarioContext, table: &str, index: &str, key: (&s
     let create =
         json!({"IndexName": index, "KeySchema": keys(&[key.0]), "Projection": {"ProjectionType": "KEYS_ONLY"}});
     let update = json!({
-        "TableName": table, "AttributeDefinitions": attributes(&[key]), "GlobalSecondaryIndexUpdates": [{"Create": create}],
+        "TableName": table, "AttributeDefinitions": attributes(&[key]),
+        "GlobalSecondaryIndexUpdates": [{"Create": create}],
     });
     request_ok(ctx, Operation::UpdateTable, update).await;
     let is_filled = |answer: &Json| !answer.to_string().contains("CREATING");
@@ -244,8 +249,8 @@ pub(super) fn expiry_without_majority(seed: u64) -> ScenarioResult {
 
 pub(super) fn shard_lifetimes(seed: u64) -> ScenarioResult {
     let mut settings = with_partitions(2);
-    let consumers = &mut settings.consumers;
-    (consumers.streams_poll_interval, consumers.shard_rollover_age, consumers.shard_retention) =
+    let streams = &mut settings.dynamodb;
+    (streams.streams_poll_interval, streams.shard_rollover_age, streams.shard_retention) =
         (SECOND, 20 * SECOND, 60 * SECOND);
     run_scenario_on(&SINGLE_NODE, seed, settings, async |ctx| {
         let mut result = ScenarioResult::default();

@@ -287,7 +287,9 @@ impl ScenarioContext {
     /// Puts an item on the condition that it already exists. Returns `None` if there is no response within three
     /// seconds.
     pub async fn put_if_exists(&self, through: NodeId, pk: &str) -> Option<Answer> {
-        let body = json!({"TableName": ScenarioContext::TABLE, "Item": item(pk, 0), "ConditionExpression": "attribute_exists(pk)"});
+        let body = json!({
+            "TableName": ScenarioContext::TABLE, "Item": item(pk, 0), "ConditionExpression": "attribute_exists(pk)",
+        });
         self.ask(through, Operation::PutItem, body, Duration::from_secs(3)).await
     }
 

@@ -16,10 +16,16 @@ const TABLE: &str = "checked";
 
 pub(super) fn damaged_rows(seed: u64) -> ScenarioResult {
     run_scenario_on(&TABLE_NODES[..1], seed, never_quiescent(), async |ctx| {
-        let index = |name, key: &[&str]| json!([{"IndexName": name, "KeySchema": keys(key), "Projection": {"ProjectionType": "ALL"}}]);
+        let index = |name, key: &[&str]| {
+            json!([
+                {"IndexName": name, "KeySchema": keys(key), "Projection": {"ProjectionType": "ALL"}},
+            ])
+        };
         let table = json!({
-            "TableName": TABLE, "KeySchema": keys(&["pk", "sk"]), "AttributeDefinitions": attributes(&[("pk", "N"), ("sk", "N"), ("grade", "N")]),
-            "LocalSecondaryIndexes": index("local", &["pk", "grade"]), "GlobalSecondaryIndexes": index("global", &["grade"]),
+            "TableName": TABLE, "KeySchema": keys(&["pk", "sk"]),
+            "AttributeDefinitions": attributes(&[("pk", "N"), ("sk", "N"), ("grade", "N")]),
+            "LocalSecondaryIndexes": index("local", &["pk", "grade"]),
+            "GlobalSecondaryIndexes": index("global", &["grade"]),
             "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "KEYS_ONLY"},
         });
         create_test_table(ctx, table).await;
@@ -27,7 +33,9 @@ pub(super) fn damaged_rows(seed: u64) -> ScenarioResult {
             json!({"TableName": TABLE, "TimeToLiveSpecification": {"Enabled": true, "AttributeName": "expires"}});
         request_ok(ctx, Operation::UpdateTimeToLive, time_to_live).await;
         for at in 0..6_u64 {
-            let item = json!({"pk": number(at / 2), "sk": number(at), "grade": number(at % 3), "expires": number(at + (1 << 32))});
+            let item = json!({
+                "pk": number(at / 2), "sk": number(at), "grade": number(at % 3), "expires": number(at + (1 << 32)),
+            });
             request_ok(ctx, Operation::PutItem, json!({"TableName": TABLE, "Item": item})).await;
         }
         // Wait until the global index has received all changes and the table has recorded that.

@@ -3,8 +3,9 @@
 
 use super::ScenarioResult;
 use stator_catalog::TokenRange;
+use stator_commands::EntryNumber;
 use stator_item::{PartitionId, TableId, Timestamp};
-use stator_partition::{Effects, Entry, EntryNumber, Outcome, PartitionState, apply, effects::StateChange};
+use stator_partition::{Effects, Entry, Outcome, PartitionState, apply, effects::StateChange};
 
 const TERM: u64 = 4;
 

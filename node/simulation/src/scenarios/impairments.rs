@@ -75,7 +75,9 @@ pub(super) fn full_disks(seed: u64) -> ScenarioResult {
             }
             for node in TABLE_NODES {
                 let delete = json!({"TableName": ScenarioContext::TABLE, "Key": key(PK)});
-                let deletes = json!({"TransactItems": [{"Delete": delete}], "ClientRequestToken": format!("{node}-{full_count}")});
+                let deletes = json!({
+                    "TransactItems": [{"Delete": delete}], "ClientRequestToken": format!("{node}-{full_count}"),
+                });
                 for (operation, body, adds) in [
                     (Operation::PutItem, json!({"TableName": ScenarioContext::TABLE, "Item": key(PK)}), true),
                     (Operation::TransactWriteItems, ScenarioContext::put_and_delete(PK, &ctx.pk(0, false)), true),
@@ -90,10 +92,12 @@ pub(super) fn full_disks(seed: u64) -> ScenarioResult {
                         }
                         false => status == 200,
                     };
-                    result.record(
-                        (!is_right)
-                            .then(|| format!("with {full_count} full disks, node {node} gave an unexpected response to {operation:?}: {reply}")),
-                    );
+                    result.record((!is_right).then(|| {
+                        format!(
+                            "with {full_count} full disks, node {node} gave an unexpected response \
+                                to {operation:?}: {reply}"
+                        )
+                    }));
                 }
             }
         }

@@ -85,8 +85,12 @@ pub(super) fn index_keys(seed: u64) -> ScenarioResult {
             .await;
         }
         let entries = request_ok(ctx, Operation::Query, query(local, "pk = :p", None)).await;
-        let shown = (all(&entries["Items"], "land").len(), all(&entries["Items"], "more").len());
-        result.record(check_eq("index entries with (a projected attribute, an unprojected attribute)", shown, (4, 0)));
+        let projected = (all(&entries["Items"], "land").len(), all(&entries["Items"], "more").len());
+        result.record(check_eq(
+            "index entries with (a projected attribute, an unprojected attribute)",
+            projected,
+            (4, 0),
+        ));
         let key = json!({"pk": text("p"), "sk": text("bebra")});
         for (state, of_put, of_update) in
             [(text(""), "empty string", "empty string"), (text(&"x".repeat(1_025)), "ize", "ize")]
@@ -151,7 +155,7 @@ pub(super) fn distances(seed: u64) -> ScenarioResult {
             (json!({"L": [number(1)]}), "Invalid size"),
             (json!({"L": vec![number("1e100"); DIMENSIONS]}), "32-bit"),
         ] {
-            result.record(check_refused(ctx, Operation::PutItem, put("unfit", invalid), error_text).await);
+            result.record(check_refused(ctx, Operation::PutItem, put("wrong", invalid), error_text).await);
         }
         result
     })
@@ -179,7 +183,9 @@ pub(super) fn late_time_to_live(seed: u64) -> ScenarioResult {
         // Two thirds of the items have expired according to the attribute `first`, and half according to `second`.
         let item = |at: usize| {
             let due = |is_due: bool| number(if is_due { now_s } else { now_s + 86_400 });
-            json!({"pk": text(&at.to_string()), "first": due(!at.is_multiple_of(3)), "second": due(at.is_multiple_of(2))})
+            json!({
+                "pk": text(&at.to_string()), "first": due(!at.is_multiple_of(3)), "second": due(at.is_multiple_of(2)),
+            })
         };
         let puts: Vec<Json> = (0..ITEMS).map(|at| json!({"PutRequest": {"Item": item(at)}})).collect();
         for batch in puts.chunks(25) {

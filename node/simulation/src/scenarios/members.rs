@@ -67,7 +67,7 @@ pub(super) fn late_plan(seed: u64) -> ScenarioResult {
 /// two polls.
 fn slow_placement() -> AllSettings {
     let mut settings = never_quiescent();
-    settings.controllers.poll_interval = Duration::from_secs(20);
+    settings.jobs.poll_interval = Duration::from_secs(20);
     settings
 }
 

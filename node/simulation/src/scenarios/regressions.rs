@@ -146,7 +146,7 @@ async fn check_table_found(ctx: &ScenarioContext, node: NodeId, table: &str) -> 
 /// An active index must be readable through every node, including one that was isolated until just now.
 pub(super) fn stale_catalog_index(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
-        let (mut result, [asked, _, behind]) = (ScenarioResult::default(), TABLE_NODES);
+        let (mut result, [entry_node, _, behind]) = (ScenarioResult::default(), TABLE_NODES);
         let key = json!([{"AttributeName": "n", "KeyType": "HASH"}]);
         let create =
             json!({"Create": {"IndexName": "by-n", "KeySchema": key, "Projection": {"ProjectionType": "ALL"}}});
@@ -160,7 +160,7 @@ pub(super) fn stale_catalog_index(seed: u64) -> ScenarioResult {
                 if update == &create {
                     body["AttributeDefinitions"] = json!([{"AttributeName": "n", "AttributeType": "N"}]);
                 }
-                let answer = ctx.ask(asked, Operation::UpdateTable, body, LONG_TIMEOUT).await;
+                let answer = ctx.ask(entry_node, Operation::UpdateTable, body, LONG_TIMEOUT).await;
                 assert!(matches!(answer, Some((200, _))), "{update}: {answer:?}");
                 let is_done = |table: &Arc<TableDescription>| {
                     table.status == TableStatus::Active && table.global_indexes.iter().all(GlobalIndex::is_queryable)

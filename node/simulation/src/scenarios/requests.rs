@@ -10,9 +10,9 @@ use super::{
 };
 use crate::network::NetworkConditions;
 use serde_json::{Value as Json, json};
+use stator_capacity::insights::{List, top};
 use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
-use stator_partition::insights::{List, top};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -65,7 +65,8 @@ async fn query(
     is_forward: bool,
 ) -> Option<String> {
     let mut body = json!({
-        "TableName": TABLE, "ConsistentRead": true, "Limit": 2, "ScanIndexForward": is_forward, "ProjectionExpression": "v",
+        "TableName": TABLE, "ConsistentRead": true, "Limit": 2, "ScanIndexForward": is_forward,
+        "ProjectionExpression": "v",
         "KeyConditionExpression": format!("pk = :pk AND {name} {text}"),
         "ExpressionAttributeValues": {":pk": {"S": "p"}, ":a": number(2)},
     });
@@ -100,7 +101,8 @@ async fn update(ctx: &ScenarioContext, through: NodeId) -> Option<String> {
         [("ALL_NEW", whole(1)), ("ALL_OLD", whole(1)), ("UPDATED_NEW", part(3)), ("UPDATED_OLD", part(3))]
     {
         let body = json!({
-            "TableName": TABLE, "Key": key, "UpdateExpression": "ADD v :one", "ExpressionAttributeValues": {":one": number(1)},
+            "TableName": TABLE, "Key": key, "UpdateExpression": "ADD v :one",
+            "ExpressionAttributeValues": {":one": number(1)},
             "ReturnValues": returns, "ReturnItemCollectionMetrics": "SIZE",
         });
         let answer = answered(ctx, through, Operation::UpdateItem, &body).await;

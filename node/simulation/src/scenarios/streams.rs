@@ -9,9 +9,9 @@ use super::{
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_cluster::{Consistency, RECORD_WAIT_MAX};
+use stator_commands::streams::{ReadShard, ShowShards};
 use stator_dynamodb_api::Operation;
 use stator_item::Token;
-use stator_partition::streams::{ReadShard, ShowShards};
 use std::time::Duration;
 use tokio::time::sleep;
 

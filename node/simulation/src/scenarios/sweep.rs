@@ -10,13 +10,14 @@ use crate::{client::NODE_TIMEOUT, cluster::Cluster};
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_cluster::Consistency;
-use stator_dynamodb_api::Operation;
-use stator_item::{Item, Key, KeyPart, TableId, Timestamp, Token, Value, row::item_encoding};
-use stator_partition::{
-    Ask, PartitionState, Reply,
+use stator_commands::{
+    Ask, Reply,
     items::Put,
     transactions::{Decide, Decision, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
 };
+use stator_dynamodb_api::Operation;
+use stator_item::{Item, Key, KeyPart, TableId, Timestamp, Token, Value, row::item_encoding};
+use stator_partition::PartitionState;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 

@@ -19,8 +19,9 @@ use super::{
 };
 use crate::functions::{BROKEN, Call, HEALTHY, arn};
 use serde_json::{Value as Json, json};
-use stator_catalog::{Change, Destination, MappingChange, MappingId, MappingSettings, MappingState, StartingPosition};
+use stator_catalog::{Change, MappingId, StartingPosition};
 use stator_dynamodb_api::Operation;
+use stator_lambda_state::{Destination, LambdaCatalog, MappingChange, MappingSettings, MappingState};
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 use tokio::time::sleep;
 
@@ -30,7 +31,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
 async fn change_mapping(ctx: &ScenarioContext, of_mapping: MappingChange) {
     let node = TABLE_NODES.into_iter().find_map(|id| ctx.cluster.node(id)).expect("a node is up");
-    change(&node, Change::Mapping(Box::new(of_mapping))).await;
+    change(&node, Change::from(of_mapping)).await;
 }
 
 async fn wait_for_state(ctx: &ScenarioContext, id: MappingId, state: Option<MappingState>) {

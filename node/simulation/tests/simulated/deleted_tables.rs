@@ -69,6 +69,6 @@ async fn delete_four_tables(cluster: Arc<Cluster>) {
 #[test]
 fn streams_of_too_many_deleted_tables_are_dropped_empty_ones_first_then_oldest() {
     let mut settings = AllSettings::default();
-    settings.controllers.deleted_tables_max = 2;
+    settings.jobs.deleted_tables_max = 2;
     run_reliable(1, settings, delete_four_tables);
 }

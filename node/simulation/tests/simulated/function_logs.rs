@@ -4,11 +4,10 @@ use prometheus_client::registry::Registry;
 use stator_assembly::AllSettings;
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Node};
-use stator_functions::LogSink;
+use stator_commands::{Command, Reply, items::Count};
 use stator_item::NodeId;
-use stator_lambda_service::{Logs, Settings};
 use stator_logs_api::{DAY_MS, Operation};
-use stator_partition::{Command, Reply, items::Count};
+use stator_logs_service::{Logs, Settings};
 use stator_simulation::{cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 
@@ -43,7 +42,7 @@ async fn scenario(cluster: Arc<Cluster>) {
     let node = cluster.node(NODE).expect("the node is running");
     let environment = cluster.environment(NODE).expect("the node is running");
     let now_ms = environment.clock.wall_ms();
-    let settings = Settings { log_retention_days: Some(1), ..Settings::default() };
+    let settings = Settings { retention_days: Some(1), ..Settings::default() };
     let logs = Logs::new(node.partition_client(), node.clone(), environment, settings, &mut Registry::default());
     let _tasks = logs.start();
 

@@ -28,12 +28,12 @@ enum Action {
     DeleteTable,
 }
 
-/// Sends the request to each node in turn until `wanted` accepts a response.
+/// Sends the request to each node in turn until `accept` returns a value for a response.
 async fn retry_until<T>(
     cluster: &Cluster,
     operation: Operation,
     body: Json,
-    wanted: impl Fn(u16, &Json) -> Option<T>,
+    accept: impl Fn(u16, &Json) -> Option<T>,
 ) -> T {
     let mut last = (0, Json::Null);
     for node in NODES.iter().cycle().take(POLLS_MAX) {
@@ -42,7 +42,7 @@ async fn retry_until<T>(
             let request = gateway.ask(operation, body.to_string().into_bytes().into());
             if let Ok((status, reply)) = tokio::time::timeout(Duration::from_secs(6), request).await {
                 last = (status, serde_json::from_slice(&reply).expect("replies are JSON"));
-                if let Some(found) = wanted(last.0, &last.1) {
+                if let Some(found) = accept(last.0, &last.1) {
                     return found;
                 }
             }

@@ -2,10 +2,11 @@
 
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_catalog::{Change, MappingChange, MappingId, MappingSettings, StartingPosition};
+use stator_catalog::{Change, MappingId, StartingPosition};
 use stator_cluster::progress::{WorkKind, WorkState};
 use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
+use stator_lambda_state::{MappingChange, MappingSettings};
 use stator_simulation::{
     cluster::Cluster,
     drain::{await_drained, reports},
@@ -28,7 +29,7 @@ async fn request(cluster: &Cluster, operation: Operation, body: Json) {
 
 async fn change_mapping(cluster: &Cluster, change: MappingChange) {
     let node = cluster.node(NODE).expect("the node runs");
-    node.change(Change::Mapping(Box::new(change)), node.deadline(SETTLE)).await.expect("the change is valid");
+    node.change(Change::from(change), node.deadline(SETTLE)).await.expect("the change is valid");
     sleep(SETTLE).await;
 }
 

@@ -3,8 +3,11 @@
 
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
+use stator_auto_scaling_api::Operation as ScalingOperation;
+use stator_auto_scaling_service::handler::AutoScaling;
 use stator_catalog::{Billing, BillingSpec, TableSpec, Throughput};
 use stator_dynamodb_api::Operation;
+use stator_gateway::Peer;
 use stator_item::{NodeId, PartitionId};
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
@@ -24,6 +27,16 @@ async fn ask(cluster: &Cluster, through: NodeId, operation: Operation, body: Jso
     let (status, body) = gateway.ask(operation, body.to_string().into_bytes().into()).await;
     let body: Json = serde_json::from_slice(&body).expect("replies are JSON");
     assert_eq!(status, 200, "{operation:?}: {body}");
+    body
+}
+
+async fn ask_scaling(cluster: &Cluster, through: NodeId, operation: ScalingOperation, body: Json) -> Json {
+    let gateway = cluster.gateway(through).expect("the node runs").gateway;
+    let request = (&http::Request::new(()).into_parts().0, body.to_string().into());
+    let response = gateway.serve_complete(&AutoScaling, Some(operation), request, Peer::default()).await;
+    let body: Vec<u8> = response.body().chunks().flatten().copied().collect();
+    let body: Json = serde_json::from_slice(&body).expect("replies are JSON");
+    assert_eq!(response.status(), 200, "{operation:?}: {body}");
     body
 }
 
@@ -68,7 +81,7 @@ async fn prepare(cluster: &Arc<Cluster>) {
     };
     for dimension in ["Read", "Write"] {
         let bounds = json!({"MinCapacity": 2, "MaxCapacity": 100});
-        ask(cluster, NodeId(2), Operation::RegisterScalableTarget, of(dimension, bounds)).await;
+        ask_scaling(cluster, NodeId(2), ScalingOperation::RegisterScalableTarget, of(dimension, bounds)).await;
         let metric = format!("DynamoDB{dimension}CapacityUtilization");
         let configuration =
             json!({"TargetValue": 70, "PredefinedMetricSpecification": {"PredefinedMetricType": metric}});
@@ -76,7 +89,7 @@ async fn prepare(cluster: &Arc<Cluster>) {
             "PolicyName": "p", "PolicyType": "TargetTrackingScaling",
             "TargetTrackingScalingPolicyConfiguration": configuration,
         });
-        ask(cluster, NodeId(3), Operation::PutScalingPolicy, of(dimension, policy)).await;
+        ask_scaling(cluster, NodeId(3), ScalingOperation::PutScalingPolicy, of(dimension, policy)).await;
     }
 }
 
@@ -99,8 +112,12 @@ async fn scenario(cluster: Arc<Cluster>) {
     assert_eq!(units(&cluster), (2, write), "read capacity must shrink after 15 idle minutes");
     tokio::time::sleep(10 * MINUTE).await;
     assert_eq!(units(&cluster), (2, 2));
-    let response =
-        ask(&cluster, NodeId(1), Operation::DescribeScalingActivities, json!({"ServiceNamespace": "dynamodb"}));
+    let response = ask_scaling(
+        &cluster,
+        NodeId(1),
+        ScalingOperation::DescribeScalingActivities,
+        json!({"ServiceNamespace": "dynamodb"}),
+    );
     let response = response.await;
     let activities = response["ScalingActivities"].as_array().expect("the value is a list");
     assert!(activities.len() >= 3 && activities.iter().all(|activity| activity["StatusCode"] == "Successful"));

@@ -101,7 +101,11 @@ async fn create_table(cluster: &Cluster, name: &str) {
     let attribute = |name: &str, kind: &str| json!({"AttributeName": name, "AttributeType": kind});
     let keys =
         |range: &str| json!([{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": range, "KeyType": "RANGE"}]);
-    let index = |range: &str| json!({"IndexName": format!("by_{range}"), "KeySchema": keys(range), "Projection": {"ProjectionType": "ALL"}});
+    let index = |range: &str| {
+        json!({
+            "IndexName": format!("by_{range}"), "KeySchema": keys(range), "Projection": {"ProjectionType": "ALL"},
+        })
+    };
     let body = json!({
         "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys("sk"),
         "AttributeDefinitions": [attribute("pk", "S"), attribute("sk", "N"), attribute("n", "N"), attribute("m", "N")],
@@ -115,7 +119,8 @@ fn increment_all(item_keys: &[(&str, u32)], load: Load) -> Json {
     let add = |item_key: &(&str, u32)| {
         let filler = if item_key.0 == item_keys[0].0 { load.filler() } else { String::new() };
         let values = json!({":one": {"N": "1"}, ":filler": {"S": filler}});
-        json!({"Update": {"TableName": "table", "Key": key(*item_key), "UpdateExpression": "SET n = n + :one, filler = :filler",
+        json!({"Update": {"TableName": "table", "Key": key(*item_key),
+            "UpdateExpression": "SET n = n + :one, filler = :filler",
             "ExpressionAttributeValues": values}})
     };
     json!({"TransactItems": item_keys.iter().map(add).collect::<Vec<_>>(), "ClientRequestToken": "token"})
@@ -248,7 +253,11 @@ async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64)
 
 /// Reads all the items in one transaction, asserts that they have the same value, and returns that value.
 async fn number_in_all(cluster: &Cluster, item_keys: &[(&str, u32)]) -> u32 {
-    let get = |item_key: &(&str, u32)| json!({"Get": {"TableName": "table", "Key": key(*item_key), "ProjectionExpression": "n"}});
+    let get = |item_key: &(&str, u32)| {
+        json!({
+            "Get": {"TableName": "table", "Key": key(*item_key), "ProjectionExpression": "n"},
+        })
+    };
     let gets: Vec<Json> = item_keys.iter().map(get).collect();
     let read = request_ok(cluster, Operation::TransactGetItems, json!({"TransactItems": gets})).await;
     let numbers: BTreeSet<&str> =

@@ -24,7 +24,7 @@ impl Region {
         );
         let replicas = [own, OTHER].map(|id| (id, TableReplica::new(id.to_string(), ReplicaStatus::Active))).into();
         let global = GlobalTable { group: 1, replicas, settings: SharedSettings::default(), lost: Default::default() };
-        catalog.global_tables.insert(table, Arc::new(global));
+        catalog.replication.global_tables.insert(table, Arc::new(global));
         let mut region = Region { catalog, table };
         assert!(region.change(1_000, PassChange::Start { number: 1, resolution: None }));
         region
@@ -105,7 +105,9 @@ fn failing_or_restarting_an_anti_entropy_pass_does_not_count_as_progress() {
 #[test]
 fn anti_entropy_state_is_dropped_and_cannot_restart_once_no_remote_replica_remains() {
     let Region { mut catalog, table } = Region::new();
-    Arc::make_mut(catalog.global_tables.get_mut(&table).expect("the table is global")).replicas.remove(&OTHER);
+    Arc::make_mut(catalog.replication.global_tables.get_mut(&table).expect("the table is global"))
+        .replicas
+        .remove(&OTHER);
     reconcile(&mut catalog);
     assert_eq!(catalog.anti_entropy, AntiEntropy::default());
     let start = PassChange::Start { number: 1, resolution: None }.of(table);

@@ -91,7 +91,10 @@ pub enum BackupChange {
     Delete,
     /// Deletes the backup if it has expired at `now_ms`. The proposer supplies the time because the leader's wall clock
     /// may be wrong.
-    Expire { now_ms: u64 },
+    Expire {
+        /// The current time, in milliseconds since 1970.
+        now_ms: u64,
+    },
     /// Removes a deleted backup from the catalog after its manifest has been removed from the archive.
     Forget,
     /// Records the backup's point in time, once no partition accepts writes at or before that time. Ignored if the
@@ -178,9 +181,9 @@ impl Inventory {
 
     /// Returns the matching backup with the newest data among all tables of this name. Backup ids come from a clock
     /// that may have been wrong, so this compares table ids and points in time, which only increase.
-    pub fn latest_backup(&self, table: &str, is_wanted: impl Fn(&Backup) -> bool) -> Option<&Arc<Backup>> {
-        let wanted = self.backups.values().filter(|backup| backup.table.name == table && is_wanted(backup));
-        wanted.max_by_key(|backup| {
+    pub fn latest_backup(&self, table: &str, predicate: impl Fn(&Backup) -> bool) -> Option<&Arc<Backup>> {
+        let matching = self.backups.values().filter(|backup| backup.table.name == table && predicate(backup));
+        matching.max_by_key(|backup| {
             (backup.table.id, backup.point_in_time.map_or(u64::MAX, |point_in_time| point_in_time.at_ms))
         })
     }

@@ -87,7 +87,10 @@ pub enum ArchiveRefusal {
     BackupInUse,
     /// The final backup of a deleted table cannot be deleted. It expires at `expires_ms`.
     #[error("the final backup of a deleted table cannot be deleted: it expires automatically")]
-    SystemBackup { expires_ms: u64 },
+    SystemBackup {
+        /// The backup's expiry time, in milliseconds since 1970.
+        expires_ms: u64,
+    },
     /// A table with the restore's target name already exists.
     #[error("Table already exists: {0}")]
     TargetExists(String),
@@ -224,7 +227,7 @@ fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {
 /// Removes the resource policy of a deleted table once its last backup is deleted. Until then, the policy protects the
 /// backups.
 fn prune_policies(catalog: &mut Catalog) {
-    let (tables, policies) = (&catalog.tables, &mut catalog.resource_policies.0);
+    let (tables, policies) = (&catalog.tables, &mut catalog.per_table.resource_policies.0);
     if catalog.format < SAFEGUARDS_FORMAT
         || policies.keys().all(|(table, stream)| stream.is_some() || tables.contains_key(table))
     {
@@ -278,8 +281,7 @@ pub(crate) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
 fn is_read_after(catalog: &Catalog, chain: ChainId, until_ms: u64) -> bool {
     let restored =
         catalog.archive.running_restores().filter_map(|restore| Some((restore.source.chain()?, restore.at_ms)));
-    let exported = catalog.exports.in_progress().flat_map(|export| export.chains.iter().copied());
-    restored.chain(exported).any(|(read, at_ms)| read == chain && at_ms > until_ms)
+    restored.chain(catalog.chains_in_use()).any(|(read, at_ms)| read == chain && at_ms > until_ms)
         && !is(Mutant::EndChainBeforeRestore)
 }
 

@@ -97,11 +97,22 @@ pub enum IndexUpdate {
     /// Creates a global secondary index or vector index.
     Create(GlobalIndexSpec),
     /// Changes the capacity of a global secondary index.
-    Update { name: String, capacity: CapacityUpdate },
+    Update {
+        /// The index name.
+        name: String,
+        /// The new capacity settings.
+        capacity: CapacityUpdate,
+    },
     /// Deletes a global secondary index.
-    Delete { name: String },
+    Delete {
+        /// The index name.
+        name: String,
+    },
     /// Deletes a vector index.
-    DeleteVector { name: String },
+    DeleteVector {
+        /// The index name.
+        name: String,
+    },
 }
 
 /// The specification of a new local secondary index.
@@ -119,9 +130,15 @@ pub struct LocalIndexSpec {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BillingSpec {
     /// `PAY_PER_REQUEST`, with optional limits from `OnDemandThroughput`.
-    OnDemand { throughput: Option<OnDemandThroughput> },
+    OnDemand {
+        /// The maximum request units per second, if any are set.
+        throughput: Option<OnDemandThroughput>,
+    },
     /// `PROVISIONED`, with its `ProvisionedThroughput`.
-    Provisioned { throughput: Throughput },
+    Provisioned {
+        /// The provisioned capacity units per second.
+        throughput: Throughput,
+    },
 }
 
 /// DynamoDB's `BillingMode` of a table.

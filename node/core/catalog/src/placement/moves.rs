@@ -1,7 +1,7 @@
 //! Decides which replicas and leaders to move: adds missing replicas, replaces the replicas of lost nodes, and balances
 //! leaders.
 
-use super::{REPLICAS_MAX, ReplicaPlacer, has_majority, replicas_wanted};
+use super::{REPLICAS_MAX, ReplicaPlacer, has_majority, target_replica_count};
 use crate::{AcceleratorView, Catalog, Member, MembershipProposal, PartitionDescription, Role, TableStatus};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
@@ -62,9 +62,17 @@ pub enum Move {
     Members(MembershipProposal),
     /// Reverse the direction of the partition's pending membership change (roll it back, or forward again), provided
     /// that the current direction has been attempted.
-    Reverse { partition: PartitionId },
+    Reverse {
+        /// The partition whose membership change is reversed.
+        partition: PartitionId,
+    },
     /// Transfer the partition's leadership.
-    Leader { partition: PartitionId, to: NodeId },
+    Leader {
+        /// The partition whose leadership is transferred.
+        partition: PartitionId,
+        /// The node of the new leader.
+        to: NodeId,
+    },
 }
 
 /// Returns the replica and leader moves to start now, beginning with those of the catalog's own Raft group. Allows at
@@ -141,7 +149,7 @@ fn better_members(
         .map(|node| node.id)
         .filter(|node| !view.presumed_lost.contains(node))
         .collect();
-    let wanted = replicas_wanted(partition.id, usable.len());
+    let target_count = target_replica_count(partition.id, usable.len());
     let is_voter = |member: &Member| member.role == Role::Voter;
     let (mut keep, gone): (Vec<Member>, Vec<Member>) =
         partition.members.iter().partition(|member| usable.contains(&member.node) && !catalog.is_lost(member.replica));
@@ -151,9 +159,9 @@ fn better_members(
         keep.extend(gone.iter().find(|member| has_majority(catalog, &[**member], &view.alive)));
     }
     let shrinks = !stator_mutants::is(Mutant::KeepRemovedVoters);
-    if keep.len() > wanted.max(REPLICAS_MAX) && shrinks {
+    if keep.len() > target_count.max(REPLICAS_MAX) && shrinks {
         keep.sort_by_key(|member| !view.alive.contains(&member.node));
-        keep.truncate(wanted);
+        keep.truncate(target_count);
     }
 
     // Unresponsive nodes get no new replicas, but keep their existing ones.
@@ -164,7 +172,7 @@ fn better_members(
         .collect();
     let mut taken: BTreeSet<NodeId> = keep.iter().map(|member| member.node).collect();
     let mut added = Vec::new();
-    while taken.intersection(&usable).count() < wanted
+    while taken.intersection(&usable).count() < target_count
         && let Some(node) = placer.next_node(&taken, &excluded)
     {
         taken.insert(node);
@@ -173,7 +181,8 @@ fn better_members(
     // Remove a voter only if the Raft group will still have as many members as the cluster's size allows, and a live
     // majority.
     let loses_voter = gone.iter().any(is_voter);
-    let is_safe = taken.len() >= wanted.min(REPLICAS_MAX) && 2 * taken.intersection(&view.alive).count() > taken.len();
+    let is_safe =
+        taken.len() >= target_count.min(REPLICAS_MAX) && 2 * taken.intersection(&view.alive).count() > taken.len();
     if loses_voter && (!is_safe || added.is_empty() && !shrinks) {
         return None;
     }

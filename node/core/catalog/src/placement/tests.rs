@@ -326,7 +326,10 @@ proptest! {
     /// An operator removes nodes in any order, with or without waiting for replicas to move, while one node may be
     /// dead.
     #[test]
-    fn no_sequence_of_node_removals_leaves_a_raft_group_without_a_majority(removals in proptest::collection::vec((1u64..8, any::<bool>()), 1..12), dead in 1u64..12) {
+    fn no_sequence_of_node_removals_leaves_a_raft_group_without_a_majority(
+        removals in proptest::collection::vec((1u64..8, any::<bool>()), 1..12),
+        dead in 1u64..12,
+    ) {
         let mut catalog = cluster(7);
         done(&mut catalog, create(spec("t")));
         converge(&mut catalog, &view(1..=7), 4);
@@ -338,7 +341,8 @@ proptest! {
                 converge(&mut catalog, &view(before), 4);
             }
             for partition in catalog.partitions() {
-                prop_assert!(placement::has_majority(&catalog, &partition.members, &view(alive(&catalog)).alive), "{partition:?}");
+                let live = view(alive(&catalog)).alive;
+                prop_assert!(placement::has_majority(&catalog, &partition.members, &live), "{partition:?}");
             }
         }
     }
@@ -361,7 +365,8 @@ proptest! {
                     done(&mut catalog, Change::AddNode { node: NodeInfo { zone, ..node(joined, 1) }, token: None });
                     alive.insert(NodeId(joined));
                 }
-                2 if alive.len() > 3 && alive.contains(&id) => match catalog.step(Change::RemoveNode { id }, &Stamp { now_ms: 1 }) {
+                2 if alive.len() > 3
+                    && alive.contains(&id) => match catalog.step(Change::RemoveNode { id }, &Stamp { now_ms: 1 }) {
                     // The removal is refused if the node has the only voter of a partition.
                     Err(refusal) => prop_assert!(matches!(refusal, CatalogRefusal::OnlyVoter { .. }), "{refusal}"),
                     Ok(_) => prop_assert!(alive.remove(&id)),

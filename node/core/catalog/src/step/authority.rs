@@ -23,17 +23,17 @@ impl CaChange {
         match self {
             CaChange::Rotate { next } => start_rotation(catalog, next),
             CaChange::AckedByNode { node, version } => {
-                let is_awaited = version == catalog.ca_version
+                let is_awaited = version == catalog.ca.version
                     && TrustedAuthorities::of(catalog).awaited_nodes().any(|awaited| awaited == node);
                 Ok(done_if(
-                    is_awaited && catalog.ca_rotation.as_mut().is_some_and(|rotation| rotation.nodes.insert(node)),
+                    is_awaited && catalog.ca.rotation.as_mut().is_some_and(|rotation| rotation.nodes.insert(node)),
                 ))
             }
             CaChange::AckedByRegion { region, version } => {
-                let is_awaited = version == catalog.ca_version
+                let is_awaited = version == catalog.ca.version
                     && TrustedAuthorities::of(catalog).awaited_regions().any(|awaited| awaited == region);
                 Ok(done_if(
-                    is_awaited && catalog.ca_rotation.as_mut().is_some_and(|rotation| rotation.regions.insert(region)),
+                    is_awaited && catalog.ca.rotation.as_mut().is_some_and(|rotation| rotation.regions.insert(region)),
                 ))
             }
         }
@@ -42,10 +42,10 @@ impl CaChange {
 
 fn start_rotation(catalog: &mut Catalog, next: Secret<Bytes>) -> Result<Outcome, CaRefusal> {
     let is_own = catalog.identity.as_ref().is_some_and(|cluster| cluster.authority == next);
-    if is_own || catalog.ca_rotation.as_ref().is_some_and(|rotation| rotation.next == next) {
+    if is_own || catalog.ca.rotation.as_ref().is_some_and(|rotation| rotation.next == next) {
         return Ok(Outcome::Unchanged);
     }
-    if catalog.ca_rotation.is_some() {
+    if catalog.ca.rotation.is_some() {
         return Err(CaRefusal::InProgress);
     }
     start_step(catalog, CaRotationStep::TrustBoth, next);
@@ -53,8 +53,8 @@ fn start_rotation(catalog: &mut Catalog, next: Secret<Bytes>) -> Result<Outcome,
 }
 
 fn start_step(catalog: &mut Catalog, step: CaRotationStep, next: Secret<Bytes>) {
-    catalog.ca_version += 1;
-    catalog.ca_rotation = Some(CaRotation { step, next, nodes: BTreeSet::new(), regions: BTreeSet::new() });
+    catalog.ca.version += 1;
+    catalog.ca.rotation = Some(CaRotation { step, next, nodes: BTreeSet::new(), regions: BTreeSet::new() });
 }
 
 /// Starts the next step of a CA rotation once every node and linked region has completed the current step or has been
@@ -64,20 +64,20 @@ pub(super) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
     if authorities.awaited_nodes().next().is_some() || authorities.awaited_regions().next().is_some() {
         return;
     }
-    let Some(CaRotation { step, next, .. }) = catalog.ca_rotation.take() else { return };
+    let Some(CaRotation { step, next, .. }) = catalog.ca.rotation.take() else { return };
     match step {
         CaRotationStep::TrustBoth => {
             // Revoke join and region secrets, because they contain the fingerprint of the old CA, which nodes will no
             // longer present. Keep region tokens that were already used, because each records the permissions of the
             // region that linked with it.
-            catalog.join_tokens.clear();
-            catalog.region_tokens.retain(|_, token| token.cluster_id.is_some());
+            catalog.membership.join_tokens.clear();
+            catalog.replication.region_tokens.retain(|_, token| token.cluster_id.is_some());
             start_step(catalog, CaRotationStep::PresentNew, next);
         }
         CaRotationStep::PresentNew => {
             if let Some(cluster) = &mut catalog.identity {
                 let authority = std::mem::replace(&mut cluster.authority, next.clone());
-                catalog.previous_ca = Some(PreviousCa { authority, replaced_ms: at.now_ms });
+                catalog.ca.previous = Some(PreviousCa { authority, replaced_ms: at.now_ms });
             }
             start_step(catalog, CaRotationStep::DistrustOld, next);
         }

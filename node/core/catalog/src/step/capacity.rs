@@ -58,9 +58,9 @@ impl Quotas<'_> {
             Resource::Index(index) => (format!(" for index {index}"), "index"),
         };
         Err(CatalogRefusal::LimitExceeded(format!(
-            "The requested {name}{of}, {units}, is above the per {per} maximum for the account in {}. Per {per} maximum: \
-             {TABLE_UNITS_MAX}. Refer to the Amazon DynamoDB Developer Guide for current limits and how to request higher \
-             limits.",
+            "The requested {name}{of}, {units}, is above the per {per} maximum for the account in {}. Per {per} \
+             maximum: {TABLE_UNITS_MAX}. Refer to the Amazon DynamoDB Developer Guide for current limits and how to \
+             request higher limits.",
             self.region
         )))
     }
@@ -89,7 +89,8 @@ impl Quotas<'_> {
             Resource::Index(index) => format!("index {index}"),
         };
         Err(CatalogRefusal::LimitExceeded(format!(
-            "Subscriber limit exceeded: Requested {name} for {member} for {of} exceeds {quota} of the account in region {}",
+            "Subscriber limit exceeded: Requested {name} for {member} for {of} exceeds {quota} of the account in \
+             region {}",
             self.region
         )))
     }
@@ -103,8 +104,8 @@ impl Quotas<'_> {
             return Ok(());
         }
         Err(CatalogRefusal::LimitExceeded(format!(
-            "Subscriber limit exceeded: Update to PayPerRequest mode are limited to {SWITCHES_MAX} times in 1 day(s). Last \
-             update at {}. Next update can be made at {}",
+            "Subscriber limit exceeded: Update to PayPerRequest mode are limited to {SWITCHES_MAX} times in 1 day(s). \
+             Last update at {}. Next update can be made at {}",
             date::short(*last),
             date::short(first + DAY_MS)
         )))
@@ -113,7 +114,7 @@ impl Quotas<'_> {
 
 impl Catalog {
     pub(super) fn record_on_demand_switch(&mut self, table: TableId, at: &Stamp) {
-        let switches = self.on_demand_switches.entry(table).or_default();
+        let switches = self.per_table.on_demand_switches.entry(table).or_default();
         switches.push(at.now_ms);
         let excess = switches.len().saturating_sub(SWITCHES_MAX);
         switches.drain(..excess);
@@ -130,9 +131,9 @@ pub(super) fn count_decrease(last_ms: Option<u64>, today: u64, at: &Stamp) -> Re
     }
     let next_ms = (last_ms + HOUR_MS).min((last_ms / DAY_MS + 1) * DAY_MS);
     Err(CatalogRefusal::LimitExceeded(format!(
-        "Subscriber limit exceeded: Provisioned throughput decreases are limited within a given UTC day. After the first \
-         {DECREASES_MAX} decreases, each subsequent decrease in the same UTC day can be performed at most once every 3600 \
-         seconds. Number of decreases today: {today}. Last decrease at {}. Next decrease can be made at {}",
+        "Subscriber limit exceeded: Provisioned throughput decreases are limited within a given UTC day. After the \
+         first {DECREASES_MAX} decreases, each subsequent decrease in the same UTC day can be performed at most once \
+         every 3600 seconds. Number of decreases today: {today}. Last decrease at {}. Next decrease can be made at {}",
         date::long(last_ms),
         date::long(next_ms)
     )))

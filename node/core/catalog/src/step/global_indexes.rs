@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Billing, CapacityUpdate, Catalog, CatalogRefusal, GLOBAL_INDEXES_MAX, GlobalIndex, GlobalIndexSpec,
     INCLUDED_ATTRIBUTES_MAX, IndexStatus, IndexUpdate, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableStatus,
-    TableUpdate, Throughput,
+    TableUpdate, Throughput, section::Event,
 };
 use stator_item::TableId;
 
@@ -49,7 +49,8 @@ pub(super) fn add(
     let filters = spec.vector.iter().flat_map(|vector| &vector.filters);
     if let Some(attribute) = spec.hash.iter().chain(&spec.range).chain(filters).find(redefined) {
         return invalid(format!(
-            "Attribute {} of index {name} is already defined with a different type in a key of the table or of another index",
+            "Attribute {} of index {name} is already defined with a different type in a key of the table or of another \
+             index",
             attribute.name
         ));
     }
@@ -223,8 +224,8 @@ fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stam
     match (&index.billing, capacity.throughput) {
         (Billing::OnDemand { .. }, throughput) if throughput.is_some() || is_empty_update => {
             return invalid(format!(
-                "The only Updates for index: {} when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, \
-                 WarmThroughput",
+                "The only Updates for index: {} when TableThroughputMode is PAY_PER_REQUEST can be to \
+                 OnDemandThroughput, WarmThroughput",
                 index.name
             ));
         }
@@ -274,9 +275,11 @@ impl Catalog {
         }
         let mut changed = TableDescription::clone(table);
         changed.global_indexes.retain(|other| other.id != index);
-        self.scalable_targets.retain(|dimension, _| dimension.index != Some(index));
-        self.insights.remove(&index);
+        self.per_table.scalable_targets.retain(|dimension, _| dimension.index != Some(index));
+        self.per_table.insights.remove(&index);
         self.remove_partitions(index);
-        Outcome::Table(self.put_table(changed))
+        let table = self.put_table(changed);
+        self.notify(Event::IndexDeleted(index));
+        Outcome::Table(table)
     }
 }

@@ -84,7 +84,7 @@ fn update_replicas(
     };
     let (region, replica) = match update.action {
         ReplicaAction::Disassociate => {
-            let is_protected = !catalog.disassociable.contains(&table.id);
+            let is_protected = !catalog.replication.disassociable.contains(&table.id);
             disassociated_replica(&global, (own, &own_name), &update.region, is_protected)?
         }
         _ => updated_replica(catalog, &global, (own, &own_name), &table, &update)?,
@@ -105,12 +105,12 @@ fn update_replicas(
             global.settings.record_scaling(index, Some(target), (own, at.now_ms));
         }
         let versions = global.settings.0.iter().map(|(name, setting)| (name.clone(), setting.version));
-        catalog.adopted_settings.insert(table.id, versions.collect());
+        catalog.replication.adopted_settings.insert(table.id, versions.collect());
     }
     if let ReplicaAction::Create(settings) | ReplicaAction::Update(settings) = &update.action {
         global.settings.add_overrides(region, is_new, settings, (own, at.now_ms));
     }
-    catalog.global_tables.insert(table.id, Arc::new(global));
+    catalog.replication.global_tables.insert(table.id, Arc::new(global));
     table.status = TableStatus::Updating;
     table.version += 1;
     Ok(Outcome::Table(catalog.put_table(table)))
@@ -119,7 +119,8 @@ fn update_replicas(
 /// Starts a new replication group for a table that exists only in this region. The new group is unrelated to any group
 /// that the table belonged to earlier.
 fn new_group(catalog: &Catalog, table: TableId, group: u128, (own, name): (RegionId, &str)) -> GlobalTable {
-    let mut replicas = catalog.global_tables.get(&table).map(|global| global.replicas.clone()).unwrap_or_default();
+    let mut replicas =
+        catalog.replication.global_tables.get(&table).map(|global| global.replicas.clone()).unwrap_or_default();
     let first = || TableReplica { version: 0, ..TableReplica::new(name.to_owned(), ReplicaStatus::Active) };
     // Keep the records of the table's earlier replicas in other regions, because partitions rely on the version of a
     // replica record never decreasing.
@@ -139,8 +140,8 @@ fn updated_replica(
 ) -> Result<(RegionId, TableReplica), CatalogRefusal> {
     if name == own_name {
         return invalid(
-            "Cannot add or delete the local region through ReplicaUpdates. Use CreateTable, DeleteTable, or UpdateTable as \
-             required."
+            "Cannot add or delete the local region through ReplicaUpdates. Use CreateTable, DeleteTable, or \
+             UpdateTable as required."
                 .to_owned(),
         );
     }
@@ -179,12 +180,13 @@ fn disassociated_replica(
     let replica = global.replicas.get(&own).filter(|_| global.others(own).next().is_some());
     match replica {
         _ if region != own_name => invalid(format!(
-            "To disassociate a replica, send the request to the replica's own region. This region is {own_name}, not {region}"
+            "To disassociate a replica, send the request to the replica's own region. This region is {own_name}, not \
+             {region}"
         )),
         None => invalid(no_replica_message(region)),
         Some(_) if is_protected => invalid(
-            "The replica is protected from disassociation. Set DisassociationProtectionEnabled to false in a request of its own \
-             first."
+            "The replica is protected from disassociation. Set DisassociationProtectionEnabled to false in a request \
+             of its own first."
                 .to_owned(),
         ),
         Some(replica) => Ok((own, replica.with_status(ReplicaStatus::Disassociating))),
@@ -193,8 +195,8 @@ fn disassociated_replica(
 
 fn no_replica_message(region: &str) -> String {
     format!(
-        "Update global table operation failed because one or more replicas were not part of the global table. Please retry the \
-         request without these replicas: [{region}]."
+        "Update global table operation failed because one or more replicas were not part of the global table. Please \
+         retry the request without these replicas: [{region}]."
     )
 }
 
@@ -211,7 +213,8 @@ fn check_settings(table: &TableDescription, settings: &ReplicaSettings) -> Resul
         };
         if let Some((member, mode)) = conflict {
             return invalid(format!(
-                "One or more parameter values were invalid: {member} cannot be specified when the table BillingMode is {mode}"
+                "One or more parameter values were invalid: {member} cannot be specified when the table BillingMode is \
+                 {mode}"
             ));
         }
     }
@@ -223,13 +226,14 @@ fn set_disassociation_protection(catalog: &mut Catalog, name: &str, enabled: boo
     let table = catalog.table_named(name)?.clone();
     if catalog.regions().table(table.id).is_none() {
         return invalid(
-            "One or more parameter values were invalid: DisassociationProtectionEnabled is only for replicas of global tables"
+            "One or more parameter values were invalid: DisassociationProtectionEnabled is only for replicas of global \
+             tables"
                 .to_owned(),
         );
     }
     match enabled {
-        true => catalog.disassociable.remove(&table.id),
-        false => catalog.disassociable.insert(table.id),
+        true => catalog.replication.disassociable.remove(&table.id),
+        false => catalog.replication.disassociable.insert(table.id),
     };
     Ok(Outcome::Table(table))
 }
@@ -255,28 +259,28 @@ fn unknown_region_message(catalog: &Catalog, region: &str) -> String {
     let hint =
         if linked.is_empty() { ". Use `stator regions add` to link this cluster with other regions" } else { "" };
     format!(
-        "Region {region} is not supported. The latest version of global tables are only supported in the following regions: \
-         [{}]{hint}",
+        "Region {region} is not supported. The latest version of global tables are only supported in the following \
+         regions: [{}]{hint}",
         linked.join(", ")
     )
 }
 
 fn replica_exists_message(table: &str) -> String {
     format!(
-        "Failed to create a the new replica of table with name: \u{2018}{table}\u{2019} because one or more replicas already \
-         existed as tables."
+        "Failed to create a the new replica of table with name: \u{2018}{table}\u{2019} because one or more replicas \
+         already existed as tables."
     )
 }
 
 /// Completes the disassociation of this region's replica from the global table, once the other regions have all writes
 /// made here before the request.
 fn disassociate(catalog: &mut Catalog, table: TableId) -> Outcome {
-    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.global_tables.get(&table)) else {
+    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.replication.global_tables.get(&table)) else {
         return Outcome::Unchanged;
     };
     let mut global = GlobalTable::clone(before);
     detach_from_group(catalog, &mut global, own);
-    catalog.global_tables.insert(table, Arc::new(global));
+    catalog.replication.global_tables.insert(table, Arc::new(global));
     Outcome::Done
 }
 
@@ -291,7 +295,7 @@ fn detach_from_group(catalog: &mut Catalog, global: &mut GlobalTable, own: Regio
 }
 
 fn record_former_replica(catalog: &mut Catalog, group: u128, replica: TableReplica) {
-    let former = &mut catalog.former_replicas;
+    let former = &mut catalog.replication.former_replicas;
     former.retain(|(other, _)| *other != group);
     if former.len() >= FORMER_REPLICAS_MAX {
         former.pop_front();
@@ -302,7 +306,7 @@ fn record_former_replica(catalog: &mut Catalog, group: u128, replica: TableRepli
 /// Marks this region's replica as deleting, for a DeleteTable request. Returns `true` if the deletion must wait until
 /// the other regions have received this region's writes.
 pub(super) fn start_replica_deletion(catalog: &mut Catalog, table: TableId) -> Result<bool, CatalogRefusal> {
-    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.global_tables.get(&table)) else {
+    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.replication.global_tables.get(&table)) else {
         return Ok(false);
     };
     let others = |status: ReplicaStatus| before.others(own).any(move |(_, other)| other.status == status);
@@ -320,7 +324,7 @@ pub(super) fn start_replica_deletion(catalog: &mut Catalog, table: TableId) -> R
     let mut global = GlobalTable::clone(before);
     if let Some(replica) = global.replicas.get_mut(&own).filter(|own| own.status != DELETING_HERE) {
         *replica = replica.with_status(DELETING_HERE);
-        catalog.global_tables.insert(table, Arc::new(global));
+        catalog.replication.global_tables.insert(table, Arc::new(global));
     }
     Ok(is_leaving(catalog, table))
 }
@@ -328,11 +332,11 @@ pub(super) fn start_replica_deletion(catalog: &mut Catalog, table: TableId) -> R
 /// Removes the global table state of a deleted table, and remembers that this region used to have a replica of that
 /// global table.
 pub(super) fn on_table_deleted(catalog: &mut Catalog, table: TableId) {
-    catalog.adopted_settings.remove(&table);
-    catalog.applied_overrides.remove(&table);
-    catalog.disassociable.remove(&table);
-    catalog.cancelled_replicas.remove(&table);
-    let Some(global) = catalog.global_tables.remove(&table) else { return };
+    catalog.replication.adopted_settings.remove(&table);
+    catalog.replication.applied_overrides.remove(&table);
+    catalog.replication.disassociable.remove(&table);
+    catalog.replication.cancelled_replicas.remove(&table);
+    let Some(global) = catalog.replication.global_tables.remove(&table) else { return };
     if let Some(replica) = catalog.regions().own().and_then(|own| global.replicas.get(&own)) {
         record_former_replica(catalog, global.group, TableReplica { status: ReplicaStatus::Gone, ..replica.clone() });
     }
@@ -341,7 +345,7 @@ pub(super) fn on_table_deleted(catalog: &mut Catalog, table: TableId) {
 /// Marks the replicas of an unlinked region as gone, because that region can no longer report their deletion. Also
 /// records the region as lost, because some of its writes may have reached only some of the other regions.
 pub(super) fn on_region_unlinked(catalog: &mut Catalog, region: RegionId) {
-    for global in catalog.global_tables.values_mut() {
+    for global in catalog.replication.global_tables.values_mut() {
         if global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone)
             && let Some(replica) = Arc::make_mut(global).replicas.get_mut(&region)
         {
@@ -369,11 +373,11 @@ pub(super) fn apply_client_change(
 
 fn record_settings(catalog: &mut Catalog, before: &TableDescription, after: &TableDescription, at: &Stamp) {
     let own = catalog.regions().own();
-    if let Some((own, global)) = own.zip(catalog.global_tables.get_mut(&after.id)) {
+    if let Some((own, global)) = own.zip(catalog.replication.global_tables.get_mut(&after.id)) {
         let settings = &mut Arc::make_mut(global).settings;
         let version = settings.record_changes(Some(before), after, (own, at.now_ms));
         let recorded = settings.0.iter().filter(|(_, setting)| setting.version == version);
-        let adopted = catalog.adopted_settings.entry(after.id).or_default();
+        let adopted = catalog.replication.adopted_settings.entry(after.id).or_default();
         adopted.extend(recorded.map(|(name, _)| (name.clone(), version)));
         adopted.retain(|name, _| settings.0.contains_key(name));
     }

@@ -21,7 +21,7 @@ impl Catalog {
         self.identity = Some(identity);
         self.last_ids.node = FIRST_NODE;
         self.last_ids.replica = FIRST_REPLICA;
-        self.nodes.insert(FIRST_NODE, joined(FIRST_NODE, node, at));
+        self.membership.nodes.insert(FIRST_NODE, joined(FIRST_NODE, node, at));
         let members = vec![Member { replica: FIRST_REPLICA, node: FIRST_NODE, role: Role::Voter }];
         let catalog = PartitionDescription {
             id: PartitionId::CATALOG,
@@ -30,7 +30,7 @@ impl Catalog {
             epoch: 1,
             members,
         };
-        self.partitions.insert(catalog.id, Arc::new(catalog));
+        self.placement.partitions.insert(catalog.id, Arc::new(catalog));
         self.raise_format();
         Ok(Outcome::Node(FIRST_NODE))
     }
@@ -50,13 +50,13 @@ impl Catalog {
             return self.update_node(id, node).map(|_| Outcome::Node(id));
         }
         check_format(self, &node)?;
-        if self.nodes.len() >= NODES_MAX {
+        if self.membership.nodes.len() >= NODES_MAX {
             return Err(CatalogRefusal::NodesMax { max: NODES_MAX });
         }
         self.last_ids.node.0 += 1;
         let id = self.last_ids.node;
-        self.nodes.insert(id, joined(id, node, at));
-        if let Some(token) = token.and_then(|token| self.join_tokens.get_mut(token)) {
+        self.membership.nodes.insert(id, joined(id, node, at));
+        if let Some(token) = token.and_then(|token| self.membership.join_tokens.get_mut(token)) {
             token.nodes.push(id);
         }
         Ok(Outcome::Node(id))
@@ -65,6 +65,7 @@ impl Catalog {
     pub(super) fn update_node(&mut self, id: NodeId, node: NodeInfo) -> Result<Outcome, CatalogRefusal> {
         let format_check = check_format(self, &node);
         let known = self
+            .membership
             .nodes
             .get_mut(&id)
             .filter(|known| known.state == NodeState::Joined)
@@ -80,7 +81,7 @@ impl Catalog {
             return Err(CatalogRefusal::DirectoryRolledBack {
                 id,
                 known: known.info.start_counter,
-                shown: node.start_counter,
+                reported: node.start_counter,
             });
         }
         known.info = node;
@@ -121,15 +122,15 @@ impl Catalog {
     }
 
     pub(super) fn add_join_token(&mut self, hash: JoinTokenHash, token: JoinToken) -> Result<Outcome, CatalogRefusal> {
-        if self.join_tokens.contains_key(&hash) {
+        if self.membership.join_tokens.contains_key(&hash) {
             return Ok(Outcome::Unchanged);
         }
         let is_kept = |known: &JoinToken| token.created_ms < known.expires_ms;
-        if self.join_tokens.values().filter(|known| is_kept(known)).count() >= JOIN_TOKENS_MAX {
+        if self.membership.join_tokens.values().filter(|known| is_kept(known)).count() >= JOIN_TOKENS_MAX {
             return Err(CatalogRefusal::JoinTokensMax { max: JOIN_TOKENS_MAX });
         }
-        self.join_tokens.retain(|_, known| is_kept(known));
-        self.join_tokens.insert(hash, token);
+        self.membership.join_tokens.retain(|_, known| is_kept(known));
+        self.membership.join_tokens.insert(hash, token);
         Ok(Outcome::Done)
     }
 }

@@ -9,7 +9,7 @@ use stator_mutants::Mutant;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub(super) fn reverse_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
-    let Some(plan) = catalog.plans.get_mut(&partition).filter(|plan| plan.epoch == epoch) else {
+    let Some(plan) = catalog.placement.plans.get_mut(&partition).filter(|plan| plan.epoch == epoch) else {
         return Outcome::Unchanged;
     };
     plan.epoch += 1;
@@ -21,11 +21,11 @@ impl Catalog {
     /// new replicas. Fails if the partition's epoch has changed since the proposal was made.
     pub(super) fn plan_members(&mut self, proposal: &MembershipProposal) -> Result<Outcome, CatalogRefusal> {
         let id = proposal.partition;
-        let partition = self.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
+        let partition = self.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
         if partition.epoch != proposal.epoch {
             return Err(CatalogRefusal::StaleEpoch { partition: id, current: partition.epoch });
         }
-        if self.plans.contains_key(&id) {
+        if self.placement.plans.contains_key(&id) {
             return Err(CatalogRefusal::PlanExists(id));
         }
         if !self.is_valid_proposal(partition, proposal) {
@@ -37,7 +37,7 @@ impl Catalog {
             members.push(Member { replica: self.last_ids.replica, node: *node, role: *role });
         }
         let plan = MembershipPlan { epoch: proposal.epoch, members };
-        self.plans.insert(id, plan.clone());
+        self.placement.plans.insert(id, plan.clone());
         Ok(Outcome::Planned(plan))
     }
 
@@ -50,7 +50,8 @@ impl Catalog {
         let is_member = |kept: &Member| {
             partition.members.iter().any(|member| member.replica == kept.replica && member.node == kept.node)
         };
-        let is_joined = |node: &NodeId| self.nodes.get(node).is_some_and(|node| node.state == NodeState::Joined);
+        let is_joined =
+            |node: &NodeId| self.membership.nodes.get(node).is_some_and(|node| node.state == NodeState::Joined);
         let roles = proposal.keep.iter().map(|member| member.role).chain(proposal.add.iter().map(|(_, role)| *role));
         distinct.len() == nodes.len()
             && !proposal.keep.is_empty()
@@ -60,8 +61,8 @@ impl Catalog {
     }
 
     pub(super) fn drop_plan(&mut self, partition: PartitionId, epoch: u64) -> Outcome {
-        let is_current = self.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
-        super::done_if(is_current && self.plans.remove(&partition).is_some())
+        let is_current = self.placement.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
+        super::done_if(is_current && self.placement.plans.remove(&partition).is_some())
     }
 
     pub(super) fn members_changed(
@@ -70,8 +71,8 @@ impl Catalog {
         epoch: u64,
         members: Vec<Member>,
     ) -> Result<Outcome, CatalogRefusal> {
-        let known = self.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
-        let Some(plan) = self.plans.get(&id) else { return Ok(Outcome::Unchanged) };
+        let known = self.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
+        let Some(plan) = self.placement.plans.get(&id) else { return Ok(Outcome::Unchanged) };
         let is_current = plan.epoch + 1 == epoch && target(self, known) == members;
         if !is_current && !stator_mutants::is(Mutant::AcceptStaleReport) {
             return Ok(Outcome::Unchanged);
@@ -79,18 +80,21 @@ impl Catalog {
         for removed in
             known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica))
         {
-            self.lost_replicas.remove(&removed.replica);
+            self.placement.lost_replicas.remove(&removed.replica);
         }
         let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
-        self.routing.put(&partition);
-        self.partitions.insert(id, partition);
-        self.plans.remove(&id);
+        self.derived.routing.put(&partition);
+        self.placement.partitions.insert(id, partition);
+        self.placement.plans.remove(&id);
         Ok(Outcome::Done)
     }
 
     pub(super) fn replica_lost(&mut self, replica: ReplicaId) -> Outcome {
-        let is_member =
-            self.partitions.values().any(|partition| partition.members.iter().any(|member| member.replica == replica));
-        super::done_if(is_member && self.lost_replicas.insert(replica))
+        let is_member = self
+            .placement
+            .partitions
+            .values()
+            .any(|partition| partition.members.iter().any(|member| member.replica == replica));
+        super::done_if(is_member && self.placement.lost_replicas.insert(replica))
     }
 }

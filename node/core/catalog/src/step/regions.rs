@@ -50,13 +50,13 @@ impl RegionChange {
 impl RegionTokenHash {
     /// Returns whether this token allows cluster `cluster_id` to link at `now_ms` (milliseconds since the Unix epoch).
     pub fn admits(&self, catalog: &Catalog, cluster_id: u128, now_ms: u64) -> bool {
-        let token = catalog.region_tokens.get(self).filter(|token| now_ms < token.expires_ms);
+        let token = catalog.replication.region_tokens.get(self).filter(|token| now_ms < token.expires_ms);
         token.is_some_and(|token| token.cluster_id.is_none_or(|known| known == cluster_id))
     }
 
     /// Returns whether clusters linked with this token copy each other's access keys.
     pub fn copies_keys(&self, catalog: &Catalog) -> bool {
-        catalog.region_tokens.get(self).is_some_and(|token| token.with_keys)
+        catalog.replication.region_tokens.get(self).is_some_and(|token| token.with_keys)
     }
 }
 
@@ -64,17 +64,18 @@ impl LinkedRegion {
     /// Returns whether this linked region may copy the local cluster's access keys at `now_ms` (milliseconds since the
     /// Unix epoch). The region must have been linked with a token that allows this and has not expired.
     pub fn may_copy_keys(&self, catalog: &Catalog, now_ms: u64) -> bool {
-        let mut tokens = catalog.region_tokens.values().filter(|token| token.cluster_id == Some(self.cluster_id));
+        let mut tokens =
+            catalog.replication.region_tokens.values().filter(|token| token.cluster_id == Some(self.cluster_id));
         tokens.any(|token| token.with_keys && now_ms < token.expires_ms)
     }
 
     /// Returns whether this description of a linked region has information that `catalog` lacks: new contact addresses,
     /// or a region that is not linked yet. A link that was created before `catalog` unlinked the region does not count.
     pub fn has_new_info(&self, catalog: &Catalog) -> bool {
-        match catalog.regions.get(&self.id) {
+        match catalog.replication.regions.get(&self.id) {
             Some(known) => self.contacts.iter().any(|contact| !known.contacts.contains(contact)),
             None => {
-                let before = catalog.unlinked_regions.get(&self.id);
+                let before = catalog.replication.unlinked_regions.get(&self.id);
                 before.is_none_or(|before| before.unlinked_ms < self.linked_ms)
             }
         }
@@ -97,14 +98,16 @@ fn add_token(
     details: RegionToken,
     at: &Stamp,
 ) -> Result<Outcome, RegionRefusal> {
-    if catalog.region_tokens.contains_key(&token) {
+    if catalog.replication.region_tokens.contains_key(&token) {
         return Ok(Outcome::Unchanged);
     }
-    if catalog.region_tokens.values().filter(|known| at.now_ms < known.expires_ms).count() >= REGION_TOKENS_MAX {
+    if catalog.replication.region_tokens.values().filter(|known| at.now_ms < known.expires_ms).count()
+        >= REGION_TOKENS_MAX
+    {
         return Err(RegionRefusal::TokensMax { max: REGION_TOKENS_MAX });
     }
-    catalog.region_tokens.retain(|_, known| at.now_ms < known.expires_ms);
-    catalog.region_tokens.insert(token, details);
+    catalog.replication.region_tokens.retain(|_, known| at.now_ms < known.expires_ms);
+    catalog.replication.region_tokens.insert(token, details);
     Ok(Outcome::Done)
 }
 
@@ -121,12 +124,12 @@ fn link(
     if first == Some(own.0) {
         return Err(RegionRefusal::SameCluster);
     }
-    let mut tokens = catalog.region_tokens.clone();
+    let mut tokens = catalog.replication.region_tokens.clone();
     if let LinkOrigin::Token(token) = by {
         let known = tokens.get_mut(&token).filter(|_| first.is_some_and(|id| token.admits(catalog, id, at.now_ms)));
         known.ok_or(RegionRefusal::BadToken)?.cluster_id = first;
     }
-    let mut linked = catalog.regions.clone();
+    let mut linked = catalog.replication.regions.clone();
     for mut region in regions.into_iter().filter(|region| region.cluster_id != own.0) {
         match by {
             LinkOrigin::Region if !region.has_new_info(catalog) => continue,
@@ -149,9 +152,9 @@ fn link(
     if linked.len() > REGIONS_MAX {
         return Err(RegionRefusal::RegionsMax { max: REGIONS_MAX });
     }
-    let changed = linked != catalog.regions || tokens != catalog.region_tokens;
-    catalog.unlinked_regions.retain(|id, _| !linked.contains_key(id));
-    (catalog.regions, catalog.region_tokens) = (linked, tokens);
+    let changed = linked != catalog.replication.regions || tokens != catalog.replication.region_tokens;
+    catalog.replication.unlinked_regions.retain(|id, _| !linked.contains_key(id));
+    (catalog.replication.regions, catalog.replication.region_tokens) = (linked, tokens);
     Ok(done_if(changed))
 }
 
@@ -185,7 +188,7 @@ fn replace_authority(
     ca_pem: String,
     version: u64,
 ) -> Result<Outcome, RegionRefusal> {
-    match catalog.regions.get_mut(&id) {
+    match catalog.replication.regions.get_mut(&id) {
         Some(known) if known.ca_version < version => {
             let region = LinkedRegion { ca_pem, ca_version: version, ..known.clone() };
             region.check()?;
@@ -197,10 +200,13 @@ fn replace_authority(
 }
 
 fn unlink(catalog: &mut Catalog, id: RegionId, at: &Stamp) -> Result<Outcome, RegionRefusal> {
-    let Some(region) = catalog.regions.get(&id) else { return Ok(Outcome::Unchanged) };
+    let Some(region) = catalog.replication.regions.get(&id) else { return Ok(Outcome::Unchanged) };
     let own = catalog.regions().own().unwrap_or(id);
-    let shared =
-        catalog.global_tables.iter().filter(|(_, global)| global.receivers(own).any(|receiver| receiver == id));
+    let shared = catalog
+        .replication
+        .global_tables
+        .iter()
+        .filter(|(_, global)| global.receivers(own).any(|receiver| receiver == id));
     let tables = shared.filter_map(|(table, _)| catalog.tables.get(table)).map(|table| table.name.clone());
     let tables: Vec<String> = tables.take(TABLES_NAMED_MAX).collect();
     if !tables.is_empty() {
@@ -208,13 +214,14 @@ fn unlink(catalog: &mut Catalog, id: RegionId, at: &Stamp) -> Result<Outcome, Re
     }
     // Revoke the link tokens that the region used, so that it cannot link again with them.
     let (cluster_id, name) = (region.cluster_id, region.name.clone());
-    catalog.region_tokens.retain(|_, token| token.cluster_id != Some(cluster_id));
-    catalog.regions.remove(&id);
+    catalog.replication.region_tokens.retain(|_, token| token.cluster_id != Some(cluster_id));
+    catalog.replication.regions.remove(&id);
     global_tables::on_region_unlinked(catalog, id);
-    if catalog.unlinked_regions.len() >= UNLINKED_MAX {
-        let oldest = catalog.unlinked_regions.iter().min_by_key(|(_, region)| region.unlinked_ms).map(|(id, _)| *id);
-        oldest.and_then(|oldest| catalog.unlinked_regions.remove(&oldest));
+    if catalog.replication.unlinked_regions.len() >= UNLINKED_MAX {
+        let oldest =
+            catalog.replication.unlinked_regions.iter().min_by_key(|(_, region)| region.unlinked_ms).map(|(id, _)| *id);
+        oldest.and_then(|oldest| catalog.replication.unlinked_regions.remove(&oldest));
     }
-    catalog.unlinked_regions.insert(id, UnlinkedRegion { name, unlinked_ms: at.now_ms });
+    catalog.replication.unlinked_regions.insert(id, UnlinkedRegion { name, unlinked_ms: at.now_ms });
     Ok(Outcome::Done)
 }

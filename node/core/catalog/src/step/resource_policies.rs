@@ -14,7 +14,7 @@ impl Catalog {
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
         let table = self.policy_holder(&change.table, change.stream, at)?;
-        self.resource_policies.change(table, change, &mut self.last_ids.resource_policy, at)
+        self.per_table.resource_policies.change(table, change, &mut self.last_ids.resource_policy, at)
     }
 
     /// Returns the id of the table that a policy, or the policy's stream, belongs to. For a stream, the table may
@@ -73,7 +73,8 @@ impl ResourcePolicies {
         let used: usize = self.0.values().map(|policy| policy.document.len()).sum();
         if used + bytes > RESOURCE_POLICIES_BYTES_MAX {
             return Err(CatalogRefusal::LimitExceeded(format!(
-                "Subscriber limit exceeded: The total size of all resource-based policies is limited to {RESOURCE_POLICIES_BYTES_MAX} bytes"
+                "Subscriber limit exceeded: The total size of all resource-based policies is limited to \
+                 {RESOURCE_POLICIES_BYTES_MAX} bytes"
             )));
         }
         Ok(())

@@ -29,9 +29,9 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
     if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
         && catalog.format >= SHARED_FORMAT
         && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
-        && let Some(global) = catalog.global_tables.get_mut(&dimension.table)
+        && let Some(global) = catalog.replication.global_tables.get_mut(&dimension.table)
     {
-        let target = catalog.scalable_targets.get(&dimension);
+        let target = catalog.per_table.scalable_targets.get(&dimension);
         Arc::make_mut(global).settings.record_scaling(resource.index, target, (own, at.now_ms));
     }
     Ok(outcome)
@@ -58,10 +58,10 @@ pub(super) fn adopt_shared_target(
     at: &Stamp,
 ) {
     let Some(SharedTarget { min, max, role_arn, suspended, policies }) = shared else {
-        catalog.scalable_targets.remove(&dimension);
+        catalog.per_table.scalable_targets.remove(&dimension);
         return;
     };
-    if let Some(target) = catalog.scalable_targets.get_mut(&dimension) {
+    if let Some(target) = catalog.per_table.scalable_targets.get_mut(&dimension) {
         target.policies.retain(|name, _| policies.contains_key(name));
     }
     let request =
@@ -83,7 +83,7 @@ impl Catalog {
             }
             ScalingChange::Deregister { resource } => {
                 let dimension = self.registered_dimension(&resource)?;
-                self.scalable_targets.remove(&dimension);
+                self.per_table.scalable_targets.remove(&dimension);
                 Ok(Outcome::Done)
             }
             ScalingChange::PutPolicy { resource, name, tracking } => {
@@ -92,7 +92,7 @@ impl Catalog {
             }
             ScalingChange::DeletePolicy { resource, name } => {
                 let dimension = self.registered_dimension(&resource)?;
-                let target = self.scalable_targets.get_mut(&dimension);
+                let target = self.per_table.scalable_targets.get_mut(&dimension);
                 match target.and_then(|target| target.policies.remove(&name)) {
                     Some(_) => Ok(Outcome::Done),
                     None => Err(CatalogRefusal::NoSuchPolicy { resource, name }),
@@ -108,7 +108,8 @@ impl Catalog {
     }
 
     fn registered_dimension(&self, resource: &ScalingResource) -> Result<ScalableDimension, CatalogRefusal> {
-        let dimension = self.dimension(resource).filter(|dimension| self.scalable_targets.contains_key(dimension));
+        let dimension =
+            self.dimension(resource).filter(|dimension| self.per_table.scalable_targets.contains_key(dimension));
         dimension.ok_or_else(|| CatalogRefusal::NoSuchTarget(resource.clone()))
     }
 
@@ -118,7 +119,7 @@ impl Catalog {
         request: Registration,
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
-        let known = self.scalable_targets.get(&dimension);
+        let known = self.per_table.scalable_targets.get(&dimension);
         let min = request.min.or(known.map(|target| target.min));
         let max = request.max.or(known.map(|target| target.max));
         let (Some(min), Some(max)) = (min, max) else {
@@ -158,7 +159,7 @@ impl Catalog {
         // Let a failed scaling attempt be retried without the usual delay, because it may succeed with the new minimum
         // and maximum.
         target.last_failed_ms = None;
-        self.scalable_targets.insert(dimension, target);
+        self.per_table.scalable_targets.insert(dimension, target);
         Ok(Outcome::Done)
     }
 
@@ -169,7 +170,7 @@ impl Catalog {
         tracking: TargetTracking,
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
-        let Some(target) = self.scalable_targets.get_mut(&dimension) else { return Ok(Outcome::Unchanged) };
+        let Some(target) = self.per_table.scalable_targets.get_mut(&dimension) else { return Ok(Outcome::Unchanged) };
         if let Some(policy) = target.policies.get_mut(&name) {
             policy.tracking = tracking;
             return Ok(Outcome::Done);
@@ -190,7 +191,7 @@ impl Catalog {
         set: BTreeMap<String, String>,
         remove: &[String],
     ) -> Result<Outcome, CatalogRefusal> {
-        let target = self.scalable_targets.values_mut().find(|target| target.number == number);
+        let target = self.per_table.scalable_targets.values_mut().find(|target| target.number == number);
         let target = target.ok_or(CatalogRefusal::NoSuchTargetNumber(number))?;
         let mut tags = target.tags.clone();
         tags.extend(set);
@@ -213,7 +214,7 @@ impl Catalog {
     ) -> Outcome {
         let Some(table) = self.tables.get(&dimension.table).cloned() else { return Outcome::Unchanged };
         let is_expected_capacity = provisioned(&table, &dimension) == Some(from);
-        if !self.scalable_targets.contains_key(&dimension)
+        if !self.per_table.scalable_targets.contains_key(&dimension)
             || !is_expected_capacity
             || table.status != TableStatus::Active
         {
@@ -227,7 +228,7 @@ impl Catalog {
         };
         self.last_ids.scaling += 1;
         let activity = ScalingActivity { number: self.last_ids.scaling, cause, from, to, at_ms: at.now_ms, failure };
-        if let Some(target) = self.scalable_targets.get_mut(&dimension) {
+        if let Some(target) = self.per_table.scalable_targets.get_mut(&dimension) {
             target.record(activity);
         }
         Outcome::Done

@@ -3,7 +3,7 @@
 
 use crate::{
     Catalog, CatalogRefusal, DeletedTable, Outcome, Stamp, StreamDescription, StreamLabel, StreamStatus, StreamUpdate,
-    StreamView, TableDescription,
+    StreamView, TableDescription, section::Event,
 };
 use stator_item::TableId;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Catalog {
         if let Some(table) = self.tables.get(&id) {
             return match forget(table) {
                 Some(pruned) => {
-                    self.mappings.delete_without_stream(&pruned, now_ms);
+                    self.notify(Event::StreamsRemoved { table: &pruned, now_ms });
                     Outcome::Table(self.put_table(pruned))
                 }
                 None => Outcome::Unchanged,
@@ -85,15 +85,13 @@ impl Catalog {
         let Some(pruned) = forget(&deleted.description) else { return Outcome::Unchanged };
         if pruned.streams.is_empty() {
             self.deleted_tables.remove(&id);
-            // Remove the table's event source mappings too, because their stream positions are stored in the removed
-            // partitions.
-            self.mappings.0.retain(|_, mapping| mapping.table != id);
+            self.notify(Event::DeletedTableRemoved(id));
             self.remove_partitions(id);
         } else {
             deleted.description = Arc::new(pruned.clone());
-            self.mappings.delete_without_stream(&pruned, now_ms);
+            self.notify(Event::StreamsRemoved { table: &pruned, now_ms });
         }
-        self.resource_policies.remove_without_stream(&pruned);
+        self.per_table.resource_policies.remove_without_stream(&pruned);
         Outcome::Done
     }
 }

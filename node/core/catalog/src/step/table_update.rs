@@ -127,10 +127,11 @@ pub(super) fn set_provisioned(
 
 fn unchanged_throughput(Throughput { read_units, write_units }: Throughput) -> CatalogRefusal {
     CatalogRefusal::Invalid(format!(
-        "The provisioned throughput for the table will not change. The requested value equals the current value. Current \
-         ReadCapacityUnits provisioned for the table: {read_units}. Requested ReadCapacityUnits: {read_units}. Current \
-         WriteCapacityUnits provisioned for the table: {write_units}. Requested WriteCapacityUnits: {write_units}. Refer \
-         to the Amazon DynamoDB Developer Guide for current limits and how to request higher limits."
+        "The provisioned throughput for the table will not change. The requested value equals the current value. \
+         Current ReadCapacityUnits provisioned for the table: {read_units}. Requested ReadCapacityUnits: {read_units}. \
+         Current WriteCapacityUnits provisioned for the table: {write_units}. Requested WriteCapacityUnits: \
+         {write_units}. Refer to the Amazon DynamoDB Developer Guide for current limits and how to request higher \
+         limits."
     ))
 }
 
@@ -166,8 +167,8 @@ pub(super) fn raise_warm_throughput(
         let Some(requested) = requested else { continue };
         if requested < *current {
             return invalid(&format!(
-                "Requested {name} for WarmThroughput for {resource_kind} is lower than current WarmThroughput, decreasing \
-                 WarmThroughput is not supported"
+                "Requested {name} for WarmThroughput for {resource_kind} is lower than current WarmThroughput, \
+                 decreasing WarmThroughput is not supported"
             ));
         }
         *current = requested;

@@ -5,6 +5,7 @@ use crate::{
     AcceleratorView, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, LocalIndex,
     LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, SystemTable, TABLES_BUSY_MAX, TABLES_MAX, TableDescription,
     TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, TokenRange, placement,
+    section::Event,
 };
 use stator_item::{IndexNumber, NodeId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,11 +24,11 @@ impl Catalog {
         at: &Stamp,
     ) -> Result<Arc<TableDescription>, CatalogRefusal> {
         let tables_max = tables_max.map_or(TABLES_MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        if self.table_ids.contains_key(&spec.name) {
+        if self.derived.table_ids.contains_key(&spec.name) {
             return Err(CatalogRefusal::TableExists(spec.name));
         }
         debug_assert!(!SystemTable::is_name(&spec.name), "request validation rejects system table names");
-        if self.table_ids.len() >= tables_max {
+        if self.derived.table_ids.len() >= tables_max {
             return Err(CatalogRefusal::LimitExceeded(format!(
                 "Subscriber limit exceeded: There is a limit of {tables_max} tables per subscriber"
             )));
@@ -35,12 +36,12 @@ impl Catalog {
         self.check_busy_tables()?;
         self.check_quotas(&spec)?;
         let policy = spec.resource_policy.clone();
-        self.resource_policies.check_bytes(policy.as_deref().map_or(0, str::len))?;
+        self.per_table.resource_policies.check_bytes(policy.as_deref().map_or(0, str::len))?;
         let table = self.add_table(spec, partitions, avoid, at)?;
         if let Some(policy) = policy {
-            self.resource_policies.put((table.id, None), policy, &mut self.last_ids.resource_policy, at);
+            self.per_table.resource_policies.put((table.id, None), policy, &mut self.last_ids.resource_policy, at);
         }
-        self.table_ids.insert(table.name.clone(), table.id);
+        self.derived.table_ids.insert(table.name.clone(), table.id);
         Ok(table)
     }
 
@@ -52,6 +53,9 @@ impl Catalog {
     ) -> Result<Outcome, CatalogRefusal> {
         if self.system_table(table).is_some() {
             return Ok(Outcome::Unchanged);
+        }
+        if !SystemTable::is_name(table.name()) {
+            return Err(CatalogRefusal::Invalid("The name of a system table must start with `stator:`".to_owned()));
         }
         if self.format < table.format() {
             return Err(CatalogRefusal::Invalid(
@@ -67,7 +71,7 @@ impl Catalog {
             described.time_to_live = Some(TimeToLive { attribute, status, changed_ms: at.now_ms });
             table = self.put_table(described);
         }
-        self.system_table_ids.insert(table.name.clone(), table.id);
+        self.derived.system_table_ids.insert(table.name.clone(), table.id);
         Ok(Outcome::Table(table))
     }
 
@@ -129,13 +133,13 @@ impl Catalog {
 
     /// Removes the partitions of a deleted table or index.
     pub(super) fn remove_partitions(&mut self, table: TableId) {
-        let closed: Vec<_> = self.routing.partitions(table).cloned().collect();
+        let closed: Vec<_> = self.derived.routing.partitions(table).cloned().collect();
         for partition in closed {
-            self.routing.remove(&partition);
-            self.partitions.remove(&partition.id);
-            self.plans.remove(&partition.id);
+            self.derived.routing.remove(&partition);
+            self.placement.partitions.remove(&partition.id);
+            self.placement.plans.remove(&partition.id);
             for member in &partition.members {
-                self.lost_replicas.remove(&member.replica);
+                self.placement.lost_replicas.remove(&member.replica);
             }
         }
     }
@@ -152,9 +156,9 @@ impl Catalog {
 
     pub(super) fn put_table(&mut self, table: TableDescription) -> Arc<TableDescription> {
         let table = Arc::new(table);
-        self.index_owners.retain(|_, owner| *owner != table.id);
-        self.index_owners.extend(table.global_indexes.iter().map(|index| (index.id, table.id)));
-        self.resource_policies.remove_without_stream(&table);
+        self.derived.index_owners.retain(|_, owner| *owner != table.id);
+        self.derived.index_owners.extend(table.global_indexes.iter().map(|index| (index.id, table.id)));
+        self.per_table.resource_policies.remove_without_stream(&table);
         self.tables.insert(table.id, table.clone());
         table
     }
@@ -184,7 +188,7 @@ impl Catalog {
         table_update::apply(&mut table, update, at)?;
         let is_switched = was_provisioned && matches!(table.billing, Billing::OnDemand { .. });
         if is_switched {
-            let before = self.on_demand_switches.get(&table.id).map(Vec::as_slice).unwrap_or_default();
+            let before = self.per_table.on_demand_switches.get(&table.id).map(Vec::as_slice).unwrap_or_default();
             quotas.check_switch(before, at)?;
         }
         if let Some(stream) = update.stream {
@@ -230,7 +234,7 @@ impl Catalog {
     }
 
     pub(super) fn table_ready(&mut self, id: TableId, version: u64, at: &Stamp) -> Outcome {
-        let Some(table) = self.tables.get(&id).filter(|_| !self.loading.contains(&id)) else {
+        let Some(table) = self.tables.get(&id).filter(|_| !self.per_table.loading.contains(&id)) else {
             return Outcome::Unchanged;
         };
         if table.version != version || !matches!(table.status, TableStatus::Creating | TableStatus::Updating) {
@@ -251,22 +255,23 @@ impl Catalog {
             return Outcome::Unchanged;
         }
         if let Some(table) = self.tables.remove(&id) {
-            self.table_ids.remove(&table.name);
-            self.system_table_ids.remove(&table.name);
-            self.insights.remove(&id);
-            self.accelerations.remove(&id);
+            self.derived.table_ids.remove(&table.name);
+            self.derived.system_table_ids.remove(&table.name);
+            self.per_table.insights.remove(&id);
+            self.per_table.accelerations.remove(&id);
             // In newer cluster formats, the table's resource policy is kept until the table's backups are deleted.
             if self.format < crate::archive::SAFEGUARDS_FORMAT {
-                self.resource_policies.0.remove(&(id, None));
+                self.per_table.resource_policies.0.remove(&(id, None));
             }
-            self.on_demand_switches.remove(&id);
+            self.per_table.on_demand_switches.remove(&id);
             global_tables::on_table_deleted(self, id);
-            self.scalable_targets.retain(|dimension, _| dimension.table != id);
+            self.per_table.scalable_targets.retain(|dimension, _| dimension.table != id);
             for index in &table.global_indexes {
-                self.insights.remove(&index.id);
-                self.index_owners.remove(&index.id);
+                self.per_table.insights.remove(&index.id);
+                self.derived.index_owners.remove(&index.id);
                 self.remove_partitions(index.id);
             }
+            self.notify(Event::TableDeleted(id));
             if !table.streams.is_empty() {
                 self.keep_streams_of(table, at);
                 return Outcome::Done;
@@ -320,7 +325,7 @@ impl Catalog {
         if self.insights(id).and_then(|insights| insights.mode) == mode {
             return Ok(Outcome::Unchanged);
         }
-        self.insights.insert(id, ContributorInsights { mode, changed_ms: at.now_ms });
+        self.per_table.insights.insert(id, ContributorInsights { mode, changed_ms: at.now_ms });
         Ok(Outcome::Done)
     }
 }

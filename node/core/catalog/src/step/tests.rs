@@ -8,23 +8,23 @@ mod changes;
 mod clone;
 mod deletion;
 mod descriptions;
-mod functions;
 mod global_indexes;
 mod global_tables;
 mod insights;
-mod invariants;
-mod mappings;
+pub(crate) mod invariants;
 mod nodes;
 mod recovery;
 mod regions;
 mod resource_policies;
-pub(crate) mod samples;
 mod scaling;
 mod streams;
 mod tables;
 mod time_to_live;
 mod vector_indexes;
 
+pub(crate) use crate::testing::{
+    self as samples, cluster, create, create_table, description_of_t, done, node, ready, refused, spec, step, update,
+};
 use crate::*;
 use proptest::prelude::*;
 use stator_format::FormatError;
@@ -32,66 +32,6 @@ use stator_item::{KeyType, NodeId, PartitionId, ReplicaId, TableId, Token};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_MS: u64 = 86_400_000;
-
-pub(crate) fn node(number: u64, starts: u64) -> NodeInfo {
-    NodeInfo {
-        directory: u128::from(number),
-        start_counter: starts,
-        peer_address: format!("127.0.0.1:{}", 8100 + number),
-        client_address: format!("127.0.0.1:{}", 8000 + number),
-        zone: format!("zone-{number}"),
-        version: "0.1.0".into(),
-        format: 1,
-    }
-}
-
-pub(crate) fn spec(name: &str) -> TableSpec {
-    TableSpec::plain(name, "id", BillingSpec::OnDemand { throughput: None })
-}
-
-pub(crate) fn create(table: TableSpec) -> Change {
-    Change::CreateTable { table: Box::new(table), partitions: None, tables_max: None, avoid: Vec::new() }
-}
-
-/// Returns the catalog of a cluster with `nodes_count` nodes, each in its own zone.
-pub(crate) fn cluster(nodes_count: u64) -> Catalog {
-    let mut catalog = Catalog::default();
-    let identity = ClusterIdentity {
-        cluster_id: 7,
-        region: "us-east-1".into(),
-        account_id: "000000000000".into(),
-        authority: Secret(bytes::Bytes::from_static(b"ca")),
-    };
-    done(&mut catalog, Change::InitCluster { identity, node: node(1, 1) });
-    for number in 2..=nodes_count {
-        assert_eq!(
-            done(&mut catalog, Change::AddNode { node: node(number, 1), token: None }),
-            Outcome::Node(NodeId(number))
-        );
-    }
-    catalog
-}
-
-/// Applies a change at `now_ms` and checks the invariants that hold for every change.
-pub(crate) fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcome, CatalogRefusal> {
-    let before = catalog.clone();
-    let outcome = catalog.step(change, &Stamp { now_ms });
-    match outcome {
-        Err(_) | Ok(Outcome::Unchanged) => {
-            assert_eq!(*catalog, before, "a rejected or no-op change must not modify the catalog: {outcome:?}")
-        }
-        Ok(_) => invariants::check(&before, catalog),
-    }
-    outcome
-}
-
-pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
-    step(catalog, 1_000, change).expect("the change should be accepted")
-}
-
-pub(crate) fn refused(catalog: &mut Catalog, change: Change) -> CatalogRefusal {
-    step(catalog, 1_000, change).expect_err("the change should be rejected")
-}
 
 /// Applies many changes without checking invariants, to bring the catalog up to a limit quickly.
 fn fill_up(catalog: &mut Catalog, changes: impl IntoIterator<Item = Change>) {
@@ -105,29 +45,12 @@ fn create_busy_tables(catalog: &mut Catalog, count: usize) {
     fill_up(catalog, (0..count).map(|number| create(spec(&format!("t{number:04}")))));
 }
 
-fn create_table(catalog: &mut Catalog, table: TableSpec) -> TableId {
-    match done(catalog, create(table)) {
-        Outcome::Table(table) => table.id,
-        other => panic!("{other:?}"),
-    }
-}
-
-fn ready(catalog: &mut Catalog, id: TableId) {
-    let version = catalog.table_by_id(id).expect("the table exists").version;
-    done(catalog, Change::TableReady { id, version });
-}
-
 /// Returns the catalog of a three-node cluster in which `table` is ACTIVE, and the table's id.
 fn cluster_with(table: TableSpec) -> (Catalog, TableId) {
     let mut catalog = cluster(3);
     let id = create_table(&mut catalog, table);
     ready(&mut catalog, id);
     (catalog, id)
-}
-
-/// Returns the description of the table named `t`.
-fn description_of_t(catalog: &Catalog) -> TableDescription {
-    TableDescription::clone(catalog.table("t").expect("the table exists"))
 }
 
 /// Returns `T::default()` modified by `set`.
@@ -152,10 +75,6 @@ fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
 fn partition_nodes(catalog: &Catalog, id: TableId) -> Vec<BTreeSet<u64>> {
     let nodes = |members: &[Member]| members.iter().map(|member| member.node.0).collect();
     catalog.routing().partitions(id).map(|partition| nodes(&partition.members)).collect()
-}
-
-fn update(name: &str, update: TableUpdate) -> Change {
-    Change::UpdateTable { name: name.into(), update: Box::new(update), partitions: None, avoid: Vec::new() }
 }
 
 fn new_key(id: &str, secret: &str) -> Change {
@@ -374,7 +293,7 @@ fn decode_distinguishes_unknown_version_from_corruption() {
     bytes.push(0);
     assert!(matches!(Catalog::decode(&bytes), Err(FormatError::Damaged { .. })));
     bytes[0] += 1;
-    assert!(matches!(Catalog::decode(&bytes), Err(FormatError::UnknownVersion { what: "catalog", .. })));
+    assert!(matches!(Catalog::decode(&bytes), Err(FormatError::UnknownVersion { record_name: "catalog", .. })));
 }
 
 fn changes() -> impl Strategy<Value = Change> {
@@ -421,7 +340,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_changes_are_deterministic_and_preserve_invariants(changes in proptest::collection::vec(changes(), 1..60)) {
+    fn random_changes_are_deterministic_and_preserve_invariants(
+        changes in proptest::collection::vec(changes(), 1..60),
+    ) {
         let mut catalog = cluster(1);
         let mut other = Catalog::decode(&catalog.encode()).expect("just encoded");
         for (number, mut change) in changes.into_iter().enumerate() {

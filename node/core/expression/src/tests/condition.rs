@@ -2,7 +2,8 @@ use super::{check_lines, item, with_placeholders};
 use crate::{Condition, Kind};
 
 const ITEM: &str = r#"{
-    "pk": {"S": "k"}, "a": {"S": "abc"}, "n": {"N": "5"}, "n2": {"N": "10"}, "neg": {"N": "-3"}, "bin": {"B": "AQID"}, "yes": {"BOOL": true},
+    "pk": {"S": "k"}, "a": {"S": "abc"}, "n": {"N": "5"}, "n2": {"N": "10"},
+    "neg": {"N": "-3"}, "bin": {"B": "AQID"}, "yes": {"BOOL": true},
     "nil": {"NULL": true}, "l": {"L": [{"N": "1"}, {"S": "a"}, {"L": [{"N": "7"}]}]}, "m": {"M": {"x": {"N": "1"}}},
     "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1", "2.0"]}, "bs": {"BS": ["AQ=="]}, "name": {"S": "reserved"},
     "a.b": {"S": "dotted"}, "u": {"S": "äö"}, "odd": {"S": "ÿ漢字😀"}
@@ -198,14 +199,15 @@ fn semantic_errors_in_conditions_return_dynamodb_messages() {
             number of operands: 1
          size(a, l) = :one => ! Incorrect number of operands for operator or function; operator or function: size, \
             number of operands: 2
-         begins_with(a, :five) => ! Incorrect operand type for operator or function; operator or function: begins_with, \
-            operand type: N
+         begins_with(a, :five) => ! Incorrect operand type for operator or function; operator or function: \
+            begins_with, operand type: N
          contains(:five, a) => ! Incorrect operand type for operator or function; operator or function: contains, \
             operand type: N
          a < :true => ! Incorrect operand type for operator or function; operator or function: <, operand type: BOOL
          a BETWEEN :list AND :a => ! Incorrect operand type for operator or function; \
             operator or function: BETWEEN, operand type: L
-         size(:five) = :one => ! Incorrect operand type for operator or function; operator or function: size, operand type: N
+         size(:five) = :one => ! Incorrect operand type for operator or function; operator or function: size, operand \
+             type: N
          attribute_type(a, :five) => ! Incorrect operand type for operator or function; \
             operator or function: attribute_type, operand type: N
          attribute_type(:a, :abc) => ! Invalid attribute type name found; type: abc, \
@@ -215,8 +217,8 @@ fn semantic_errors_in_conditions_return_dynamodb_messages() {
          attribute_exists(:a) => ! Operator or function requires a document path; operator or function: attribute_exists
          a = a => ! The first operand must be distinct from the remaining operands for this operator or function; \
             operator: =, first operand: [a]
-         l[0].x IN (:a, l[0].x) => ! The first operand must be distinct from the remaining operands for this operator or \
-            function; operator: IN, first operand: [l, [0], x]
+         l[0].x IN (:a, l[0].x) => ! The first operand must be distinct from the remaining operands for this operator \
+            or function; operator: IN, first operand: [l, [0], x]
          n BETWEEN :five AND :one => ! The BETWEEN operator requires upper bound to be greater than or equal to lower \
             bound; lower bound operand: AttributeValue: {N:5}, upper bound operand: AttributeValue: {N:1}
          n BETWEEN :five AND :a => ! The BETWEEN operator requires same data type for lower and upper bounds; \

@@ -101,14 +101,16 @@ proptest! {
     }
 
     #[test]
-    fn random_token_sequence_gives_deterministic_results(pieces in proptest::collection::vec(proptest::sample::select(&FRAGMENTS[..]), 0..24)) {
-        let text = pieces.concat();
+    fn random_token_sequence_gives_deterministic_results(
+        fragments in proptest::collection::vec(proptest::sample::select(&FRAGMENTS[..]), 0..24),
+    ) {
+        let text = fragments.concat();
         prop_assert_eq!(parse_and_evaluate_all(&text), parse_and_evaluate_all(&text));
     }
 
     #[test]
     fn unusual_character_in_expression_does_not_cause_a_panic(
-        place in 0_usize..60,
+        position in 0_usize..60,
         strange in proptest::sample::select(vec!['é', '漢', '🦀', '\u{0}', '\u{301}', '"', '\\', '\u{a0}', '\u{2028}']),
     ) {
         for text in [
@@ -117,7 +119,7 @@ proptest! {
             "a, b.c[1], #a.d",
         ] {
             let mut text: Vec<char> = text.chars().collect();
-            text.insert(place.min(text.len()), strange);
+            text.insert(position.min(text.len()), strange);
             parse_and_evaluate_all(&text.into_iter().collect::<String>());
         }
     }
@@ -125,14 +127,16 @@ proptest! {
     /// `NOT` binds tighter than `AND`, which binds tighter than `OR`. So an expression is true if all predicates are
     /// true in at least one of the groups that `OR` separates.
     #[test]
-    fn boolean_operator_precedence_matches_reference_model(tests in proptest::collection::vec((any::<bool>(), 0_usize..3, any::<bool>()), 1..20)) {
+    fn boolean_operator_precedence_matches_reference_model(
+        tests in proptest::collection::vec((any::<bool>(), 0_usize..3, any::<bool>()), 1..20),
+    ) {
         let mut text = String::new();
         let mut runs = vec![true];
-        for (place, (holds, nots, joined_by_or)) in tests.into_iter().enumerate() {
-            if place > 0 && joined_by_or {
+        for (position, (holds, nots, joined_by_or)) in tests.into_iter().enumerate() {
+            if position > 0 && joined_by_or {
                 runs.push(true);
             }
-            if place > 0 {
+            if position > 0 {
                 text.push_str(if joined_by_or { " OR " } else { " AND " });
             }
             text.push_str(&"NOT ".repeat(nots));

@@ -27,25 +27,27 @@ fn key_condition_yields_partition_key_and_range_or_an_error_for_table_with_sort_
            pk = :a AND elsewhere = :b => Query condition missed key schema element: sk
            pk > :a => Query key condition not supported
            begins_with(pk, :a) => Query key condition not supported
-           pk = :a AND sk = :b AND elsewhere = :a => The number of query conditions (3) exceeds the number of key attributes \
-             defined in the schema (2)
+           pk = :a AND sk = :b AND elsewhere = :a => The number of query conditions (3) exceeds the number of key \
+               attributes defined in the schema (2)
            pk = :a OR sk = :b => Invalid operator used in KeyConditionExpression: OR
            NOT pk = :a => Invalid operator used in KeyConditionExpression: NOT
            pk = :a AND sk <> :b => Invalid operator used in KeyConditionExpression: <>
            pk = :a AND sk IN (:b) => Invalid operator used in KeyConditionExpression: IN
            pk = :a AND contains(sk, :b) => Invalid operator used in KeyConditionExpression: contains
            attribute_exists(pk) => Invalid operator used in KeyConditionExpression: attribute_exists
-           pk = :a AND sk > :a AND sk < :b => Invalid KeyConditionExpression: KeyConditionExpressions must only contain one condition per key
-           pk.x = :a => Invalid KeyConditionExpression: KeyConditionExpressions cannot have conditions on nested attributes
+           pk = :a AND sk > :a AND sk < :b => Invalid KeyConditionExpression: KeyConditionExpressions must only \
+               contain one condition per key
+           pk.x = :a => Invalid KeyConditionExpression: KeyConditionExpressions cannot have conditions on nested \
+               attributes
            size(pk) = :five => Invalid KeyConditionExpression: KeyConditionExpressions cannot contain nested operations
            pk = sk => Invalid condition in KeyConditionExpression: Multiple attribute names used in one condition
-           pk = :a AND begins_with(:b, sk) => Invalid condition in KeyConditionExpression: begins_with operator must have \
-             the key attribute as its first operand
-           pk = :a AND sk BETWEEN :five AND :one => Invalid KeyConditionExpression: The BETWEEN operator requires upper bound \
-             to be greater than or equal to lower bound; lower bound operand: AttributeValue: {N:5}, \
+           pk = :a AND begins_with(:b, sk) => Invalid condition in KeyConditionExpression: begins_with operator must \
+               have the key attribute as its first operand
+           pk = :a AND sk BETWEEN :five AND :one => Invalid KeyConditionExpression: The BETWEEN operator requires \
+               upper bound to be greater than or equal to lower bound; lower bound operand: AttributeValue: {N:5}, \
              upper bound operand: AttributeValue: {N:1}
-           pk = :a AND begins_with(sk, :five) => Invalid KeyConditionExpression: Incorrect operand type for operator or \
-             function; operator or function: begins_with, operand type: N
+           pk = :a AND begins_with(sk, :five) => Invalid KeyConditionExpression: Incorrect operand type for operator \
+               or function; operator or function: begins_with, operand type: N
            pk = [object Object] => Invalid KeyConditionExpression: Syntax error; token: "[", near: "= [object" "#,
         |text| resolve_to_string(text, Some("sk")),
     );
@@ -55,8 +57,8 @@ fn key_condition_yields_partition_key_and_range_or_an_error_for_table_with_sort_
 fn key_condition_yields_partition_key_or_an_error_for_table_without_sort_key() {
     check_lines(
         r#"pk = :a => String("a") None
-           pk = :a AND sk = :b => The number of query conditions (2) exceeds the number of key attributes defined in the \
-             schema (1)
+           pk = :a AND sk = :b => The number of query conditions (2) exceeds the number of key attributes defined in \
+               the schema (1)
            sk = :b => Query condition missed key schema element: pk"#,
         |text| resolve_to_string(text, None),
     );
@@ -85,19 +87,20 @@ fn key_condition_yields_key_values_and_range_or_an_error_for_multi_attribute_key
     check_lines(
         r#"h1 = :a AND h2 = :b => [String("a"), String("b")] [] None
            r1 = :a AND h2 = :b AND h1 = :a => [String("a"), String("b")] [String("a")] None
-           h1 = :a AND h2 = :b AND r1 = :a AND r2 > :b => [String("a"), String("b")] [String("a")] Some(Greater(String("b")))
+           h1 = :a AND h2 = :b AND r1 = :a AND r2 > :b => [String("a"), String("b")] [String("a")] \
+               Some(Greater(String("b")))
            h1 = :a AND h2 = :b AND r1 < :a => [String("a"), String("b")] [] Some(Less(String("a")))
            h1 = :a => Query condition missed key schema element: h2
            h1 = :a AND h2 > :b => Query key condition not supported: every HASH key attribute must have an equality \
              condition; HASH key attribute: h2
-           h1 = :a AND h2 = :b AND r2 = :a => Query key condition not supported: every RANGE key attribute before the last \
-             one in the conditions must have an equality condition; RANGE key attribute: r1
+           h1 = :a AND h2 = :b AND r2 = :a => Query key condition not supported: every RANGE key attribute before the \
+               last one in the conditions must have an equality condition; RANGE key attribute: r1
            h1 = :a AND h2 = :b AND r1 < :a AND r2 = :b => Query key condition not supported: every RANGE key attribute \
              before the last one in the conditions must have an equality condition; RANGE key attribute: r1
            h1 = :a AND h2 = :b AND r1 = :a AND r3 = :b => Query key condition not supported: every RANGE key attribute \
              before the last one in the conditions must have an equality condition; RANGE key attribute: r2
-           h1 = :a AND h2 = :b AND r1 = :a AND r2 = :a AND r3 = :a AND x = :a => The number of query conditions (6) exceeds \
-             the number of key attributes defined in the schema (5)
+           h1 = :a AND h2 = :b AND r1 = :a AND r2 = :a AND r3 = :a AND x = :a => The number of query conditions (6) \
+               exceeds the number of key attributes defined in the schema (5)
            h1 = :a AND h2 = :b AND elsewhere = :b => Query key condition not supported"#,
         resolve_compound_to_string,
     );

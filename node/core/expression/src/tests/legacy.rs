@@ -8,7 +8,8 @@ use stator_item::{Item, Value};
 use std::collections::BTreeMap;
 
 const ITEM: &str = r#"{
-    "s": {"S": "abc"}, "n": {"N": "5"}, "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1", "2"]}, "l": {"L": [{"S": "a"}, {"N": "1"}]},
+    "s": {"S": "abc"}, "n": {"N": "5"}, "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1", "2"]},
+    "l": {"L": [{"S": "a"}, {"N": "1"}]},
     "null": {"NULL": true}, "b": {"B": "AQID"}, "m": {"M": {"x": {"N": "1"}}}
 }"#;
 

@@ -102,8 +102,10 @@ fn invalid_search_conditions_return_dynamodb_messages() {
            brand.x = :a => ! SearchConditionExpression cannot have conditions on nested attributes
            attribute_exists(brand[0]) => ! SearchConditionExpression cannot have conditions on nested attributes
            #dot = :a => ! SearchConditionExpression cannot have conditions on nested attributes
-           price > rating => ! Invalid condition in SearchConditionExpression: Multiple attribute names used in one condition
-           price = price => ! Invalid condition in SearchConditionExpression: Multiple attribute names used in one condition
+           price > rating => ! Invalid condition in SearchConditionExpression: Multiple attribute names used in one \
+               condition
+           price = price => ! Invalid condition in SearchConditionExpression: Multiple attribute names used in one \
+               condition
            :a = :b => ! Invalid condition in SearchConditionExpression: No attribute specified
            :one BETWEEN :zero AND :two => ! Invalid condition in SearchConditionExpression: No attribute specified
            begins_with(brand, :five) => ! The function is not allowed in a search condition; function: begins_with
@@ -116,10 +118,10 @@ fn invalid_search_conditions_return_dynamodb_messages() {
              not attribute names
            brand IN (a.b) => ! The IN operator list must contain only expression attribute values (:value), \
              not attribute names
-           price BETWEEN :one AND rating => ! The BETWEEN operator bounds must be expression attribute values (:value), \
-             not attribute names
-           price BETWEEN :five AND :one => ! The BETWEEN operator requires upper bound to be greater than or equal to lower \
-             bound; lower bound operand: AttributeValue: {N:5}, upper bound operand: AttributeValue: {N:1}
+           price BETWEEN :one AND rating => ! The BETWEEN operator bounds must be expression attribute values \
+               (:value), not attribute names
+           price BETWEEN :five AND :one => ! The BETWEEN operator requires upper bound to be greater than or equal to \
+               lower bound; lower bound operand: AttributeValue: {N:5}, upper bound operand: AttributeValue: {N:1}
            price BETWEEN :five AND :a => ! The BETWEEN operator requires same data type for lower and upper bounds; \
              lower bound operand: AttributeValue: {N:5}, upper bound operand: AttributeValue: {S:a}"#,
     );
@@ -159,10 +161,10 @@ fn search_condition_over_operand_or_operator_limits_is_rejected() {
 
 #[test]
 fn search_requires_exactly_one_equality_on_partition_key() {
-    const WANTED: &str =
+    const NOT_EQUALITY: &str =
         "SearchConditionExpression must use = on the HASH attribute, not inside OR or NOT; HASH attribute: cat";
-    const ONCE: &str = "SearchConditionExpression must contain only one condition on the HASH attribute; to search more \
-                        than one HASH value, make one SearchVectors call for each value";
+    const ONCE: &str = "SearchConditionExpression must contain only one condition on the HASH attribute; to search \
+                        more than one HASH value, make one SearchVectors call for each value";
     const MISSING: &str = "SearchConditionExpression must have all HASH attributes in configured SearchSchema";
     let table = r#"cat = :a => Some(String("a")) None
         :a = cat => Some(String("a")) None
@@ -171,19 +173,19 @@ fn search_requires_exactly_one_equality_on_partition_key() {
         (cat = :a AND price > :one) => Some(String("a")) Some(true)
         cat = :a AND (brand = :a OR brand = :abc) => Some(String("a")) Some(true)
         price = :five => MISSING
-        cat <> :a => WANTED
-        cat > :a => WANTED
-        cat BETWEEN :a AND :b => WANTED
-        cat IN (:a) => WANTED
-        attribute_exists(cat) => WANTED
-        attribute_not_exists(cat) AND price = :five => WANTED
-        NOT cat = :a => WANTED
-        cat = :a OR price = :five => WANTED
-        cat = :a OR cat = :b => WANTED
-        price = :five AND NOT (cat = :a AND price = :one) => WANTED
+        cat <> :a => NOT_EQUALITY
+        cat > :a => NOT_EQUALITY
+        cat BETWEEN :a AND :b => NOT_EQUALITY
+        cat IN (:a) => NOT_EQUALITY
+        attribute_exists(cat) => NOT_EQUALITY
+        attribute_not_exists(cat) AND price = :five => NOT_EQUALITY
+        NOT cat = :a => NOT_EQUALITY
+        cat = :a OR price = :five => NOT_EQUALITY
+        cat = :a OR cat = :b => NOT_EQUALITY
+        price = :five AND NOT (cat = :a AND price = :one) => NOT_EQUALITY
         cat = :a AND cat = :a => ONCE
         cat = :a AND (price = :one OR cat = :b) => ONCE"#;
-    let table = table.replace("WANTED", WANTED).replace("ONCE", ONCE).replace("MISSING", MISSING);
+    let table = table.replace("NOT_EQUALITY", NOT_EQUALITY).replace("ONCE", ONCE).replace("MISSING", MISSING);
     check(Some(("cat", KeyType::String)), &table);
 }
 
@@ -191,16 +193,16 @@ fn search_requires_exactly_one_equality_on_partition_key() {
 fn search_condition_reports_the_first_invalid_attribute_in_the_expression() {
     check(
         Some(("cat", KeyType::Number)),
-        "cat = :one AND color = :a => SearchConditionExpression must not contain any attributes that is not in SearchSchema. \
-            Invalid attribute: color
-         cat = :one AND attribute_not_exists(color) => SearchConditionExpression must not contain any attributes that is not \
-            in SearchSchema. Invalid attribute: color
+        "cat = :one AND color = :a => SearchConditionExpression must not contain any attributes that is not in \
+            SearchSchema. Invalid attribute: color
+         cat = :one AND attribute_not_exists(color) => SearchConditionExpression must not contain any attributes that \
+            is not in SearchSchema. Invalid attribute: color
          cat = :one AND brand >= :a => SearchConditionExpression allows this operator only on Number (N) attributes; \
             operator: >=, attribute: brand, attribute type: S
-         cat = :one AND code BETWEEN :byte AND :bytes => SearchConditionExpression allows this operator only on Number (N) \
-            attributes; operator: BETWEEN, attribute: code, attribute type: B
-         cat = :one AND price IN (:one, :a) => Type of 'price' attribute in SearchConditionExpression (S) does not match \
-            type in search schema (N)
+         cat = :one AND code BETWEEN :byte AND :bytes => SearchConditionExpression allows this operator only on \
+            Number (N) attributes; operator: BETWEEN, attribute: code, attribute type: B
+         cat = :one AND price IN (:one, :a) => Type of 'price' attribute in SearchConditionExpression (S) does not \
+            match type in search schema (N)
          cat = :one AND brand <> :true => Type of 'brand' attribute in SearchConditionExpression (BOOL) does not match \
             type in search schema (S)
          cat = :a AND color = :a => Type of 'cat' attribute in SearchConditionExpression (S) does not match \
@@ -217,8 +219,8 @@ fn search_condition_reports_expression_errors_then_partition_key_errors_then_att
         "color = :a AND brand.x = :a => ! SearchConditionExpression cannot have conditions on nested attributes
          color = :a AND #dot = :a => ! SearchConditionExpression cannot have conditions on nested attributes
          color = :a => SearchConditionExpression must have all HASH attributes in configured SearchSchema
-         color = :a AND cat = :one => SearchConditionExpression must not contain any attributes that is not in SearchSchema. \
-            Invalid attribute: color",
+         color = :a AND cat = :one => SearchConditionExpression must not contain any attributes that is not in \
+            SearchSchema. Invalid attribute: color",
     );
 }
 
@@ -284,7 +286,12 @@ proptest! {
         let price = price.map(|price| format!(r#""price": {{"N": "{price}"}}"#));
         let item = item(&format!("{{{}}}", Vec::from_iter(brand.into_iter().chain(price)).join(",")));
         let expected = with_placeholders(|placeholders| Condition::parse(&text, Kind::Filter, placeholders));
-        prop_assert_eq!(evaluate_to_string(&text, None, &item), expected.expect("well-formed").evaluate(&item).to_string(), "{}", text);
+        prop_assert_eq!(
+            evaluate_to_string(&text, None, &item),
+            expected.expect("well-formed").evaluate(&item).to_string(),
+            "{}",
+            text
+        );
     }
 
     /// Compares search filter results with Rust's own `f64` parsing. Many of the generated numbers round to the same
@@ -298,9 +305,14 @@ proptest! {
         let text = |offset: i128| format!("{}e{exponent}", whole * 1_234_567_890_123_456_789 + offset);
         let (stored, given) = (text(offsets.0), text(offsets.1));
         let (one, two): (f64, f64) = (stored.parse().expect("a number"), given.parse().expect("a number"));
-        for (comparator, expected) in
-            [("=", one == two), ("<>", one != two), ("<", one < two), ("<=", one <= two), (">", one > two), (">=", one >= two)]
-        {
+        for (comparator, expected) in [
+            ("=", one == two),
+            ("<>", one != two),
+            ("<", one < two),
+            ("<=", one <= two),
+            (">", one > two),
+            (">=", one >= two),
+        ] {
             prop_assert_eq!(passes(&stored, comparator, &given), expected, "{} {} {}", stored, comparator, given);
         }
     }

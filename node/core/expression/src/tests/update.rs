@@ -3,7 +3,8 @@ use crate::Update;
 
 const OLD: &str = r#"{
     "pk": {"S": "k"}, "s": {"S": "old"}, "n": {"N": "5"}, "l": {"L": [{"N": "0"}, {"N": "1"}, {"N": "2"}]},
-    "m": {"M": {"x": {"N": "1"}, "l": {"L": [{"M": {"y": {"S": "deep"}}}]}}}, "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1"]}
+    "m": {"M": {"x": {"N": "1"}, "l": {"L": [{"M": {"y": {"S": "deep"}}}]}}},
+    "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1"]}
 }"#;
 
 /// Applies an update and formats its changes: the modified attributes as JSON, then `-name` for each removed attribute.
@@ -85,7 +86,8 @@ fn update_that_cannot_be_applied_to_the_item_returns_dynamodb_error() {
     check(
         "SET t = absent => ? The provided expression refers to an attribute that does not exist in the item
          SET t = absent + :one => ? The provided expression refers to an attribute that does not exist in the item
-         SET t = if_not_exists(absent, elsewhere) => ? The provided expression refers to an attribute that does not exist in the item
+         SET t = if_not_exists(absent, elsewhere) => ? The provided expression refers to an attribute that does not \
+             exist in the item
          SET t = s + :one => ? An operand in the update expression has an incorrect data type
          SET t = list_append(n, :list) => ? An operand in the update expression has an incorrect data type
          ADD s :one => ? An operand in the update expression has an incorrect data type
@@ -98,7 +100,8 @@ fn update_that_cannot_be_applied_to_the_item_returns_dynamodb_error() {
          SET l[5].x = :a => ? The document path provided in the update expression is invalid for update
          REMOVE absent.x => ? The document path provided in the update expression is invalid for update
          DELETE absent.x :ss => ? The document path provided in the update expression is invalid for update
-         SET n = :huge + :huge => ? Number overflow. Attempting to store a number with magnitude larger than supported range
+         SET n = :huge + :huge => ? Number overflow. Attempting to store a number with magnitude larger than \
+             supported range
          SET n = :one + :tiny => ? Attempting to store more than 38 significant digits in a Number",
     );
 }
@@ -118,14 +121,14 @@ fn invalid_update_expressions_return_dynamodb_messages() {
            REMOVE s = :a => ! Syntax error; token: "=", near: "s = :a"
            SET s = :a SET t = :b => ! The "SET" section can only be used once in an update expression;
            ADD n :one REMOVE s ADD t :one => ! The "ADD" section can only be used once in an update expression;
-           SET m = :a, m.x = :b => ! Two document paths overlap with each other; must remove or rewrite one of these paths; \
-             path one: [m], path two: [m, x]
-           REMOVE m.x SET m = :a => ! Two document paths overlap with each other; must remove or rewrite one of these paths; \
-             path one: [m, x], path two: [m]
-           SET s = :a REMOVE s => ! Two document paths overlap with each other; must remove or rewrite one of these paths; \
-             path one: [s], path two: [s]
-           SET l[0] = :a, l[1] = :b, l.x = :a => ! Two document paths conflict with each other; must remove or rewrite one \
-             of these paths; path one: [l, [1]], path two: [l, x]
+           SET m = :a, m.x = :b => ! Two document paths overlap with each other; must remove or rewrite one of these \
+               paths; path one: [m], path two: [m, x]
+           REMOVE m.x SET m = :a => ! Two document paths overlap with each other; must remove or rewrite one of these \
+               paths; path one: [m, x], path two: [m]
+           SET s = :a REMOVE s => ! Two document paths overlap with each other; must remove or rewrite one of these \
+               paths; path one: [s], path two: [s]
+           SET l[0] = :a, l[1] = :b, l.x = :a => ! Two document paths conflict with each other; must remove or \
+               rewrite one of these paths; path one: [l, [1]], path two: [l, x]
            SET name = :a => ! Attribute name is a reserved keyword; reserved keyword: name
            SET s = foo(s) => ! Invalid function name; function: foo
            SET s = size(s) => ! The function is not allowed in an update expression; function: size
@@ -146,13 +149,14 @@ fn invalid_update_expressions_return_dynamodb_messages() {
              typeSet: ALLOWED_FOR_DELETE_OPERAND
            SET path = VALUE 1 => ! Syntax error; token: "1", near: "VALUE 1"
            SET s = foo(:nope) SET t = => ! Syntax error; token: "<EOF>", near: "="
-           SET s = s + :a, t = :nope => ! Incorrect operand type for operator or function; operator or function: +, operand type: S
+           SET s = s + :a, t = :nope => ! Incorrect operand type for operator or function; operator or function: +, \
+               operand type: S
            SET s = ((n + :one)) => ! The expression has redundant parentheses;
            SET s = ((n)) => ! The expression has redundant parentheses;
            SET s = n + ((:one)) => ! The expression has redundant parentheses;
            SET s = (((n) + (:one))) => ! The expression has redundant parentheses;
-           SET s = list_append(list_append(:list, :list), l) => ! The function is not allowed to be used this way in an \
-             expression; function: list_append
+           SET s = list_append(list_append(:list, :list), l) => ! The function is not allowed to be used this way in \
+               an expression; function: list_append
            SET s = list_append(l, (list_append(l, :list))) => ! The function is not allowed to be used this way in an \
              expression; function: list_append
            SET s = if_not_exists(l, list_append(l, :list)) => ! The function is not allowed to be used this way in an \

@@ -44,7 +44,8 @@ pub enum ValueError {
     #[error("Input collection contains duplicates")]
     DuplicateNumbers,
     /// A binary set has duplicates. Holds all elements in request order.
-    #[error("One or more parameter values were invalid: Input collection [{}]of type BS contains duplicates.", join_base64(.0))]
+    #[error("One or more parameter values were invalid: Input collection [{}]of type BS contains \
+        duplicates.", join_base64(.0))]
     DuplicateBinaries(Vec<Bytes>),
     /// The string is not a number. The message quotes the string unless it is empty.
     #[error("The parameter cannot be converted to a numeric value{}{}", if .0.is_empty() { "" } else { ": " }, .0)]
@@ -54,7 +55,8 @@ pub enum ValueError {
     Number(NumberError),
     /// Lists and maps are nested beyond the limit.
     #[error(
-        "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit"
+        "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported \
+         limit"
     )]
     NestedTooDeep,
     /// An attribute name or map key is invalid.
@@ -63,7 +65,12 @@ pub enum ValueError {
 
     /// A JSON scalar appears where the API model expects another type.
     #[error("{actual} cannot be converted to {expected}")]
-    WrongType { actual: &'static str, expected: &'static str },
+    WrongType {
+        /// DynamoDB's name for the type of the JSON value.
+        actual: &'static str,
+        /// DynamoDB's name for the type that the model requires.
+        expected: &'static str,
+    },
     /// A JSON object appears where the API model expects another type.
     #[error("Start of structure or map found where not expected")]
     UnexpectedObject,

@@ -25,7 +25,9 @@ proptest! {
     }
 
     #[test]
-    fn write_string_escapes_like_serde_json(text in prop_oneof![arbitrary::text(), ".{28,140}", "[\\x00-\\x7f]{0,140}", "[ -~]{28,70}é?"]) {
+    fn write_string_escapes_like_serde_json(
+        text in prop_oneof![arbitrary::text(), ".{28,140}", "[\\x00-\\x7f]{0,140}", "[ -~]{28,70}é?"],
+    ) {
         let mut out = Vec::new();
         write_string(&text, &mut out);
         prop_assert_eq!(String::from_utf8(out).unwrap(), serde_json::to_string(&text).unwrap());
@@ -71,7 +73,8 @@ fn invalid_attribute_values_are_validation_errors() {
         ),
         (
             r#"{"S":"a","N":"1"}"#,
-            "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes",
+            "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported \
+             datatypes",
         ),
         (r#"{"NULL":false}"#, &format!("{invalid}Null attribute value types must have the value of true")),
         (r#"{"SS":[]}"#, &format!("{invalid}An string set  may not be empty")),

@@ -312,7 +312,9 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
         #[test]
-        fn parse_agrees_with_serde_json_on_arbitrary_text(text in "[\\[\\]{}\":,abu0-9\\\\.eE+ntrulfas \u{e9}-]{0,40}") {
+        fn parse_agrees_with_serde_json_on_arbitrary_text(
+            text in "[\\[\\]{}\":,abu0-9\\\\.eE+ntrulfas \u{e9}-]{0,40}",
+        ) {
             check(text.as_bytes());
         }
 
@@ -320,7 +322,8 @@ mod tests {
         fn parse_agrees_with_serde_json_on_valid_and_corrupted_documents(
             value in document(), at: prop::sample::Index, byte: u8, indented: bool,
         ) {
-            let mut text = if indented { serde_json::to_vec_pretty(&value) } else { serde_json::to_vec(&value) }.unwrap();
+            let mut text =
+                if indented { serde_json::to_vec_pretty(&value) } else { serde_json::to_vec(&value) }.unwrap();
             check(&text);
             let at = at.index(text.len());
             text[at] = byte;

@@ -54,11 +54,11 @@ impl KeyPart {
 }
 
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
-    let mut pieces = bytes.split(|byte| *byte == 0);
-    out.extend_from_slice(pieces.next().unwrap_or_default());
-    for piece in pieces {
+    let mut chunks = bytes.split(|byte| *byte == 0);
+    out.extend_from_slice(chunks.next().unwrap_or_default());
+    for chunk in chunks {
         out.extend_from_slice(&[0, ESCAPED_ZERO]);
-        out.extend_from_slice(piece);
+        out.extend_from_slice(chunk);
     }
 }
 
@@ -67,8 +67,8 @@ fn unescape(input: &mut &[u8]) -> Result<Vec<u8>, KeyError> {
     let mut rest = *input;
     loop {
         let zero = rest.iter().position(|byte| *byte == 0).ok_or(KeyError::Truncated)?;
-        let (piece, tail) = rest.split_at(zero);
-        bytes.extend_from_slice(piece);
+        let (chunk, tail) = rest.split_at(zero);
+        bytes.extend_from_slice(chunk);
         match tail {
             [_, ESCAPED_ZERO, tail @ ..] => {
                 bytes.push(0);

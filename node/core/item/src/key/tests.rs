@@ -27,7 +27,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn encoded_byte_order_equals_key_order((left, right) in pair_of_one_type(), (left_range, right_range) in pair_of_one_type()) {
+    fn encoded_byte_order_equals_key_order(
+        (left, right) in pair_of_one_type(),
+        (left_range, right_range) in pair_of_one_type(),
+    ) {
         prop_assert_eq!(encoded(&left).cmp(&encoded(&right)), left.cmp(&right));
         let both = |part: &KeyPart, range: &KeyPart| [encoded(part), encoded(range)].concat();
         let expected = left.cmp(&right).then(left_range.cmp(&right_range));
@@ -35,7 +38,9 @@ proptest! {
     }
 
     #[test]
-    fn prefix_range_contains_exactly_the_strings_with_that_prefix((prefix, other) in (arbitrary::text(), arbitrary::text())) {
+    fn prefix_range_contains_exactly_the_strings_with_that_prefix(
+        (prefix, other) in (arbitrary::text(), arbitrary::text()),
+    ) {
         let joined = KeyPart::String(format!("{prefix}{other}"));
         let mut start = Vec::new();
         KeyPart::String(prefix.clone()).encode_prefix_into(&mut start);

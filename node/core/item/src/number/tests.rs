@@ -196,7 +196,9 @@ proptest! {
     }
 
     #[test]
-    fn number_decoders_accept_only_canonical_encodings_and_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
+    fn number_decoders_accept_only_canonical_encodings_and_never_panic(
+        bytes in prop::collection::vec(any::<u8>(), 0..24),
+    ) {
         let mut rest = bytes.as_slice();
         if let Some(number) = Number::decode_ordered(&mut rest) {
             let mut again = Vec::new();

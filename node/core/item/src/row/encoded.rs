@@ -290,7 +290,10 @@ mod tests {
             item in arbitrary::item(), at: prop::sample::Index, byte: u8,
         ) {
             let mut bytes = item_encoding(&item);
-            prop_assert_eq!(&item_encoding(&decode_item_shallow(&bytes).expect("a freshly encoded item is valid")), &bytes);
+            prop_assert_eq!(
+                &item_encoding(&decode_item_shallow(&bytes).expect("a freshly encoded item is valid")),
+                &bytes
+            );
             let at = at.index(bytes.len());
             bytes[at] = byte;
             prop_assert_eq!(decode_item_shallow(&bytes).ok(), decode_item(&bytes).ok());

@@ -67,7 +67,9 @@ proptest! {
     }
 
     #[test]
-    fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64)) {
+    fn decoding_arbitrary_bytes_does_not_panic(
+        bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64),
+    ) {
         check_readers_agree(&bytes);
         let _ = get_item_attribute(&bytes, "a");
         let _ = decode_row(&bytes);

@@ -14,7 +14,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn next_timestamp_increases_and_is_not_behind_wall_clock(before in timestamp(), wall_ms in prop_oneof![0..3_u64, 0..u64::MAX], node in 0..4_u32) {
+    fn next_timestamp_increases_and_is_not_behind_wall_clock(
+        before in timestamp(),
+        wall_ms in prop_oneof![0..3_u64, 0..u64::MAX],
+        node in 0..4_u32,
+    ) {
         let next = before.next(wall_ms, node);
         prop_assert!(next > before);
         prop_assert!(next.physical_ms() >= wall_ms);

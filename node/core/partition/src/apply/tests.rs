@@ -1,18 +1,21 @@
 //! Tests of reading and trimming a partition's change log.
 
 use crate::{
-    Command, FamilyKind,
-    archive::{LogProgress, MoveChain},
     change_log::changes_after,
-    global_indexes::{Backfill, MoveFeed},
     keys::change_key,
-    regions::MoveRegionFeed,
-    streams::KeepStreams,
     testing::{Leader, PARTITION, command, features::*, table},
 };
 use stator_catalog::TableDescription;
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Command,
+    archive::{LogProgress, MoveChain},
+    global_indexes::{Backfill, MoveFeed},
+    regions::MoveRegionFeed,
+    streams::KeepStreams,
+};
 use stator_item::PartitionId;
+use stator_rows::FamilyKind;
 
 fn with_changes(count: u32) -> Leader {
     let mut leader = Leader::of(table(false, true));

@@ -2,49 +2,26 @@
 
 use super::{ArchiveChange, changed};
 use crate::{
-    command::{Write, impl_ask},
+    command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    items::{
-        WriteOptions,
-        image::Image,
-        item_row_key,
-        write::{self, Images, Target, WriteError},
-        written_rows,
-    },
-    reply::{Refusal, Reply},
-    rows::ReadError,
+    items::write::{self, Images, Target, WriteError},
 };
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
-use stator_item::Key;
+use stator_commands::{
+    Refusal, Reply,
+    archive::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal},
+    items::WriteOptions,
+};
 use stator_mutants::{Mutant, is};
+use stator_rows::{
+    ReadError,
+    items::{Image, item_row_key, written_rows},
+};
 
-/// Maximum number of items in one [`Fill`] command.
-pub const FILL_ITEMS_MAX: usize = 1_024;
-/// Maximum encoded size in bytes of the items in one [`Fill`] command. A single item may exceed it.
-pub const FILL_BYTES_MAX: usize = 512 * 1024;
 /// Maximum size in bytes of the effects of a [`Fill`] with several items. The command's size does not bound its
 /// effects, because they include the replaced items.
 const EFFECTS_BYTES_MAX: usize = 8 << 20;
-
-/// Bulk-writes items for a restore or an import, in order. The items are not validated again and consume no capacity.
-///
-/// Refused with `TooLargeForOne` if the effects do not fit in one Raft entry. The effects of a single item always fit.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Fill {
-    /// Each item's key, and the item in the encoding of `stator_item::row`.
-    pub items: Vec<(Key, Bytes)>,
-}
-
-/// Marks a restore or import as complete, so that later [`Fill`] commands are ignored. Otherwise a late `Fill` from a
-/// node that does not know it was replaced could overwrite clients' writes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Seal;
-
-impl_ask!(Fill, Done);
-impl_ask!(Seal, Done);
 
 impl Write for Seal {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {

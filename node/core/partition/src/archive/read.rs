@@ -1,122 +1,28 @@
 //! Commands with which the backup archive reads a partition's items and changes, and each backup chain's progress.
 
-use super::ChainCursor;
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, impl_ask},
-    items::{item_row_key, key_of_record},
+    command::{Answer, Read},
     regions,
-    reply::Reply,
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use stator_catalog::{TableDescription, archive::ChainId};
-use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
+use stator_catalog::TableDescription;
+use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy};
+use stator_commands::{
+    Refusal, Reply,
+    archive::{ArchiveStatus, BaseSnapshotPage, Changes, ItemChange, ReadBaseSnapshot, ReadChanges, Row, ShowArchive},
+};
 use stator_item::{IndexNumber, Timestamp, key, row};
-use std::{collections::BTreeMap, ops::ControlFlow};
+use stator_rows::{
+    Direction, FamilyKind, ReadError, ReadRows,
+    items::{item_row_key, key_of_record},
+    visit_until,
+};
+use std::ops::ControlFlow;
 
 /// Length in bytes of the row key prefix before the token: the table id and the index number.
 const BEFORE_TOKEN_BYTES: usize = key::TOKEN_PREFIX_BYTES - size_of::<u64>();
-
-/// An item as the archive stores it, independent of any table id.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Row {
-    /// The item's row key, starting at the token, so that the rows of all partitions share one sort order.
-    pub key: Bytes,
-    /// The item in the encoding of `stator_item::row`.
-    pub item: Bytes,
-}
-
-/// One change to an item, as the archive stores it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ItemChange {
-    /// The item's row key, starting at the token.
-    pub key: Bytes,
-    /// Time of the change, in milliseconds since the Unix epoch. All items of a transaction have the same time, so
-    /// times may decrease along a log.
-    pub at_ms: u64,
-    /// The encoded item before the change, or `None` for an insert.
-    pub old: Option<Bytes>,
-    /// The encoded item after the change, or `None` for a delete.
-    pub new: Option<Bytes>,
-}
-
-impl ItemChange {
-    /// Returns the total size in bytes of the key and the old and new images.
-    pub fn bytes(&self) -> usize {
-        self.key.len() + [&self.old, &self.new].into_iter().flatten().map(Bytes::len).sum::<usize>()
-    }
-}
-
-/// Reads the next page of current items for a backup's base snapshot.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadBaseSnapshot {
-    /// The page starts after this [key](Row::key). Empty for the first page.
-    pub after: Bytes,
-    /// The page ends with the item at which its stored size reaches this many bytes.
-    pub bytes_max: u64,
-}
-
-/// One page of items for a backup's base snapshot.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct BaseSnapshotPage {
-    /// The items, in key order.
-    pub rows: Vec<Row>,
-    /// The last write time of each row, in milliseconds since the Unix epoch, combined with the flag
-    /// [`BaseSnapshotPage::FOREIGN`].
-    pub written_ms: Vec<u64>,
-    /// Whether the scan reached the end of the partition.
-    pub is_last: bool,
-    /// The partition's last change record at the time of the read.
-    pub read_at: SequenceNumber,
-}
-
-impl BaseSnapshotPage {
-    /// Flag in `written_ms`: another region wrote the item, and it arrived in this region at an unknown later time.
-    pub const FOREIGN: u64 = 1 << 63;
-}
-
-/// Reads item changes from the change log for the backup archive.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadChanges {
-    /// The read starts after this change record.
-    pub after: SequenceNumber,
-    /// The read ends with the record at which the stored size reaches this many bytes.
-    pub bytes_max: u64,
-}
-
-/// The reply to [`ReadChanges`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Changes {
-    /// The item changes, in log order. Records that change no item are omitted.
-    pub changes: Vec<ItemChange>,
-    /// The last change record that was read, or the request's `after` if there was none.
-    pub up_to: SequenceNumber,
-}
-
-/// Reads the partition's [`ArchiveStatus`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShowArchive;
-
-/// A partition's backup progress.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ArchiveStatus {
-    /// The progress of each active backup chain.
-    pub chains: BTreeMap<ChainId, ChainCursor>,
-    /// The time just before the first change that the most advanced backup chain has not stored, in milliseconds since
-    /// the Unix epoch. `None` if there is no such change.
-    pub stored_ms: Option<u64>,
-    /// Number of items in the partition.
-    pub items: u64,
-    /// Whether all global indexes have received all of the partition's changes.
-    pub are_indexes_caught_up: bool,
-}
-
-impl_ask!(ReadBaseSnapshot, CopyPage(BaseSnapshotPage));
-impl_ask!(ReadChanges, Changes(Changes));
-impl_ask!(ShowArchive, Archive(Box<ArchiveStatus>));
 
 impl Read for ReadBaseSnapshot {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -159,7 +65,7 @@ fn from_token(row_key: &[u8]) -> Bytes {
 impl Read for ReadChanges {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         let table = match state.table() {
-            Ok(_) if self.after.0.saturating_add(1) < state.contiguous_from.0 => Err(crate::Refusal::Trimmed),
+            Ok(_) if self.after.0.saturating_add(1) < state.contiguous_from.0 => Err(Refusal::Trimmed),
             table => table,
         };
         let table = match table {

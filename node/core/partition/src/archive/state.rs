@@ -3,83 +3,22 @@
 //! The state stays small: a table has only a few chains at a time, and a base snapshot has one file per several
 //! megabytes of the partition.
 
-use super::{KeepChains, MoveChain};
 use crate::{
-    effects::EntryNumber,
     keys::tag,
     parts::{ApplyContext, InFlight, Part, Split, stored},
-    rows::ReadError,
     state::PartitionState,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::archive::ChainId;
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    EntryNumber,
+    archive::{ArchiveStatus, BaseSnapshotProgress, ChainCursor, KeepChains, LogProgress, MoveChain},
+};
 use stator_format::first_version;
+use stator_rows::ReadError;
 use std::collections::BTreeMap;
-
-/// Checksum and size of one stored file of a base snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct BaseSnapshotFile {
-    /// SHA-256 of the file as it is stored.
-    pub sha256: [u8; 32],
-    /// Size of the stored file in bytes.
-    pub bytes: u64,
-}
-
-/// The progress of a backup chain's base snapshot.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum BaseSnapshotProgress {
-    /// The snapshot files contain the items up to this [key](super::Row).
-    UpTo(Bytes),
-    /// The snapshot is complete. No item in it is newer than the change record `read_at`.
-    Done { read_at: SequenceNumber },
-}
-
-/// The part of the change log that a backup chain has stored in its segment files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct LogProgress {
-    /// The last change record that is stored.
-    pub up_to: SequenceNumber,
-    /// The resolved timestamp, in milliseconds since the Unix epoch: all changes at or before it are stored.
-    pub resolved_ms: u64,
-    /// Time of the latest stored change, in milliseconds since the Unix epoch. Until this time is resolved, no point in
-    /// time that includes the change can be restored from the files alone.
-    pub latest_ms: u64,
-    /// Number of stored segment files.
-    pub segments: u64,
-    /// Total size of the segment files in bytes.
-    pub bytes: u64,
-}
-
-/// The progress of one backup chain in this partition.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ChainCursor {
-    /// The backup chain contains the change records after this one.
-    pub after: SequenceNumber,
-    /// The stored part of the change log.
-    pub log: LogProgress,
-    /// The base snapshot's files, in key order.
-    pub files: Vec<BaseSnapshotFile>,
-    /// The progress of the base snapshot.
-    pub base_snapshot: BaseSnapshotProgress,
-}
-
-impl ChainCursor {
-    /// Returns the approximate size in bytes of the change records that the backup chain has not stored yet.
-    pub fn unstored_bytes(&self, state: &PartitionState) -> u64 {
-        state.change_log().estimate_after(self.log.up_to, state.last_change())
-    }
-
-    /// Returns the change record up to which every restore must replay the log to make the base snapshot consistent.
-    /// Returns `None` until the snapshot and that much of the log are stored.
-    pub fn snapshot_consistent_at(&self) -> Option<SequenceNumber> {
-        match self.base_snapshot {
-            BaseSnapshotProgress::Done { read_at } if read_at <= self.log.up_to => Some(read_at),
-            BaseSnapshotProgress::Done { .. } | BaseSnapshotProgress::UpTo(_) => None,
-        }
-    }
-}
 
 /// A partition's replicated state for backups, restores and imports.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -132,6 +71,11 @@ impl InFlight<ArchiveChange> for ArchiveInFlight {
 }
 
 impl PartitionState {
+    /// Returns the approximate size in bytes of the change records that the backup chain has not stored yet.
+    pub fn unstored_bytes(&self, chain: &ChainCursor) -> u64 {
+        self.change_log().estimate_after(chain.log.up_to, self.last_change())
+    }
+
     /// Returns the partition's state for backups, restores and imports.
     pub fn archive(&self) -> &Archive {
         &self.parts.archive
@@ -174,7 +118,7 @@ impl Part for Archive {
     type Change = ArchiveChange;
     type InFlight = ArchiveInFlight;
     /// Filled in only for a `ShowArchive` read, and `None` for all other reads.
-    type Read = Option<Box<super::ArchiveStatus>>;
+    type Read = Option<Box<ArchiveStatus>>;
 
     fn load_row(&mut self, _tag: u8, _rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
         *self = stored(value)?;

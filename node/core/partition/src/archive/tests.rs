@@ -5,14 +5,19 @@ mod items;
 
 use super::*;
 use crate::{
-    Ask, Command,
     test_helpers::*,
     testing::{Leader, command, table},
-    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use bytes::Bytes;
+use stator_catalog::archive::ChainId;
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Ask, Command,
+    archive::{BaseSnapshotPage, Fill, LogProgress, ReadBaseSnapshot, ReadChanges, Row, Seal, ShowArchive},
+    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
+};
 use stator_item::{Timestamp, Token};
+use stator_rows::items::key_of_item;
 
 fn keep(last: u64, chains: &[u64]) -> Command {
     KeepChains { last: ChainId(last), chains: chains.iter().copied().map(ChainId).collect() }.into()
@@ -107,8 +112,7 @@ fn restore_writes_snapshot_items_to_another_table_only_until_marked_complete() {
         rows.extend(page);
     }
     assert_eq!(rows.len(), 5);
-    let keyed =
-        |row: &Row| (crate::items::key_of_item(&table(true, false), &row.item).unwrap().unwrap(), row.item.clone());
+    let keyed = |row: &Row| (key_of_item(&table(true, false), &row.item).unwrap().unwrap(), row.item.clone());
     let fill: Command = Fill { items: rows.iter().map(keyed).collect() }.into();
     target.write(&fill).unwrap();
     assert_eq!(target.evaluate(&fill).effects, None, "a second attempt changes nothing");

@@ -1,14 +1,15 @@
 //! Tests of which writes invalidate caches, and which Raft entry a cache load reports.
 
-use super::LoadReply;
-use crate::{
+use crate::testing::{Leader, TABLE, command, features::*, page, show_item, table};
+use stator_catalog::TokenRange;
+use stator_commands::{
     Ask, Command, Reply,
-    items::{Get, GetReply, PageRange, item_row_key},
-    testing::{Leader, TABLE, command, features::*, page, show_item, table},
+    caches::LoadReply,
+    items::{Get, GetReply, PageRange},
     transactions::{Finish, ItemLocation, Prepare, TransactOne, TransactionId, TransactionWrite},
 };
-use stator_catalog::TokenRange;
 use stator_item::{IndexNumber, Key, KeyPart, Number, Timestamp, Token, key};
+use stator_rows::items::item_row_key;
 
 fn row_key(hash: i64) -> Vec<u8> {
     let key = Key { hash: KeyPart::Number(Number::from_i64(hash)), range: None };
@@ -89,7 +90,7 @@ fn projecting_a_cached_item_matches_a_direct_read() {
         let loaded = load(&leader, command(whole));
         let (state, rows) = (leader.replica.state.for_reads(), &leader.replica.store);
         let live =
-            command(whole).load().unwrap().read_live(&state, rows).expect("an item load should support live reads");
+            state.load_live(&command(whole).load().unwrap(), rows).expect("an item load should support live reads");
         assert_eq!(live.unwrap(), Ok(Reply::Loaded(Box::new(loaded.clone()))));
         let Command::Get(get) = command(request) else { panic!("expected a get") };
         let projected = Get::answer(loaded.reply).unwrap().project(get.projection.as_ref()).unwrap();

@@ -8,43 +8,35 @@
 //! it contains all records.
 
 use crate::{
-    command::{Write, impl_ask},
+    command::Write,
     effects::{Effects, StateChange},
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::{self, tag},
-    reply::Reply,
-    rows::{FamilyKind, ReadError, RowWrites},
     state::PartitionState,
 };
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
+use stator_commands::{Reply, TrimGaps};
 use stator_format::first_version;
-
-/// The first cluster format in which all nodes support [`TrimGaps`].
-pub const TRIM_GAPS_FORMAT: u32 = 6;
-
-/// Deletes the change records that belong to no stream, and that all other consumers have processed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct TrimGaps;
+use stator_rows::{FamilyKind, ReadError, RowWrites};
 
 /// The stored sequence number of the last change record that [`TrimGaps`] deleted.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LastGapEnd(pub SequenceNumber);
 
 first_version!(1, LastGapEnd => "end of a change log's last gap");
-impl_ask!(TrimGaps, Done);
 
-impl TrimGaps {
+impl PartitionState {
     /// Returns whether a `TrimGaps` command would delete any change record.
-    pub fn is_due(state: &PartitionState) -> bool {
-        gaps(state).last().is_some_and(|(_, last)| *last > state.last_gap_end)
+    pub fn has_gaps_to_trim(&self) -> bool {
+        gaps(self).last().is_some_and(|(_, last)| *last > self.last_gap_end)
     }
 }
 
 impl Write for TrimGaps {
     /// The gaps are computed again when the entry is applied, because in-flight entries may add consumers.
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        let is_due = TrimGaps::is_due(reader.state());
+        let is_due = reader.state().has_gaps_to_trim();
         let effects = is_due.then(|| Effects { state: Some(StateChange::TrimGaps), ..Effects::default() });
         Ok((effects, ctx.timestamp, Ok(Reply::Done)))
     }

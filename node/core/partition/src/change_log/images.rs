@@ -16,11 +16,14 @@
 //! is evaluated with that entry visible, whether it is applied or not. So a consumer never reads a record that lacks
 //! attributes it needs.
 
-use crate::rows::ReadError;
+#[cfg(test)]
+mod tests;
+
 use bytes::Bytes;
 use stator_catalog::{GlobalIndex, IndexProjection, StreamView, TableDescription};
 use stator_changelog::ChangeRecord;
 use stator_item::{Item, row};
+use stator_rows::ReadError;
 
 /// The consumers of a partition's change log.
 #[derive(Clone, Copy)]
@@ -95,6 +98,3 @@ impl Consumers<'_> {
         Ok(row::item_encoding(&item).into())
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,10 +2,10 @@
 
 use crate::{
     keys::{change_key, change_sequence, changes_bounds},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::ReadState,
 };
 use stator_changelog::{ChangeRecord, SequenceNumber, decode_record};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until};
 use std::ops::ControlFlow;
 
 /// Returns the change records after `after`. Stops with the record at which the stored size reaches `bytes_max`, so at

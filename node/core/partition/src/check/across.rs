@@ -11,19 +11,21 @@
 use super::{CheckReport, hex, without_header};
 use crate::{
     change_log,
-    global_indexes::{
-        Backfill, IndexFeed,
-        entry::{self, Entry},
-    },
-    items::item_row_key,
+    global_indexes::IndexFeed,
     keys::{change_key, change_sequence, changes_bounds},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_all, visit_until},
     state::PartitionState,
 };
 use bytes::Bytes;
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_changelog::{ChangeRecord, SequenceNumber, decode_record};
+use stator_commands::global_indexes::Backfill;
 use stator_item::{IndexNumber, Item, Key, KeyPart, TableId, key, row};
+use stator_rows::{
+    Direction, FamilyKind, ReadError, ReadRows,
+    global_index::{self, Entry},
+    items::item_row_key,
+    visit_all, visit_until,
+};
 use std::{collections::BTreeMap, ops::ControlFlow};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -150,7 +152,7 @@ impl<'s> Source<'s> {
 
     fn entry(&self, stored: &[u8]) -> Result<Option<Entry>, ReadError> {
         let encoded = Bytes::copy_from_slice(row::split_row(stored)?.encoded_item);
-        entry::entry(self.table, self.index, &row::decode_item(&encoded)?, &encoded)
+        global_index::entry(self.table, self.index, &row::decode_item(&encoded)?, &encoded)
     }
 
     /// Checks that every item that belongs in the index has a correct entry there.
@@ -210,7 +212,7 @@ fn check_entry(
 ) -> Result<(), ReadError> {
     let Some(first) = sources.first() else { return Ok(()) };
     // Skip keys that cannot be decoded: the partition's own integrity check reports them.
-    let Ok((_, item_key)) = entry::parse_row_key(first.table, first.index, row_key) else { return Ok(()) };
+    let Ok((_, item_key)) = global_index::parse_row_key(first.table, first.index, row_key) else { return Ok(()) };
     let token = item_key.token();
     let Some(source) = sources.iter().find(|source| source.stored.state.tokens().contains(token)) else {
         return Ok(());

@@ -2,14 +2,11 @@
 //! Whether the entries match the items can only be checked together with the table's partitions.
 
 use super::{CheckReport, hex};
-use crate::{
-    global_indexes::entry::parse_row_key,
-    items::IndexCount,
-    rows::{Direction, FamilyKind, ReadError, ReadRows},
-    state::PartitionState,
-};
+use crate::state::PartitionState;
 use stator_catalog::{GlobalIndex, TableDescription};
+use stator_commands::items::IndexCount;
 use stator_item::{IndexNumber, KeyPart, key, row, size};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, global_index::parse_row_key};
 use std::ops::ControlFlow;
 
 pub(super) fn check_entries(

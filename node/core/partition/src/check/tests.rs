@@ -3,13 +3,10 @@
 mod damage;
 
 use super::check;
-use crate::{
-    FamilyKind,
-    rows::COLLECTION_SIZES,
-    testing::{Leader, Replica, TABLE, check_partition, table},
-};
+use crate::testing::{Leader, Replica, TABLE, check_partition, table};
 use bytes::Bytes;
 use stator_item::{IndexNumber, key};
+use stator_rows::{FamilyKind, items::COLLECTION_SIZES};
 
 fn filled(local_indexes: bool) -> Replica {
     let mut leader = Leader::of(table(local_indexes, true));

@@ -1,18 +1,23 @@
 //! Tests of the binary encoding: the current format, which every later release must read, and invalid input.
 
 use super::*;
-use crate::parts::PartChange;
 use crate::{
-    CommandId, EntryNumber,
-    effects::{CountChange, DedupRecord, Effects, ItemEffects, RowWrite, StateChange},
-    items::WriteReply,
+    effects::{CountChange, DedupRecord, Effects, ItemEffects, StateChange},
+    parts::PartChange,
     testing::{Leader, command, table},
     transactions::TransactionChange,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
+use stator_commands::{
+    Command, CommandId, EntryNumber, Reply,
+    codec::{decode_command, decode_outcome, encode_command, encode_outcome},
+    items::WriteReply,
+};
+use stator_format::Record;
 use stator_item::{IndexNumber, Timestamp};
+use stator_rows::RowWrite;
 
 /// If this test fails, the Raft logs of running clusters have become unreadable. Add a new format version instead of
 /// changing the old one.
@@ -46,7 +51,8 @@ fn raft_entries_are_encoded_in_format_version_10() {
     let entry = Entry { term: 3, number: EntryNumber(6), after: EntryNumber(5), timestamp, effects: vec![effects] };
     let version_10 = [
         r"\n\x03\x06\x05\xac\x02\x02\x01\x01\x01\x03key\x00\x01\x01\x01\n\x01\x00\x01\x00\xac\x02\x02\x01\x00\x00\x01",
-        r"\x03old\x00\x01\t\xac\x02\x02\x01\r\n\x00\x00\x01\x02at\x01\x00\x00\x00\x00\x00\x01\x02\x07\x01\x00\x01\x05\x08\x01\x00\x00\x00\x00",
+        r"\x03old\x00\x01\t\xac\x02\x02\x01\r\n\x00\x00\x01\x02at\x01",
+        r"\x00\x00\x00\x00\x00\x01\x02\x07\x01\x00\x01\x05\x08\x01\x00\x00\x00\x00",
     ];
     assert_eq!(encode_entry(&entry).escape_ascii().to_string(), version_10.concat());
 }
@@ -57,7 +63,7 @@ fn decode_rejects_unknown_version_and_trailing_bytes() {
     bytes[0] = Command::VERSION + 1;
     assert_eq!(
         decode_command(&bytes),
-        Err(FormatError::UnknownVersion { what: "command", version: Command::VERSION + 1 })
+        Err(FormatError::UnknownVersion { record_name: "command", version: Command::VERSION + 1 })
     );
     let mut bytes = encode_command(&command("put a=1"));
     bytes.push(0);

@@ -1,14 +1,24 @@
 //! Tests of the command properties that a node queries before executing a command, for each kind of command.
 
 use super::*;
-use crate::{
-    items::PageRange,
-    testing::{Leader, TABLE, command, features::key_of, page, table},
-    transactions::{Check, ItemLocation, RequestToken, TransactionId, Verdict},
-};
-use stator_catalog::TokenRange;
+use crate::testing::{Leader, TABLE, command, features::key_of, page, table};
+use stator_capacity::insights::AccessedKey;
+use stator_catalog::{CapacityKind, TokenRange};
 use stator_changelog::{ChangedBy, decode_record};
+use stator_commands::{
+    AdvanceLowWaterMark, Ask, Close, ShowLatestStartTs,
+    archive::Fill,
+    caches::Load,
+    items::{Count, Get, Page, PageRange},
+    regions::Merge,
+    transactions::{
+        Check, Decide, Finish, Forget, ForgetRequests, ItemLocation, Prepare, RequestToken, ShowDecision, TransactGet,
+        TransactOne, TransactionId, TransactionWrite, Verdict,
+    },
+};
+use stator_expression::Projection;
 use stator_item::Token;
+use stator_rows::FamilyKind;
 
 fn write(line: &str) -> TransactionWrite {
     match command(line) {
@@ -68,7 +78,7 @@ fn change_record_identifies_the_writer() {
             let mut leader = Leader::of(table(false, true));
             leader.write(&command("put a=1 n=1")).unwrap();
             leader.write(&written).unwrap();
-            let (_, stored) = leader.replica.store.family(crate::FamilyKind::Changes).next_back().unwrap();
+            let (_, stored) = leader.replica.store.family(FamilyKind::Changes).next_back().unwrap();
             let record = decode_record(leader.replica.state.last_change(), stored).unwrap();
             assert_eq!(record.by, by, "{written:?}");
         }
@@ -89,8 +99,12 @@ fn only_client_writes_consume_write_capacity_and_report_keys() {
     for (command, keys) in
         singles.into_iter().chain(both.map(|both| (both, vec![accessed_key("a=1"), accessed_key("a=2")])))
     {
-        assert!(command.is_write() && command.must_be_strong() && command.is_clients_write(), "{command:?}");
-        assert_eq!((command.capacity_kind(), command.keys()), (Some(CapacityKind::Write), keys), "{command:?}");
+        assert!(command.is_write() && command.must_be_strong() && command.is_client_write(), "{command:?}");
+        assert_eq!(
+            (command.capacity_kind(), AccessedKey::of(&command)),
+            (Some(CapacityKind::Write), keys),
+            "{command:?}"
+        );
     }
     let transaction = TransactionId::default();
     let own: [Command; 7] = [
@@ -103,8 +117,8 @@ fn only_client_writes_consume_write_capacity_and_report_keys() {
         ForgetRequests { before_ms: 1 }.into(),
     ];
     for command in own {
-        assert!(command.is_write() && command.must_be_strong() && !command.is_clients_write(), "{command:?}");
-        assert_eq!((command.capacity_kind(), command.keys()), (None, Vec::new()), "{command:?}");
+        assert!(command.is_write() && command.must_be_strong() && !command.is_client_write(), "{command:?}");
+        assert_eq!((command.capacity_kind(), AccessedKey::of(&command)), (None, Vec::new()), "{command:?}");
     }
 }
 
@@ -129,7 +143,7 @@ fn each_read_reports_leader_requirement_capacity_kind_and_keys() {
         (ShowLatestStartTs.into(), true, false, vec![]),
     ];
     for (command, requires_leader, is_metered, keys) in reads {
-        let actual = (command.is_write(), command.must_be_strong(), command.capacity_kind(), command.keys());
+        let actual = (command.is_write(), command.must_be_strong(), command.capacity_kind(), AccessedKey::of(&command));
         assert_eq!(actual, (false, requires_leader, is_metered.then_some(CapacityKind::Read), keys), "{command:?}");
     }
 }

@@ -5,13 +5,14 @@ use super::*;
 use crate::{
     codec::encode_entry,
     testing::TABLE,
-    transactions::{
-        CommitRecord, Decision, IntendedChange, Intent, ItemLocation, ReplacedItem, TransactionChange, TransactionId,
-    },
-    triggers::{Retry, SequenceRange, TriggerChange, TriggerPosition, TriggerWindow},
+    transactions::{IntendedChange, Intent, ReplacedItem, TransactionChange},
 };
 use stator_catalog::MappingId;
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber};
+use stator_commands::{
+    transactions::{CommitRecord, Decision, ItemLocation, TransactionId},
+    triggers::{Retry, SequenceRange, TriggerChange, TriggerPosition, TriggerWindow},
+};
 use stator_item::{Key, KeyPart, Token};
 
 const LARGE: usize = 50_000;

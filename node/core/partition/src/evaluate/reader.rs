@@ -2,19 +2,12 @@
 //! that was read.
 
 use super::Base;
-use crate::{
-    codec,
-    command::CommandId,
-    effects::{EntryNumber, RowWrite},
-    parts::PartsInFlight,
-    reply::{Refusal, Reply},
-    rows::ReadError,
-    state::PartitionState,
-    streams::stream_quota_used,
-};
+use crate::{parts::PartsInFlight, state::PartitionState, streams::stream_quota_used};
 use bytes::Bytes;
 use stator_catalog::TableDescription;
+use stator_commands::{CommandId, EntryNumber, Refusal, Reply, codec::decode_outcome};
 use stator_item::{Timestamp, Token};
+use stator_rows::{ReadError, RowWrite};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// One command's view of the partition: the applied state and rows, plus the effects of in-flight entries.
@@ -81,7 +74,7 @@ impl<'a> EvalReader<'a> {
             }
             None => self.base.state.outcome(start_ts, id),
         };
-        let decoded = outcome.map(|outcome| codec::decode_outcome(outcome)).transpose();
+        let decoded = outcome.map(|outcome| decode_outcome(outcome)).transpose();
         decoded.map_err(|error| ReadError::damaged("reply", error))
     }
 

@@ -4,12 +4,15 @@ mod model;
 mod retries;
 
 use crate::{
-    Close, Command, FamilyKind, Refusal, Reply,
-    items::{COLLECTION_BYTES_MAX, Count, IndexCount, encode_collection_size},
-    rows::COLLECTION_SIZES,
+    items::{COLLECTION_BYTES_MAX, encode_collection_size},
     testing::{Leader, TABLE, check_partition, command, show_item, table},
 };
+use stator_commands::{
+    Close, Command, Refusal, Reply,
+    items::{Count, IndexCount},
+};
 use stator_item::{IndexNumber, KeyPart, Number, key, row};
+use stator_rows::{FamilyKind, items::COLLECTION_SIZES};
 
 #[test]
 fn writes_check_conditions_and_produce_change_records() {
@@ -64,13 +67,18 @@ fn updates_of_missing_items_and_attributes_behave_as_in_dynamodb() {
          update a=1 REMOVE x.y                       -> ok
          update a=1 REMOVE x[0], y.z[1].w, n         -> ok
          get a=1                                     -> nothing
-         update a=1 SET x.y = :1                     -> refuse The document path provided in the update expression is invalid for update
-         update a=1 SET m = n + :1                   -> refuse The provided expression refers to an attribute that does not exist in the item
+         update a=1 SET x.y = :1                     -> refuse The document path provided in the update expression is \
+             invalid for update
+         update a=1 SET m = n + :1                   -> refuse The provided expression refers to an attribute that \
+             does not exist in the item
          update a=1 ADD n :1                         -> ok log insert
          update a=1 SET n = :x                       -> ok log modify n: 1 => x
-         update a=1 ADD n :1                         -> refuse An operand in the update expression has an incorrect data type
-         update a=1 SET a = :2                       -> refuse One or more parameter values were invalid: Cannot update attribute a. This attribute is part of the key
-         update a=1 REMOVE x.y                       -> refuse The document path provided in the update expression is invalid for update
+         update a=1 ADD n :1                         -> refuse An operand in the update expression has an incorrect \
+             data type
+         update a=1 SET a = :2                       -> refuse One or more parameter values were invalid: Cannot \
+             update attribute a. This attribute is part of the key
+         update a=1 REMOVE x.y                       -> refuse The document path provided in the update expression is \
+             invalid for update
          update a=2                                  -> ok log insert
          update a=2                                  -> ok",
     );
@@ -81,9 +89,13 @@ fn write_with_invalid_index_key_is_rejected() {
     check_partition(
         &mut Leader::of(table(true, false)),
         "put a=1 r=1 n=5 s=x        -> ok
-         update a=1 r=1 SET s = :5  -> refuse One or more parameter values were invalid: Type mismatch for Index Key s Expected: S Actual: N IndexName: by_s
-         put a=1 r=2 n=x            -> refuse One or more parameter values were invalid: Type mismatch for Index Key n Expected: N Actual: S IndexName: by_n
-         put a=1 r=2 s=             -> refuse One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: by_s, IndexKey: s
+         update a=1 r=1 SET s = :5  -> refuse One or more parameter values were invalid: Type mismatch for Index Key \
+             s Expected: S Actual: N IndexName: by_s
+         put a=1 r=2 n=x            -> refuse One or more parameter values were invalid: Type mismatch for Index Key \
+             n Expected: N Actual: S IndexName: by_n
+         put a=1 r=2 s=             -> refuse One or more parameter values are not valid. A value specified for a \
+             secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty \
+             string value. IndexName: by_s, IndexKey: s
          get a=1 r=1                -> a=1 n=5 r=1 s=x",
     );
 }

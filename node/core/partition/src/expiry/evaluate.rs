@@ -5,29 +5,30 @@
 //! - The deletion is an ordinary write, subject to the same limits.
 //! - An item with a transaction intent is skipped for now.
 
-use super::{
-    EXPIRE_ITEMS_MAX, Expire, INDEX_ITEMS_MAX, IndexExpiries, expiry_second, item_of, row_of, state::ExpiryIndex,
-};
+use super::state::ExpiryIndex;
 use crate::{
     command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    items::{
-        WriteOptions, collection_row_key,
-        image::Image,
-        key_of_row,
-        write::{self, Images, Target, WriteEffects, WriteError},
-    },
+    items::write::{self, Images, Target, WriteEffects, WriteError},
     parts::PartChange,
     regions::expiry_version,
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_changelog::ChangedBy;
+use stator_commands::{
+    Refusal, Reply,
+    expiry::{EXPIRE_ITEMS_MAX, Expire, INDEX_ITEMS_MAX, IndexExpiries},
+    items::WriteOptions,
+};
 use stator_item::{Key, Timestamp, key, row};
 use stator_mutants::Mutant;
+use stator_rows::{
+    ReadError,
+    expiry::{expiry_second, item_of, row_of},
+    items::{Image, collection_row_key, key_of_row},
+};
 use std::collections::BTreeMap;
 
 /// An `Expire` command stops deleting items once its effects reach this size in bytes.

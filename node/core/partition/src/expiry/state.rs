@@ -2,21 +2,23 @@
 //!
 //! Guarantees: while TTL is disabled, the expiry index has no rows.
 
-use super::{ExpiriesStatus, ShowExpiries, bounds};
 use crate::{
     command::{Answer, Read},
-    global_indexes::Backfill,
     keys::tag,
     parts::{ApplyContext, Part, Split, stored},
-    reply::Reply,
-    rows::{EXPIRIES, ReadError, ReadRows},
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Reply,
+    expiry::{ExpiriesStatus, ShowExpiries},
+    global_indexes::Backfill,
+};
 use stator_format::first_version;
 use stator_item::IndexNumber;
+use stator_rows::{ReadError, ReadRows, expiry::bounds, items::EXPIRIES};
 use std::sync::Arc;
 
 /// The TTL attribute of a partition's expiry index, and the progress of the index's backfill.
@@ -123,7 +125,7 @@ impl Part for Expiries {
 
     fn split(&self, at: &Split) -> (Expiries, Expiries) {
         let Some(expiry_index) = self.expiry_index() else { return Default::default() };
-        let (left, right) = expiry_index.backfill.split(at);
+        let (left, right) = expiry_index.backfill.split(at.token);
         let half =
             |backfill| Expiries(Some(Arc::new(ExpiryIndex { attribute: expiry_index.attribute.clone(), backfill })));
         (half(left), half(right))

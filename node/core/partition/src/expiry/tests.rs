@@ -4,20 +4,25 @@
 mod limits;
 
 use super::*;
-use crate::items::key_of_row;
 use crate::{
-    Close, Command, Refusal, Reply,
     check::check,
-    expiry::{ReadUnindexed, ShowExpiries},
-    rows::RowWrites,
-    streams::ShowShards,
     testing::{Leader, PARTITION, Replica, STREAM, Store, TABLE, command, table},
-    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use proptest::prelude::*;
-use stator_catalog::{TimeToLive, TimeToLiveStatus};
+use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
 use stator_changelog::ChangedBy;
-use stator_item::{KeyPart, Number, Timestamp};
+use stator_commands::{
+    Close, Command, Refusal, Reply,
+    expiry::{EXPIRE_ITEMS_MAX, Expire, ExpiriesStatus, IndexExpiries, ReadUnindexed, ShowExpiries},
+    streams::{ReadShard, ShowShards},
+    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
+};
+use stator_item::{KeyPart, Number, Timestamp, Token, Value};
+use stator_rows::{
+    RowWrites,
+    expiry::{DueItems, Window, bounds, due, item_of, prefix, second_of_row, slice, slices},
+    items::key_of_row,
+};
 use std::collections::BTreeMap;
 
 /// The tests' current time: 50 years after the Unix epoch, late enough to test the five-year limit on expiry.
@@ -164,7 +169,7 @@ fn expired_items_are_deleted_and_change_records_name_ttl_as_the_cause() {
         panic!("expected a list of shards")
     };
     let from = stator_changelog::SequenceNumber(1);
-    let read = crate::streams::ReadShard { stream: STREAM, shard: shards[0].id, from, records_max: 99, wait_ms: 0 };
+    let read = ReadShard { stream: STREAM, shard: shards[0].id, from, records_max: 99, wait_ms: 0 };
     let Ok(Reply::ShardRecords(read)) = leader.read(&Command::ReadShard(Box::new(read))) else { panic!("no records") };
     let by: Vec<ChangedBy> = read.records.iter().map(|record| record.by).collect();
     assert_eq!(by[..5], [ChangedBy::Client; 5]);
@@ -359,7 +364,11 @@ proptest! {
     /// Compares the partition with a map that has no expiry index: a sweep deletes an item exactly if it has expired by
     /// then.
     #[test]
-    fn items_are_deleted_exactly_when_their_ttl_has_expired(steps in steps(), part in 0..3u64, local_indexes in any::<bool>()) {
+    fn items_are_deleted_exactly_when_their_ttl_has_expired(
+        steps in steps(),
+        part in 0..3u64,
+        local_indexes in any::<bool>(),
+    ) {
         let tokens = TokenRange::slice(part, 3);
         let mut leader = leader_of(tokens, local_indexes);
         let (mut attribute, mut filled) = (Some("n"), true);
@@ -371,8 +380,8 @@ proptest! {
             match step {
                 Step::Put { key, n, s } if is_here(key) => {
                     let (n, i) = (n.map(|n| NOW_S + u64::from(n)), NOW_S + u64::from(s));
-                    let shown = n.map(|n| format!(" n={n}")).unwrap_or_default();
-                    write(&mut leader, &format!("put {}{shown} i={i}", name(key)));
+                    let n_attribute = n.map(|n| format!(" n={n}")).unwrap_or_default();
+                    write(&mut leader, &format!("put {}{n_attribute} i={i}", name(key)));
                     model.insert(key, (n, i));
                 }
                 Step::Renew { key, n } if is_here(key) && model.contains_key(&key) => {
@@ -396,7 +405,9 @@ proptest! {
                         // deleted.
                         let table = leader.replica.state.description().cloned().expect("the table has a description");
                         for (_, item) in found.iter().filter_map(|row_key| item_of(row_key)) {
-                            let KeyPart::Number(number) = key_of_row(&table, &item).expect("a key").hash else { panic!() };
+                            let KeyPart::Number(number) = key_of_row(&table, &item).expect("a key").hash else {
+                                panic!()
+                            };
                             seen.push(number.to_i64().expect("keys are small") as u8);
                         }
                     }
@@ -435,7 +446,8 @@ proptest! {
             prop_assert_eq!(keys(&leader), expected);
             let checked = check(&leader.replica.state, &leader.replica.store).expect("rows can be read");
             prop_assert!(checked.findings.is_empty(), "{:?}", checked);
-            let expiries = leader.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| second_of_row(row_key).is_some());
+            let expiries =
+                leader.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| second_of_row(row_key).is_some());
             let inside = bounds(TABLE, tokens);
             for (row_key, _) in expiries {
                 prop_assert!(*row_key >= inside.0 && inside.1.as_ref().is_none_or(|end| row_key < end));

@@ -1,66 +1,24 @@
 //! Applies a batch of changes (a delivery) in an index partition, if the batch continues from the last change that the
 //! partition has received.
 
-use super::{DeliveryReceipt, entry::IndexRow};
+use super::DeliveryReceipt;
 use crate::{
-    capacity::Units,
-    command::{Write, impl_ask},
-    effects::{CountChange, Effects, RowWrite},
+    command::Write,
+    effects::{CountChange, Effects},
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::PartChange,
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use stator_catalog::{TableDescription, TokenRange};
-use stator_changelog::SequenceNumber;
-use stator_item::{IndexNumber, TableId, key, row};
+use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal, Reply,
+    capacity::Units,
+    global_indexes::{Delivery, DeliveryReply},
+};
+use stator_item::{IndexNumber, key, row};
 use stator_mutants::{Mutant, is};
-use std::{collections::BTreeMap, time::Duration};
-
-/// A batch of index row changes from one table partition (the source) to one index partition. It contains all changes
-/// in (`after`, `up_to`] that belong to the index partition.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Delivery {
-    /// The global index that the rows belong to.
-    pub index: TableId,
-    /// The token range of the table partition that sent the delivery.
-    pub source: TokenRange,
-    /// The table partition's last change record before it learned of the index. An index partition that has received
-    /// nothing from this table partition starts at this change log position.
-    pub start_sequence: SequenceNumber,
-    /// The delivery covers the source's change records after this one.
-    pub after: SequenceNumber,
-    /// The last change record that the delivery covers.
-    pub up_to: SequenceNumber,
-    /// The changed index rows, in the order of their change records.
-    pub changes: Vec<IndexRow>,
-    /// Index rows from the backfill, which reflect the items at `up_to` or later.
-    pub page: Vec<IndexRow>,
-}
-
-/// An index partition's reply to a [`Delivery`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct DeliveryReply {
-    /// The index partition has all changes of the source up to this record.
-    pub up_to: SequenceNumber,
-    /// The write capacity that the changes consumed, excluding backfill rows. Only set on the node that evaluated the
-    /// delivery.
-    #[serde(skip)]
-    pub units: Units,
-    /// How long the index partition's hard throughput limit stays exhausted. Meanwhile, table writes that would affect
-    /// this index partition are refused.
-    pub full_for: Duration,
-}
-
-impl DeliveryReply {
-    fn at_position(up_to: SequenceNumber) -> DeliveryReply {
-        DeliveryReply { up_to, ..DeliveryReply::default() }
-    }
-}
-
-impl_ask!(Delivery, Delivered(DeliveryReply));
+use stator_rows::{ReadError, RowWrite, global_index::IndexRow};
+use std::collections::BTreeMap;
 
 impl Write for Delivery {
     fn rows_needed(&self, _table: &TableDescription) -> Vec<Vec<u8>> {

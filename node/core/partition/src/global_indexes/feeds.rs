@@ -1,23 +1,25 @@
 //! A table partition's progress in sending changes to each global index (the index's feed). A new table description
 //! adds and removes feeds, and the consumer that delivers the changes advances them.
 
-use super::{Backfill, FeedStatus};
 use crate::{
     change_log::ChangeLog,
-    command::{Answer, Read, Write, impl_ask},
+    command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
     parts::{ApplyContext, Part, PartChange, Split, number, stored},
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Refusal, Reply,
+    global_indexes::{Backfill, FeedStatus, MoveFeed, ShowFeeds},
+};
 use stator_format::first_version;
-use stator_item::{TableId, key};
+use stator_item::TableId;
+use stator_rows::{ReadError, ReadRows};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -43,24 +45,7 @@ pub struct IndexFeed {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Feeds(Arc<BTreeMap<TableId, IndexFeed>>);
 
-/// Saves the progress that all partitions of a global index have durably reached. Never moves the progress backwards.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct MoveFeed {
-    /// The global index.
-    pub index: TableId,
-    /// The last change record that all partitions of the index have received.
-    pub to: SequenceNumber,
-    /// The backfill progress that all partitions of the index have received.
-    pub backfill: Backfill,
-}
-
-/// Reads how far each global index has received this partition's changes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShowFeeds;
-
-first_version!(1, IndexFeed => "index feed", MoveFeed => "index feed update");
-impl_ask!(MoveFeed, Done);
-impl_ask!(ShowFeeds, Feeds(Vec<FeedStatus>));
+first_version!(1, IndexFeed => "index feed");
 
 impl Write for MoveFeed {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -187,20 +172,7 @@ impl Part for Feeds {
             });
             Feeds(Arc::new(feeds.collect()))
         };
-        (half(&|backfill| backfill.split(at).0), half(&|backfill| backfill.split(at).1))
-    }
-}
-
-impl Backfill {
-    /// Returns the backfill progress of the left and the right half of a split partition.
-    pub(crate) fn split(&self, at: &Split) -> (Backfill, Backfill) {
-        match self {
-            Backfill::Done => (Backfill::Done, Backfill::Done),
-            Backfill::UpTo(row_key) => match key::row_key_token(row_key) {
-                Ok((_, token)) if token >= at.token => (Backfill::Done, self.clone()),
-                _ => (self.clone(), Backfill::UpTo(Bytes::new())),
-            },
-        }
+        (half(&|backfill| backfill.split(at.token).0), half(&|backfill| backfill.split(at.token).1))
     }
 }
 

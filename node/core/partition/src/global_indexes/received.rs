@@ -2,17 +2,17 @@
 //! deliveries.
 
 use crate::{
-    effects::EntryNumber,
     evaluate::EvalReader,
     keys::tag,
     parts::{self, ApplyContext, Part, Split, number, stored},
-    rows::ReadError,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::TokenRange;
 use stator_changelog::SequenceNumber;
+use stator_commands::EntryNumber;
 use stator_format::first_version;
 use stator_item::Token;
+use stator_rows::ReadError;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A state change that advances an index partition's position in the change log of one table partition.

@@ -9,19 +9,12 @@ mod sessions;
 mod source_and_receiver;
 mod sources;
 
-use super::{
-    Backfill, CHANGE_LOG_BYTES_MAX, Delivery, DeliveryReply, Feed, FeedStatus, IndexRow, MoveFeed, ReadFeed, Receiver,
-    Session,
-};
+use super::CHANGE_LOG_BYTES_MAX;
 use crate::{
-    Close, Command, FamilyKind, Outcome, Refusal, Reply,
-    capacity::Units,
+    Outcome,
     check::{IndexComparison, StoredPartition, check, compare_index},
-    global_indexes::ShowFeeds,
-    items::IndexCount,
     test_helpers::*,
     testing::{Leader, Replica, TABLE, command, item, table},
-    vectors::vector,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -30,7 +23,16 @@ use stator_catalog::{
     TokenRange, VectorSchema,
 };
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Close, Command, Refusal, Reply,
+    capacity::Units,
+    global_indexes::{
+        Backfill, Delivery, DeliveryReply, Feed, FeedStatus, MoveFeed, ReadFeed, Receiver, Session, ShowFeeds,
+    },
+    items::IndexCount,
+};
 use stator_item::{IndexNumber, Item, KeyPart, KeyType, PartitionId, TableId, Timestamp, Token, Value, row, size};
+use stator_rows::{FamilyKind, global_index::IndexRow, vector};
 use std::collections::BTreeMap;
 
 const BY_N: TableId = TableId(10);
@@ -335,7 +337,7 @@ impl Cluster {
                 self.save(source, index);
                 let last = self.sources[source].replica.state.progress.last_change;
                 let status = self.status(source, index).expect("the source feeds the index");
-                if status.cursor == last && status.backfill == super::Backfill::Done {
+                if status.cursor == last && status.backfill == Backfill::Done {
                     break;
                 }
             }
@@ -438,7 +440,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => proptest::sample::select(INDEXES.to_vec()).prop_map(Step::AddIndex),
         6 => (any_feed(), 1..400u64).prop_map(|((source, index), bytes_max)| Step::Feed { source, index, bytes_max }),
         4 => any_feed().prop_map(|(source, index)| Step::Save { source, index }),
-        10 => (any::<usize>(), proptest::bool::weighted(0.3), proptest::bool::weighted(0.1), proptest::bool::weighted(0.8))
+        10 => (
+            any::<usize>(),
+            proptest::bool::weighted(0.3),
+            proptest::bool::weighted(0.1),
+            proptest::bool::weighted(0.8),
+        )
             .prop_map(|(at, again, lost, replied)| Step::Arrive { at, again, lost, replied }),
         1 => any_feed().prop_map(|(source, index)| Step::Depose { source, index }),
     ];

@@ -1,18 +1,15 @@
 //! Computes the new item that results from a put, update, delete or condition check.
 
-use super::{
-    Delete, Put, UpdateItem, WriteOptions,
-    image::Image,
-    local_indexes::{self, WriteKind},
-    write::{WriteError, key_item},
-};
-use crate::{
-    reply::Refusal,
+use super::write::{WriteError, key_item};
+use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal,
+    items::{Delete, Put, UpdateItem, WriteKind, WriteOptions, check_keys},
     transactions::{Check, TransactionWrite},
 };
-use stator_catalog::TableDescription;
 use stator_expression::Update;
 use stator_item::{Item, Key, KeyPart, size::ITEM_BYTES_MAX};
+use stator_rows::items::Image;
 use std::borrow::Cow;
 
 #[derive(Clone, Copy)]
@@ -68,7 +65,7 @@ fn put_image(put: &Put, table: &TableDescription) -> Result<Image, WriteError> {
         return Err(Refusal::Invalid("Item size has exceeded the maximum allowed size".to_owned()).into());
     }
     if !table.local_indexes.is_empty() || !table.global_indexes.is_empty() {
-        local_indexes::check_keys(table, &*image.tree()?, WriteKind::Put)?;
+        check_keys(table, &*image.tree()?, WriteKind::Put)?;
     }
     Ok(image)
 }
@@ -89,7 +86,7 @@ fn updated_image(
         None => before.into_owned(),
     };
     check_primary_key(table, &update.key, &after)?;
-    local_indexes::check_keys(table, &after, WriteKind::Update)?;
+    check_keys(table, &after, WriteKind::Update)?;
     let image = Image::of_item(after);
     if image.size() > ITEM_BYTES_MAX {
         return Err(Refusal::Invalid("Item size to update has exceeded the maximum allowed size".to_owned()).into());
@@ -108,7 +105,8 @@ fn check_primary_key(table: &TableDescription, key: &Key, item: &Item) -> Result
     for (name, part) in hash.chain(range) {
         if item.get(name).and_then(KeyPart::from_value).as_ref() != Some(part) {
             return Err(Refusal::Invalid(format!(
-                "One or more parameter values were invalid: Cannot update attribute {name}. This attribute is part of the key"
+                "One or more parameter values were invalid: Cannot update attribute {name}. This attribute is part of \
+                 the key"
             )));
         }
     }

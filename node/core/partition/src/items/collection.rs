@@ -1,15 +1,12 @@
 //! Tracks item collection sizes in tables with local indexes. A collection consists of all items with the same hash key
 //! and their index entries. Each size is stored in its own row, next to the items.
 
-use super::{WriteOptions, collection_row_key, write::WriteError};
-use crate::{
-    effects::{Effects, RowWrite},
-    evaluate::EvalReader,
-    reply::Refusal,
-    rows::ReadError,
-};
+use super::write::WriteError;
+use crate::{effects::Effects, evaluate::EvalReader};
 use stator_catalog::TableDescription;
+use stator_commands::{Refusal, items::WriteOptions};
 use stator_item::Key;
+use stator_rows::{ReadError, RowWrite, items::collection_row_key};
 
 /// Maximum size of an item collection in a table with local indexes, in bytes.
 pub(crate) const COLLECTION_BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
@@ -73,19 +70,16 @@ pub(crate) fn encode_size(size: u64) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        Command, FamilyKind,
-        testing::{Leader, command, table},
-    };
+    use crate::testing::{Leader, command, table};
+    use stator_commands::{Command, Reply};
+    use stator_rows::FamilyKind;
 
     #[test]
     fn item_collection_is_limited_to_10_gib_but_can_always_shrink() {
         let mut leader = Leader::of(table(true, false));
         let Command::Put(put) = command("put a=1 r=1") else { panic!("expected a put command") };
         let row_key = collection_row_key(&table(true, false), &put.key);
-        let Ok(crate::Reply::Written(written)) = leader.write(&put.into()) else {
-            panic!("the first put should succeed")
-        };
+        let Ok(Reply::Written(written)) = leader.write(&put.into()) else { panic!("the first put should succeed") };
         let rows = leader.replica.store.rows.entry(FamilyKind::Items).or_default();
         rows.insert(row_key, crate::items::encode_collection_size((10 << 30) - written.new_bytes).into());
         for (line, is_full) in

@@ -1,47 +1,38 @@
 //! Implements `Get`, which reads a single item.
 
-use super::{Get, GetReply, item_row_key};
 use crate::{
     command::{Answer, Read},
-    insights::AccessedKey,
-    reply::Reply,
-    rows::{ReadError, ReadRow, ReadRows},
     state::{PartitionState, ReadState},
-    transactions::{IntendedChange, IntentRead},
+    transactions::IntendedChange,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
-use stator_expression::Projection;
+use stator_commands::{
+    Reply,
+    items::{Get, GetReply, projected},
+    transactions::IntentRead,
+};
 use stator_item::{row, size};
 use stator_mutants::Mutant;
+use stator_rows::{ReadError, ReadRow, ReadRows, items::item_row_key};
 
 impl Read for Get {
-    const REQUIRES_LEADER: bool = false;
-
-    fn keys(&self) -> Vec<AccessedKey> {
-        vec![AccessedKey::of_item(&self.key)]
-    }
-
-    fn is_metered(&self) -> bool {
-        true
-    }
-
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
         read.copy_intents(state, [&self.key]);
     }
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        self.read_live(state, rows)
+        state.get_live(self, rows)
     }
 }
 
-impl Get {
-    /// Reads the item from rows that may be newer than `state`. The reply is valid only if the state [is still
+impl ReadState {
+    /// Reads the item from rows that may be newer than this state. The reply is valid only if the state [is still
     /// current](ReadState::is_current) afterwards, which proves that no entry has moved or removed the partition's rows
     /// in between.
-    pub fn read_live(&self, state: &ReadState, rows: &dyn ReadRow) -> Answer {
-        match state.table_with([&self.key]) {
-            Ok(table) => get_with_intent(self, table, state, rows).map(Ok),
+    pub fn get_live(&self, get: &Get, rows: &dyn ReadRow) -> Answer {
+        match self.table_with([&get.key]) {
+            Ok(table) => get_with_intent(get, table, self, rows).map(Ok),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
@@ -90,8 +81,4 @@ pub(crate) fn build_get_reply(get: &Get, encoded: Bytes, item_bytes: usize) -> R
         Some(projection) => projected(projection, &encoded)?,
     };
     Ok(GetReply { item: Some(item), read_bytes: item_bytes as u64 })
-}
-
-pub(crate) fn projected(projection: &Projection, encoded: &[u8]) -> Result<Bytes, ReadError> {
-    Ok(row::item_encoding(&projection.project(&row::decode_item_shallow(encoded)?)).into())
 }

@@ -10,18 +10,17 @@ mod json_items;
 #[cfg(test)]
 mod tests;
 
-use super::{ItemsAs, Page, PageReply, Position, projected};
-use crate::{
-    global_indexes::entry::parse_row_key,
-    reply::Refusal,
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
-    state::ReadState,
-};
+use crate::state::ReadState;
 use bytes::Bytes;
 use json_items::JsonItems;
 use stator_catalog::{GlobalIndex, KeyAttribute, LocalIndex, TableDescription};
+use stator_commands::{
+    Refusal,
+    items::{ItemsAs, Page, PageReply, Position, projected},
+};
 use stator_item::{IndexNumber, Key, KeyPart, KeyType, TableId, key, row};
 use stator_mutants::{Mutant, is};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, global_index::parse_row_key, visit_until};
 use std::ops::ControlFlow;
 
 pub(super) fn read(

@@ -1,9 +1,10 @@
 //! Implements `ReturnValues`, which selects the attributes of the old or new item that a write returns.
 
-use super::{Returns, change::Change, image::Image};
-use crate::rows::ReadError;
+use super::change::Change;
 use bytes::Bytes;
+use stator_commands::items::Returns;
 use stator_item::{Item, row};
+use stator_rows::{ReadError, items::Image};
 
 /// Returns the attributes selected by `ReturnValues`, in the item encoding, or `None` if there are none.
 pub(super) fn attributes(

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::{
-    Ask, Close, Command, ReadRow, Refusal, Reply,
     global_indexes::CHANGE_LOG_BYTES_MAX,
     streams::STREAM_BYTES_MAX,
     testing::{Leader, Replica, check_partition, command, features::*, item, page, table},
@@ -12,8 +11,17 @@ use stator_catalog::{
     DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, TableDescription, TokenRange, VectorSchema,
 };
 use stator_changelog::ChangeKind;
+use stator_commands::{
+    Ask, Close, Command, Refusal, Reply,
+    items::{Count, GetReply, GlobalWrite, PageRange, Put, UpdateItem, WriteOptions, WriteReply, check_index_keys},
+};
 use stator_expression::{Placeholders, Update};
 use stator_item::{IndexNumber, KeyPart, TableId, Value, key, row, size::ITEM_BYTES_MAX};
+use stator_rows::{
+    ReadRow,
+    items::{item_row_key, key_of_item, key_of_record, key_of_row},
+    tombstones,
+};
 use std::collections::BTreeMap;
 
 const VECTORS: TableId = TableId(30);
@@ -259,7 +267,7 @@ fn no_op_write_to_a_global_table_produces_a_change_record() {
     let actual: Vec<_> =
         records.iter().cloned().map(|record| (record.kind, record.old_image, record.new_image)).collect();
     assert_eq!(actual, expected);
-    let tombstone = crate::regions::tombstones::row_key(&item_row_key(&table(true, false), &key_of("a=1 r=2")));
+    let tombstone = tombstones::row_key(&item_row_key(&table(true, false), &key_of("a=1 r=2")));
     assert_eq!(leader.replica.store.get(&tombstone).unwrap(), None, "recreating the item should remove its tombstone");
     for record in &records {
         assert_eq!(key_of_record(&table(true, false), record).unwrap(), key_of("a=1 r=2"));
@@ -280,8 +288,8 @@ fn primary_key_can_be_extracted_from_an_item_and_from_its_row_key() {
 fn get_with_projection_is_charged_for_the_whole_item() {
     let mut leader = Leader::of(table(false, false));
     written(&mut leader, "put a=1 n=5 x=word");
-    let got = GetReply { item: Some(encoded("n=5")), read_bytes: bytes_of("a=1 n=5 x=word") };
-    assert_eq!(leader.read(&command("get a=1 only n")), Ok(Reply::Get(got)));
+    let expected = GetReply { item: Some(encoded("n=5")), read_bytes: bytes_of("a=1 n=5 x=word") };
+    assert_eq!(leader.read(&command("get a=1 only n")), Ok(Reply::Get(expected)));
 }
 
 #[test]

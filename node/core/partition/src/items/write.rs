@@ -7,27 +7,29 @@
 pub(crate) use super::change::Change;
 
 use super::{
-    GlobalWrite, WriteOptions, WriteReply,
     collection::{self, COLLECTION_BYTES_MAX},
-    image::Image,
-    item_row_key,
-    local_indexes::{self, IndexChange},
     returns,
 };
 use crate::{
     change_log::Consumers,
-    effects::{CountChange, Effects, RowWrite},
+    effects::{CountChange, Effects},
     evaluate::{EvalContext, EvalReader, Outcome},
-    expiry,
-    global_indexes::entry::{Entry, entry},
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
+use stator_commands::{
+    Refusal, Reply,
+    items::{GlobalWrite, WriteOptions, WriteReply},
+};
 use stator_item::{IndexNumber, Item, Key, RowHeader, Timestamp, row};
 use stator_mutants::Mutant;
+use stator_rows::{
+    ReadError, RowWrite, expiry,
+    global_index::{Entry, entry},
+    items::{Image, item_row_key},
+    local_index::{self, IndexChange, IndexEntry},
+};
 
 /// An item before and after a write.
 pub(crate) struct Images {
@@ -208,7 +210,7 @@ impl Images {
     /// change record.
     pub fn effects_of(&self, target: Target<'_>, reader: &mut EvalReader<'_>) -> Result<WriteEffects, WriteError> {
         let Target { table, key, row_key, replaced, version, options, is_accepted } = target;
-        let changed = local_indexes::changes(table, key, self.old.as_ref(), self.new.as_ref())?;
+        let changed = local_index::changes(table, key, self.old.as_ref(), self.new.as_ref())?;
         let mut effects = Effects::default();
         let is_global = reader.region().is_some();
         let header = RowHeader { written: version, origin: 0 };
@@ -250,7 +252,7 @@ impl Images {
         let size = |image: &Option<Image>| image.as_ref().map(Image::size);
         let items = count_change(IndexNumber::ITEMS, size(&self.old), size(&self.new));
         let entries = changed.iter().map(|change| {
-            let size = |entry: &Option<local_indexes::IndexEntry>| entry.as_ref().map(|entry| entry.size);
+            let size = |entry: &Option<IndexEntry>| entry.as_ref().map(|entry| entry.size);
             count_change(change.index, size(&change.old), size(&change.new))
         });
         std::iter::once(items).chain(entries).filter(|count| count.items != 0 || count.bytes != 0).collect()

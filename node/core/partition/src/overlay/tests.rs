@@ -1,14 +1,16 @@
 //! Tests the overlay with in-flight log entries, including entries that are lost or arrive late.
 
 use crate::{
-    Outcome, Overlay, Pack, Refusal, Reply,
-    effects::{Effects, EntryNumber},
+    Outcome, Overlay, Pack,
+    effects::Effects,
     overlay::OVERLAY_BYTES_MAX,
     pack::ENTRY_BYTES_FULL,
     testing::{Leader, check_partition, command, show_item, table},
 };
 use bytes::Bytes;
+use stator_commands::{EntryNumber, Refusal, Reply};
 use stator_item::Timestamp;
+use stator_rows::RowWrite;
 
 fn increment(leader: &mut Leader) -> String {
     match leader.evaluate(&command("update a=1 ADD n :1 returns ALL_NEW")).reply {
@@ -109,7 +111,7 @@ fn raft_entry_accepts_no_more_commands_once_it_reaches_the_size_limit() {
     let leader = Leader::of(table(false, true));
     let mut overlay = Overlay::new(4, &leader.replica.state, EntryNumber(9));
     let mut pack = Pack::default();
-    let row = crate::RowWrite { key: Bytes::new(), value: Some(vec![0; ENTRY_BYTES_FULL / 4].into()) };
+    let row = RowWrite { key: Bytes::new(), value: Some(vec![0; ENTRY_BYTES_FULL / 4].into()) };
     let mut timestamp = overlay.last_timestamp();
     for full in [false, false, false, true] {
         timestamp = timestamp.next(0, 0);
@@ -125,7 +127,7 @@ fn raft_entry_accepts_no_more_commands_once_it_reaches_the_size_limit() {
 #[test]
 fn overlay_of_unapplied_writes_stays_full_until_entries_are_applied() {
     let mut leader = Leader::of(table(false, true));
-    let row = crate::RowWrite { key: Bytes::new(), value: Some(vec![0; OVERLAY_BYTES_MAX / 64].into()) };
+    let row = RowWrite { key: Bytes::new(), value: Some(vec![0; OVERLAY_BYTES_MAX / 64].into()) };
     let entries = [0, 1].map(|_| {
         assert!(!leader.overlay.is_full());
         let first = leader.overlay.last_timestamp().next(0, 0);

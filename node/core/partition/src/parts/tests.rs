@@ -1,18 +1,17 @@
 //! Tests partition splits: each child keeps the feature state for its own items, and none for the other child's.
 
 use super::*;
-use crate::{
+use crate::testing::{Leader, PARTITION, STREAM, TABLE, command, table};
+use proptest::{collection::btree_set, prelude::*};
+use stator_catalog::{MappingId, StartingPosition};
+use stator_commands::{
     Command,
     global_indexes::Backfill,
-    items::item_row_key,
-    rows::RowChange,
-    testing::{Leader, PARTITION, STREAM, TABLE, command, table},
     transactions::{Decide, ItemLocation, Prepare, RequestToken, TransactionId, TransactionWrite, Verdict},
     triggers::BeginTrigger,
 };
-use proptest::{collection::btree_set, prelude::*};
-use stator_catalog::{MappingId, StartingPosition};
 use stator_item::{Key, Timestamp, key};
+use stator_rows::{RowChange, items::item_row_key};
 
 fn at(leader: &Leader, token: u64) -> Split {
     let progress = leader.replica.state.progress.clone();
@@ -88,7 +87,7 @@ proptest! {
             Backfill::UpTo(end) => row_key <= &end[..],
         };
         let (backfill, item) = (Backfill::UpTo(row_key(up_to).into()), row_key(item));
-        let (left, right) = backfill.split(&at(&Leader::of(table(false, false)), token));
+        let (left, right) = backfill.split(Token(token));
         let (_, of_item) = key::row_key_token(&item).expect("the key should be an item's row key");
         let half = if of_item >= Token(token) { right } else { left };
         prop_assert_eq!(has(&half, &item), has(&backfill, &item));

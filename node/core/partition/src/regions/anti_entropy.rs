@@ -7,11 +7,7 @@ mod repair;
 mod tests;
 mod versions;
 
-pub use digest::{BUCKETS, Detail, Digest, KeyRange, ReadDigest, Tombstone, digest_scheme};
-pub use repair::{DropVerifiedTombstones, ItemRepair, RaiseFloor, Repair, RepairAction, RepairReply};
-pub use versions::{Content, KEYS_MAX, ReadVersions, StoredVersion, Verdict, undecided_id};
-
-use crate::reply::Refusal;
+use stator_commands::Refusal;
 
 /// Returns a retryable refusal for a partition that is not replicated yet. The catalog learns of a new replica before
 /// the partition does.

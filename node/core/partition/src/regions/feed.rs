@@ -3,66 +3,33 @@
 //! one scan, and the initial table copy works the same way.
 
 use super::{
-    ItemVersion,
     feeds::{RegionCursor, Regions, no_such_feed},
-    is_written_by, tombstones, version_of,
+    is_written_by, version_of,
 };
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, impl_ask},
-    global_indexes::Backfill,
-    items::{item_row_key, key_of_record, key_of_row},
-    reply::{Refusal, Reply},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, TOMBSTONES, visit_until},
+    command::{Answer, Read},
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
-use stator_changelog::{ChangeRecord, ChangedBy, SequenceNumber};
+use stator_changelog::{ChangeRecord, ChangedBy};
+use stator_commands::{
+    Refusal, Reply,
+    global_indexes::Backfill,
+    regions::{ItemVersion, ReadRegionFeed, RegionFeed},
+};
 use stator_item::{IndexNumber, Key, RegionId, Timestamp, key, row};
 use stator_mutants::{Mutant, is};
+use stator_rows::{
+    Direction, FamilyKind, ReadError, ReadRows,
+    items::{TOMBSTONES, item_row_key, key_of_record, key_of_row},
+    tombstones, visit_until,
+};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 /// Maximum stored bytes in one page of a table copy. The request may set a lower limit.
 const PAGE_BYTES_MAX: u64 = 256 * 1024;
-
-/// Reads the next batch of items to replicate to a region.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadRegionFeed {
-    /// The receiving region.
-    pub region: RegionId,
-    /// Only change records after this one are read. `None` starts at the region's saved cursor.
-    pub after: Option<SequenceNumber>,
-    /// The id and progress of the current table copy, if the caller is ahead of the progress saved in the partition.
-    pub copied: Option<(u64, Backfill)>,
-    /// Size limit in bytes, applied separately to the change records and to the page of the table copy.
-    pub bytes_max: u64,
-}
-
-/// A batch of item versions to replicate to another region.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RegionFeed {
-    /// The items from the change records up to `up_to`, each at most once, followed by the page of the table copy.
-    pub items: Vec<ItemVersion>,
-    /// The change record after which this batch starts. The region already has all records up to it.
-    pub after: SequenceNumber,
-    /// The last change record that this batch covers.
-    pub up_to: SequenceNumber,
-    /// The id of the current table copy.
-    pub copy: u64,
-    /// The progress of the table copy, including this batch.
-    pub copied: Backfill,
-    /// Creation time of the batch's first change record, in milliseconds since 1970.
-    pub oldest_ms: Option<u64>,
-    /// Whether more change records or pages of the table copy follow.
-    pub more: bool,
-    /// Once the region has this batch, it has all local writes with a version before this time, in milliseconds
-    /// since 1970. `None` if no such bound is known yet.
-    pub watermark_ms: Option<u64>,
-}
-
-impl_ask!(ReadRegionFeed, RegionFeed(Box<RegionFeed>));
 
 impl Read for ReadRegionFeed {
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {

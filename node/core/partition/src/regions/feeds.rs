@@ -4,28 +4,30 @@
 //! unreachable region never blocks writes, and retains at most [`LOG_BYTES_MAX`] of change records.
 
 use super::{
-    LOG_BYTES_MAX, RegionFeedStatus, Replicate,
     fence::FINAL_VERSION,
-    nothing_copied, tombstones,
-    watermarks::{self, Watermark, Watermarks},
+    nothing_copied,
+    watermarks::{self, Watermarks},
 };
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, Write, impl_ask},
-    effects::{Effects, EntryNumber},
+    command::{Answer, Read, Write},
+    effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    global_indexes::Backfill,
     keys::tag,
     parts::{self, ApplyContext, Part, PartChange, Split, stored},
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRows, TOMBSTONES},
     state::{PartitionState, Progress, ReadState},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::TokenRange;
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    EntryNumber, Refusal, Reply,
+    global_indexes::Backfill,
+    regions::{LOG_BYTES_MAX, MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, ShowRegionFeeds, Watermark},
+};
 use stator_format::{Record, first_version};
 use stator_item::{IndexNumber, RegionId};
+use stator_rows::{ReadError, ReadRows, items::TOMBSTONES, tombstones};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The progress of replication from this partition to one region.
@@ -56,7 +58,7 @@ struct RegionsState {
     watermarks: Watermarks,
     /// Lower bound on the version time of future local writes, in milliseconds since 1970.
     floor_ms: u64,
-    /// Whether client writes are refused. See [`FenceWrites`](super::FenceWrites).
+    /// Whether client writes are refused. See [`FenceWrites`](stator_commands::regions::FenceWrites).
     is_fenced: bool,
 }
 
@@ -109,33 +111,6 @@ impl Record for WithoutFence {
     }
 }
 
-/// Saves the progress of replication to a region. Progress never moves backward.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct MoveRegionFeed {
-    /// The receiving region.
-    pub region: RegionId,
-    /// The last change record that the region has received.
-    pub to: SequenceNumber,
-    /// The latest watermark returned by [`ReadRegionFeed`](super::ReadRegionFeed), in milliseconds since 1970.
-    pub watermark_ms: Option<u64>,
-    /// The id of the table copy, as returned by [`ReadRegionFeed`](super::ReadRegionFeed).
-    pub copy: u64,
-    /// The progress of that table copy.
-    pub copied: Backfill,
-}
-
-/// Requests the progress of replication to each other region.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShowRegionFeeds;
-
-/// Releases the change records retained for a lagging region if they exceed the size limit, and starts a table copy
-/// instead.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReleaseLog {
-    /// The lagging region.
-    pub region: RegionId,
-}
-
 /// A change to a partition's cross-region replication state.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum RegionsChange {
@@ -156,9 +131,6 @@ pub enum RegionsChange {
 }
 
 first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
-impl_ask!(MoveRegionFeed, Done);
-impl_ask!(ReleaseLog, Done);
-impl_ask!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
 
 impl EvalReader<'_> {
     /// Returns the version of the latest [`Replicate`], including one that is not applied yet.

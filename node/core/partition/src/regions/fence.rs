@@ -4,31 +4,16 @@
 
 use super::RegionsChange;
 use crate::{
-    command::{Write, impl_ask},
+    command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::PartChange,
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
-use serde::{Deserialize, Serialize};
+use stator_commands::{Refusal, Reply, regions::FenceWrites};
+use stator_rows::ReadError;
 
 /// No `Replicate` is newer than this version, so none can lift a permanent fence.
 pub(super) const FINAL_VERSION: u64 = u64::MAX;
-
-/// Makes the partition refuse client writes. Requires cluster format 5.
-///
-/// Returns whether the partition is drained: it has no intents, so every acknowledged write is in its change log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum FenceWrites {
-    /// Blocks writes until the next [`Replicate`](super::Replicate), because a replica's deletion can be cancelled.
-    /// Refused as `Unavailable` unless `version` matches the partition's latest `Replicate`.
-    UntilReplicate { version: u64 },
-    /// Blocks writes permanently. Used for a table that is `DELETING` in the catalog, whether or not it has replicas.
-    Permanently,
-}
-
-impl_ask!(FenceWrites, Drained(bool));
 
 impl Write for FenceWrites {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {

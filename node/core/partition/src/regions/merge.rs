@@ -1,62 +1,28 @@
 //! Applies writes replicated from other regions to this partition.
 
-use super::{ItemVersion, tombstones, version_of};
+use super::version_of;
 use crate::{
-    command::{Write, impl_ask},
-    effects::{Effects, RowWrite},
+    command::Write,
+    effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    items::{
-        WriteOptions,
-        image::Image,
-        item_row_key,
-        write::{self, Images, Target, WriteError},
-        written_rows,
-    },
+    items::write::{self, Images, Target, WriteError},
     pack::{COMMAND_BYTES_MAX, WRITE_BYTES_MAX},
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
-use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal, Reply,
+    items::WriteOptions,
+    regions::{Conflict, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply},
+};
 use stator_item::Timestamp;
 use stator_mutants::{Mutant, is};
-
-/// Maximum number of replicated items in one [`Merge`] command. Kept small because other commands wait meanwhile.
-pub const MERGE_ITEMS_MAX: usize = 256;
-/// Bytes of changes after which a [`Merge`] command leaves its remaining items to be retried. The first item is
-/// accepted regardless of its size.
-pub const MERGE_BYTES_MAX: usize = 1 << 20;
+use stator_rows::{
+    ReadError, RowWrite,
+    items::{Image, item_row_key, written_rows},
+    tombstones,
+};
 
 const _: () = assert!(MERGE_BYTES_MAX + WRITE_BYTES_MAX <= COMMAND_BYTES_MAX, "a merge must fit in one log entry");
-
-/// Applies item versions from another region. They are not validated again, because that region has already accepted
-/// them.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Merge {
-    /// The item versions to apply, at most [`MERGE_ITEMS_MAX`].
-    pub items: Vec<ItemVersion>,
-}
-
-/// The reply to a [`Merge`]. Items are identified by their index in the command.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct MergeReply {
-    /// The items to retry, because they have a transaction intent or the command reached its size limit.
-    pub busy: Vec<u32>,
-    /// The incoming writes that lost to a concurrent local write.
-    pub conflicts: Vec<Conflict>,
-}
-
-/// An incoming write that lost to a concurrent local write of the same item. This can be a false positive if a message
-/// is resent after a lost reply, because the local write may then have seen the incoming one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Conflict {
-    /// The index of the incoming item in the command.
-    pub item: u32,
-    /// The version of the local write that won.
-    pub winner: Timestamp,
-}
-
-impl_ask!(Merge, Merged(MergeReply));
 
 impl Write for Merge {
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {

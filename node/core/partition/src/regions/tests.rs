@@ -8,19 +8,30 @@ mod versions;
 
 use super::*;
 use crate::{
-    Command, FamilyKind, Refusal, Reply,
-    expiry::{Expire, Window},
-    regions::tombstones,
-    rows::{EXPIRIES, TOMBSTONES},
-    streams::{ReadShard, ShowShards},
     test_helpers::*,
     testing::{Leader, STREAM, TABLE, command, show_item, table},
-    transactions::{Decide, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
 };
 use proptest::prelude::*;
 use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
 use stator_changelog::ChangeKind;
+use stator_commands::{
+    Command, Refusal, Reply,
+    expiry::Expire,
+    regions::{
+        DropTombstones, Merge, MergeReply, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, RegionFeed, ReleaseLog,
+        Replicate, Watermark,
+    },
+    streams::{ReadShard, ShowShards},
+    transactions::{Decide, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
+};
 use stator_item::{IndexNumber, Token, key, row};
+use stator_rows::{
+    FamilyKind,
+    expiry::Window,
+    items::{EXPIRIES, TOMBSTONES},
+    tombstones,
+};
+use std::collections::BTreeSet;
 
 const REGIONS: [RegionId; 3] = [RegionId(1 << 31 | 1), RegionId(1 << 31 | 2), RegionId(1 << 31 | 3)];
 
@@ -238,20 +249,6 @@ fn older_write_does_not_resurrect_a_deleted_item() {
     fixture.exchange_all();
     fixture.assert_equal();
     assert_eq!(fixture.items(0), ["a=1 x=3"], "a write over a tombstone should win despite a slow clock");
-}
-
-#[test]
-fn delete_wins_over_an_older_write_that_arrives_later() {
-    let mut fixture = Fixture::of(&table(false, true));
-    fixture.write(0, "put a=1 x=1");
-    fixture.0[1].now_ms += 10;
-    fixture.write(1, "delete a=1");
-    assert_eq!(fixture.changes(1), [], "deleting a missing item should not appear in the stream");
-    fixture.exchange_all();
-    fixture.assert_equal();
-    assert_eq!(fixture.items(0), Vec::<String>::new());
-    assert_eq!(fixture.changes(0), [ChangeKind::Insert, ChangeKind::Remove]);
-    assert_eq!(fixture.changes(1), []);
 }
 
 #[test]

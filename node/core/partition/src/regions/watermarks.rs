@@ -1,25 +1,24 @@
 //! Tombstones are dropped based on watermarks rather than age: only when every other region has received the tombstone
 //! and has sent all of its own older writes. After that, no write can arrive that the tombstone would need to reject.
 
-use super::{
-    feeds::{RegionCursor, RegionsChange},
-    tombstones,
-};
+use super::feeds::{RegionCursor, RegionsChange};
 use crate::{
-    command::{Answer, Read, Write, impl_ask},
-    effects::{Effects, RowWrite},
+    command::{Answer, Read, Write},
+    effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    global_indexes::Backfill,
     parts::PartChange,
-    reply::{Refusal, Reply},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::ReadState,
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use stator_catalog::{TableDescription, TokenRange};
+use stator_commands::{
+    Refusal, Reply,
+    global_indexes::Backfill,
+    regions::{DropTombstones, OldTombstones, ReadOldTombstones, Watermark},
+};
 use stator_item::{RegionId, Token, key};
 use stator_mutants::{Mutant, is};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, RowWrite, tombstones, visit_until};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 /// Maximum number of tombstones that one command drops.
@@ -29,44 +28,6 @@ const SCANNED_MAX: usize = 20_000;
 /// Maximum number of token ranges stored per region. There can be many, because the region may partition the table
 /// differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
-
-/// Announces that all writes of `region` within `tokens` with a version before `up_to_ms` have been delivered.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Watermark {
-    /// The sending region.
-    pub region: RegionId,
-    /// The token range of the sending partition.
-    pub tokens: TokenRange,
-    /// Exclusive upper bound on the delivered versions, in milliseconds since 1970.
-    pub up_to_ms: u64,
-}
-
-/// Lists tombstones that are no longer needed, one page at a time.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadOldTombstones {
-    /// The row key after which to resume. Empty starts at the first tombstone.
-    pub after: Bytes,
-}
-
-/// One page of tombstones that are no longer needed.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct OldTombstones {
-    /// The row keys of the tombstones.
-    pub row_keys: Vec<Bytes>,
-    /// The row key after which the next read resumes. `None` if this is the last page.
-    pub next: Option<Bytes>,
-}
-
-/// Drops the given tombstones after checking again that each one is no longer needed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DropTombstones {
-    /// The row keys of the tombstones, as returned by [`ReadOldTombstones`].
-    pub row_keys: Vec<Bytes>,
-}
-
-impl_ask!(Watermark, Done);
-impl_ask!(ReadOldTombstones, OldTombstones(OldTombstones));
-impl_ask!(DropTombstones, Done);
 
 /// The watermarks received from each region, in milliseconds since 1970 per token range.
 pub(super) type Watermarks = BTreeMap<RegionId, Vec<(TokenRange, u64)>>;

@@ -6,7 +6,7 @@
 //! because otherwise every delete of an unrelated item would cancel the transaction.
 
 use super::PartitionState;
-use crate::effects::EntryNumber;
+use stator_commands::EntryNumber;
 use xxhash_rust::xxh3::xxh3_64;
 
 const BUCKETS: usize = 1_024;
@@ -41,11 +41,9 @@ impl PartitionState {
 
 #[cfg(test)]
 mod tests {
-    use crate::{
-        Command,
-        items::item_row_key,
-        testing::{Leader, command, table},
-    };
+    use crate::testing::{Leader, command, table};
+    use stator_commands::Command;
+    use stator_rows::items::item_row_key;
 
     #[test]
     fn missing_item_version_changes_only_when_that_item_is_deleted() {

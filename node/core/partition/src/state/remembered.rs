@@ -3,12 +3,10 @@
 //! Ids are ordered by start timestamp. Ids below the low-water mark are dropped, which is safe because commands that
 //! old are rejected.
 
-use crate::{
-    command::CommandId,
-    effects::{DedupRecord, EntryNumber},
-};
+use crate::effects::DedupRecord;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use stator_commands::{CommandId, EntryNumber};
 use stator_format::first_version;
 use stator_item::Timestamp;
 use std::collections::{BTreeMap, VecDeque};

@@ -8,6 +8,7 @@ use crate::{
     testing::{Leader, PARTITION, Replica, Store, command, features::*, table},
 };
 use bytes::Bytes;
+use stator_commands::Close;
 
 fn ids(start_times: impl Iterator<Item = u64>, outcome_bytes: usize) -> RememberedIds {
     let mut remembered = RememberedIds::default();
@@ -143,7 +144,7 @@ fn state_copied_for_reads_is_stale_after_table_update_partition_close_or_epoch_c
     let described = |version| Command::from(TableDescription { version, ..table(false, false) });
     let mut leader = leader_on(Replica::new(), 1_000);
     for (command, is_current) in
-        [(described(1), false), (command("put a=1"), true), (described(2), false), (crate::Close.into(), false)]
+        [(described(1), false), (command("put a=1"), true), (described(2), false), (Close.into(), false)]
     {
         let taken = leader.replica.state.for_reads();
         assert!(taken.is_current(&leader.replica.state));

@@ -1,21 +1,23 @@
 //! Stream reads: listing shards, resolving positions in a shard, and reading records.
 
-use super::{
-    FindRecord, RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards, StreamRecord,
-};
 use crate::{
     change_log,
     command::{self, Read},
     keys::change_key,
-    reply::{Refusal, Reply},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::ReadState,
 };
 use bytes::Bytes;
 use stator_catalog::{KeySchema, StreamLabel, StreamView};
 use stator_changelog::{ChangeRecord, SequenceNumber, Shard, ShardId};
+use stator_commands::{
+    Refusal, Reply,
+    streams::{
+        FindRecord, RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards, StreamRecord,
+    },
+};
 use stator_item::{Item, RowError, row, size};
 use stator_mutants::{Mutant, is};
+use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until};
 use std::ops::ControlFlow;
 
 /// Maximum number of stored bytes that one read scans. The limit on returned bytes is not enough, because the view type
@@ -196,8 +198,8 @@ fn stream_record(record: ChangeRecord, key: &KeySchema, view: StreamView) -> Res
     };
     let (old_image, new_image) = (old_image.filter(|_| shows_old), new_image.filter(|_| shows_new));
     let mut size_bytes = 0;
-    for shown in [Some(&keys), old_image.as_ref(), new_image.as_ref()].into_iter().flatten() {
-        size_bytes += size::item_size_encoded(shown)? as u64;
+    for encoded in [Some(&keys), old_image.as_ref(), new_image.as_ref()].into_iter().flatten() {
+        size_bytes += size::item_size_encoded(encoded)? as u64;
     }
     Ok(StreamRecord { sequence, kind, by, created_ms, keys, old_image, new_image, size_bytes })
 }

@@ -4,20 +4,20 @@
 //! Guarantees: a stream has at most one open shard per partition. Closing a shard and opening its child is one atomic
 //! step. All records of a listed shard are retained.
 
-use super::KeepStreams;
 use crate::{
     command::Write,
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
     parts::{ApplyContext, Part, PartChange, Split, number, stored},
-    rows::ReadError,
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{StreamLabel, TableDescription};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
+use stator_commands::streams::{KeepStreams, shard_tail};
 use stator_format::first_version;
 use stator_item::PartitionId;
+use stator_rows::ReadError;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The default quota in bytes for the stream records that one partition retains. Writes are throttled once it is
@@ -214,10 +214,4 @@ fn open_shards(lineage: &Lineage) -> impl Iterator<Item = &Shard> {
 /// same millisecond differ in partition.
 pub(crate) fn shard_id(partition: PartitionId, created_ms: u64) -> ShardId {
     ShardId { created_ms, tail: shard_tail(partition) }
-}
-
-/// Returns the suffix of the partition's shard ids. The suffix identifies the partition that holds a shard.
-pub fn shard_tail(partition: PartitionId) -> u32 {
-    // Truncating is safe: a cluster would have to create a million partitions a day for ten years to reuse a suffix.
-    partition.0 as u32
 }

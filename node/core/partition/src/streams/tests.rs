@@ -3,14 +3,17 @@
 mod limits;
 
 use super::*;
-use crate::{
-    Close, Command, Refusal, Reply,
-    streams::{FindRecord, KeepStreams, ShowShards},
-    testing::{Leader, STREAM, command, item, show_item, table},
-};
+use crate::testing::{Leader, STREAM, command, item, show_item, table};
+use bytes::Bytes;
 use proptest::prelude::*;
-use stator_catalog::{StreamDescription, StreamStatus, StreamView, TableDescription};
-use stator_changelog::Shard;
+use stator_catalog::{StreamDescription, StreamLabel, StreamStatus, StreamView, TableDescription};
+use stator_changelog::{SequenceNumber, Shard, ShardId};
+use stator_commands::{
+    Close, Command, Refusal, Reply,
+    streams::{
+        FindRecord, KeepStreams, RECORDS_BYTES_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards, StreamRecord,
+    },
+};
 use std::collections::BTreeMap;
 
 fn table_with_streams(version: u64, streams: &[(u64, StreamView, bool)]) -> TableDescription {
@@ -283,7 +286,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             _ => format!("put a={key} n={value}"),
         })
     });
-    let step = prop_oneof![10 => write, 2 => Just(Step::Roll), 1 => Just(Step::ReplaceStream), 2 => (0..5u64).prop_map(Step::Wait)];
+    let step = prop_oneof![
+        10 => write,
+        2 => Just(Step::Roll),
+        1 => Just(Step::ReplaceStream),
+        2 => (0..5u64).prop_map(Step::Wait)
+    ];
     proptest::collection::vec(step, 0..80)
 }
 
@@ -307,7 +315,8 @@ proptest! {
                     let key = rest.split_whitespace().next().expect("the line has a key").to_owned();
                     let new = match verb {
                         "delete" => None,
-                        "update" => Some(format!("{key} n={}", rest.rsplit(':').next().expect("the update has a value"))),
+                        "update" => Some(format!("{key} n={}", rest.rsplit(':').next().expect("the update has a \
+                            value"))),
                         _ => Some(rest.to_owned()),
                     };
                     let old = match &new {
@@ -344,7 +353,9 @@ proptest! {
                 let (records, has_end) = read_all(&leader, label, &shard, records_max);
                 prop_assert_eq!(has_end, shard.closed.is_some());
                 for record in records {
-                    prop_assert!(record.sequence >= shard.starting && last < Some((record.sequence, record.created_ms)));
+                    prop_assert!(
+                        record.sequence >= shard.starting && last < Some((record.sequence, record.created_ms))
+                    );
                     prop_assert!(shard.ending_sequence_number().is_none_or(|ending| record.sequence <= ending));
                     last = Some((record.sequence, record.created_ms));
                     found.push(format_record(&record));

@@ -2,19 +2,20 @@
 //! produce.
 
 use super::{Leader, PARTITION, Replica, TERM, command, item, table};
-use crate::{
-    Ask, Command, EntryNumber, FamilyKind, Overlay, Pack, PartitionState,
-    archive::KeepChains,
-    change_log::record,
-    items::{Put, WriteReply, collection_row_key, encode_collection_size},
-    regions::Replicate,
-};
+use crate::{Overlay, Pack, PartitionState, change_log::record, items::encode_collection_size};
 use stator_catalog::{
     Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput, TimeToLive,
     TimeToLiveStatus, TokenRange, archive::ChainId,
 };
 use stator_changelog::ChangeRecord;
+use stator_commands::{
+    Ask, Command, EntryNumber,
+    archive::KeepChains,
+    items::{Put, WriteReply},
+    regions::Replicate,
+};
 use stator_item::{Key, KeyType, PartitionId, RegionId, TableId, size};
+use stator_rows::{FamilyKind, items::collection_row_key};
 
 pub(crate) const GLOBAL: TableId = TableId(20);
 pub(crate) const HERE: RegionId = RegionId(1 << 31 | 1);

@@ -6,14 +6,15 @@
 //! change records.
 
 use super::Leader;
-use crate::{
-    Command, FamilyKind, Refusal, Reply,
-    items::{Delete, Get, Put, Returns, UpdateItem, WriteOptions},
-    keys::change_sequence,
-};
+use crate::keys::change_sequence;
 use stator_changelog::{ChangeRecord, decode_record};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Delete, Get, Put, Returns, UpdateItem, WriteOptions},
+};
 use stator_expression::{Condition, Kind, Placeholders, Projection, Update};
 use stator_item::{Item, Key, KeyPart, Number, Value, row};
+use stator_rows::FamilyKind;
 use std::collections::BTreeMap;
 
 fn value(text: &str) -> Value {
@@ -46,8 +47,8 @@ pub(crate) fn item(text: &str) -> Item {
 
 pub(crate) fn show_item(encoded: &[u8]) -> String {
     let item = row::decode_item(encoded).expect("the returned item decodes");
-    let shown: Vec<String> = item.iter().map(|(name, value)| format!("{name}={}", show_value(value))).collect();
-    shown.join(" ")
+    let output: Vec<String> = item.iter().map(|(name, value)| format!("{name}={}", show_value(value))).collect();
+    output.join(" ")
 }
 
 /// Returns the values of an expression's placeholders. Each `:word` is parsed as a literal, so `:5` is the number 5.
@@ -127,9 +128,9 @@ pub(crate) fn command(line: &str) -> Command {
 fn show_reply(reply: &Result<Reply, Refusal>) -> String {
     match reply {
         Ok(Reply::Written(written)) => {
-            written.attributes.as_ref().map_or_else(|| "ok".to_owned(), |shown| format!("ok {}", show_item(shown)))
+            written.attributes.as_ref().map_or_else(|| "ok".to_owned(), |output| format!("ok {}", show_item(output)))
         }
-        Ok(Reply::Get(got)) => got.item.as_ref().map_or_else(|| "nothing".to_owned(), |item| show_item(item)),
+        Ok(Reply::Get(read)) => read.item.as_ref().map_or_else(|| "nothing".to_owned(), |item| show_item(item)),
         Ok(other) => format!("{other:?}"),
         Err(Refusal::ConditionFailed { old_item: None }) => "refuse ConditionFailed".to_owned(),
         Err(Refusal::ConditionFailed { old_item: Some(item) }) => format!("refuse ConditionFailed {}", show_item(item)),
@@ -143,15 +144,15 @@ fn show_change(record: &ChangeRecord) -> String {
         image.as_ref().map(|image| row::decode_item(image).expect("the image decodes as an item")).unwrap_or_default()
     };
     let (old, new) = (image(&record.old_image), image(&record.new_image));
-    let mut shown = format!(" log {}", format!("{:?}", record.kind).to_lowercase());
+    let mut output = format!(" log {}", format!("{:?}", record.kind).to_lowercase());
     if record.old_image.is_some() && record.new_image.is_some() {
         let names: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
         for name in names.into_iter().filter(|name| old.get(*name) != new.get(*name)) {
             let side = |item: &Item| item.get(name).map_or_else(|| "-".to_owned(), show_value);
-            shown += &format!(" {name}: {} => {}", side(&old), side(&new));
+            output += &format!(" {name}: {} => {}", side(&old), side(&new));
         }
     }
-    shown
+    output
 }
 
 /// Executes one line. Returns the formatted reply, followed by the change records that the command produced.
@@ -161,12 +162,12 @@ fn run(leader: &mut Leader, line: &str) -> String {
         return show_reply(&leader.read(&command));
     }
     let before = leader.replica.store.family(FamilyKind::Changes).count();
-    let mut shown = show_reply(&leader.write(&command));
+    let mut output = show_reply(&leader.write(&command));
     for (key, stored) in leader.replica.store.family(FamilyKind::Changes).skip(before) {
         let sequence = change_sequence(key).expect("a change record's key ends with its sequence number");
-        shown += &show_change(&decode_record(sequence, stored).expect("the stored change record decodes"));
+        output += &show_change(&decode_record(sequence, stored).expect("the stored change record decodes"));
     }
-    shown
+    output
 }
 
 /// Executes each line on the partition and asserts that the outcome matches the text after `->`.

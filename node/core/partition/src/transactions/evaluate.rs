@@ -4,33 +4,32 @@
 //! Guarantees: within a partition, either all writes of a transaction produce effects or intents, or none does. A
 //! recorded decision is never replaced. Only the transaction that owns an intent can write its item.
 
-use super::{
-    CancellationReason, CancellationReasons, CommitRecord, Decide, Decision, DuplicateRequest, FORGET_AT_ONCE_MAX,
-    Finish, FinishResult, Forget, ForgetRequests, IntendedChange, Intent, Prepare, PrepareResult, PreparedParticipants,
-    RememberedRequest, ReplacedItem, RequestToken, TRANSACTION_BYTES_MAX, TransactOne, TransactOneResult,
-    TransactionChange, TransactionId, TransactionWrite, Verdict,
-};
+use super::{IntendedChange, Intent, RememberedRequest, ReplacedItem, TransactionChange};
 use crate::{
     command::Write,
     effects::{Effects, ItemEffects},
     evaluate::{EvalContext, EvalReader, Outcome},
-    insights::AccessedKey,
-    items::{
-        WriteOptions, WriteReply,
-        image::Image,
-        item_row_key,
-        write::{self, Change, Images, PlannedWrite, Target, WriteError, into_outcome},
-        written_rows,
-    },
+    items::write::{self, Change, Images, PlannedWrite, Target, WriteError, into_outcome},
     pack::{COMMAND_BYTES_MAX, WRITE_BYTES_MAX},
     parts::PartChange,
-    reply::{Refusal, Reply},
-    rows::ReadError,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal, Reply,
+    items::{WriteOptions, WriteReply},
+    transactions::{
+        CancellationReason, CancellationReasons, CommitRecord, Decide, Decision, DuplicateRequest, FORGET_AT_ONCE_MAX,
+        Finish, FinishResult, Forget, ForgetRequests, Prepare, PrepareResult, PreparedParticipants, RequestToken,
+        TRANSACTION_BYTES_MAX, TransactOne, TransactOneResult, TransactionId, TransactionWrite, Verdict,
+    },
+};
 use stator_item::{Timestamp, size::encoded_bytes_max};
 use stator_mutants::Mutant;
+use stator_rows::{
+    ReadError,
+    items::{Image, item_row_key, written_rows},
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum size in bytes of the changes of a transaction that commits in one Raft log entry. A larger transaction uses
@@ -59,14 +58,8 @@ struct Batch<'c, 't> {
 }
 
 impl Write for TransactOne {
-    const IS_CLIENT_WRITE: bool = true;
-
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
         written_rows(self.writes.iter().map(TransactionWrite::key), table)
-    }
-
-    fn keys(&self) -> Vec<AccessedKey> {
-        self.writes.iter().map(|write| AccessedKey::of_item(write.key())).collect()
     }
 
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -75,14 +68,8 @@ impl Write for TransactOne {
 }
 
 impl Write for Prepare {
-    const IS_CLIENT_WRITE: bool = true;
-
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
         written_rows(self.writes.iter().map(TransactionWrite::key), table)
-    }
-
-    fn keys(&self) -> Vec<AccessedKey> {
-        self.writes.iter().map(|write| AccessedKey::of_item(write.key())).collect()
     }
 
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -178,7 +165,7 @@ fn prepare_intents(
         let add_intent = TransactionChange::AddIntent { row_key, intent: Box::new(intent), replaced };
         effects.parts.push(PartChange::Transactions(add_intent));
     }
-    if !reading.state().parts.transactions.has_room_in_journal(effects.bytes()) {
+    if !reading.state().parts.transactions.has_journal_capacity(effects.bytes()) {
         return Err(Refusal::Overloaded.into());
     }
     let prepared = PrepareResult { timestamp, written };
@@ -193,8 +180,8 @@ fn check_request_token(
 ) -> Result<Option<DuplicateRequest>, Refusal> {
     let Some(request) = request else { return Ok(None) };
     let Some(remembered) = remembered_request(reading, request) else {
-        let has_room = reading.state().parts.transactions.has_room_for_requests();
-        return if has_room { Ok(None) } else { Err(Refusal::Overloaded) };
+        let has_capacity = reading.state().parts.transactions.has_request_capacity();
+        return if has_capacity { Ok(None) } else { Err(Refusal::Overloaded) };
     };
     if remembered.payload != request.payload {
         return Err(Refusal::TokenMismatch);

@@ -1,8 +1,12 @@
 //! The transaction state in the leader's overlay: changes that are evaluated but not yet applied.
 
-use super::{CommitRecord, Decision, Intent, RememberedRequest, ReplacedItem, TransactionChange, TransactionId};
-use crate::{effects::EntryNumber, parts};
+use super::{Intent, RememberedRequest, ReplacedItem, TransactionChange};
+use crate::parts;
 use bytes::Bytes;
+use stator_commands::{
+    EntryNumber,
+    transactions::{CommitRecord, Decision, TransactionId},
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// An unapplied value, with the number of the log entry that carries it.

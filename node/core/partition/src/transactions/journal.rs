@@ -6,17 +6,21 @@
 //!
 //! Guarantees: rows are deleted oldest first, so a removed record cannot reappear on load. At most [`ROWS_MAX`] rows
 //! exist however long a transaction lasts, because the live records of the oldest row are merged into the newest. The
-//! leader rejects a prepare that could make the merged row too large for a snapshot message ([`Journal::has_room`]).
+//! leader rejects a prepare that could make the merged row too large for a snapshot message
+//! ([`Journal::has_capacity`]).
 
-use super::{CommitRecord, Intent, TransactionId};
+use super::Intent;
 use crate::{
-    effects::EntryNumber,
     keys::tag,
     pack::{ENTRY_BYTES_FULL, ENTRY_BYTES_MAX},
     parts::ApplyContext,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use stator_commands::{
+    EntryNumber,
+    transactions::{CommitRecord, TransactionId},
+};
 use stator_format::{Record, first_version};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -104,7 +108,7 @@ impl Journal {
     ///
     /// The limit is checked on the leader and not in `close_row`, because replicas of all releases must write identical
     /// rows.
-    pub fn has_room(&self, open: &LiveRecords, bytes: usize) -> bool {
+    pub fn has_capacity(&self, open: &LiveRecords, bytes: usize) -> bool {
         let mergeable = (self.rows.len() + ENTRIES_AHEAD_MAX).saturating_sub(ROWS_MAX);
         // Earlier commands of the same entry take less than `ENTRY_BYTES_FULL`.
         let fits = |records: &[RecordId]| open.bytes_of(records) + ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX;
@@ -187,7 +191,6 @@ fn encode_row(removed: &[RecordId], added: &[RecordId], open: &LiveRecords) -> V
 mod tests {
     use super::*;
     use crate::{
-        rows::RowWrites,
         testing::{Leader, PARTITION, features::key_of, table},
         transactions::{
             IntendedChange,
@@ -195,6 +198,7 @@ mod tests {
         },
     };
     use stator_changelog::ChangedBy;
+    use stator_rows::RowWrites;
 
     const LARGE: usize = ENTRY_BYTES_MAX * 2 / 3;
 
@@ -218,8 +222,8 @@ mod tests {
         add_row(&mut journal, &mut open, &mut at, LARGE);
         for entries in 1..ROWS_MAX + 2 {
             let is_near = (ROWS_MAX - ENTRIES_AHEAD_MAX + 1..=ROWS_MAX).contains(&entries);
-            assert_eq!(journal.has_room(&open, LARGE), !is_near, "after {entries} entries");
-            assert!(journal.has_room(&open, 1));
+            assert_eq!(journal.has_capacity(&open, LARGE), !is_near, "after {entries} entries");
+            assert!(journal.has_capacity(&open, 1));
             add_row(&mut journal, &mut open, &mut at, 1);
         }
     }

@@ -1,20 +1,20 @@
 //! Reads that take intents and decisions into account, so that they never observe a partly applied transaction.
 
-use super::{
-    Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult,
-};
+use super::{IntendedChange, Intent};
 use crate::{
     command::{Answer, Read},
-    effects::EntryNumber,
-    insights::AccessedKey,
-    items::{Get, GetReply, build_get_reply, item_row_key},
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRow, ReadRows},
+    items::build_get_reply,
     state::{PartitionState, ReadState},
 };
 use stator_catalog::TableDescription;
+use stator_commands::{
+    EntryNumber, Refusal, Reply,
+    items::{Get, GetReply},
+    transactions::{Decision, ItemVersion, ShowDecision, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult},
+};
 use stator_item::{Key, row};
 use stator_mutants::Mutant;
+use stator_rows::{ReadError, ReadRow, ReadRows, items::item_row_key};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The transaction state that is copied for one strongly consistent read.
@@ -59,20 +59,6 @@ impl Read for ShowDecision {
 }
 
 impl Read for TransactGet {
-    /// Returns no accessed keys for the second, versions-only round of a transactional read, because the first round
-    /// already counted them.
-    fn keys(&self) -> Vec<AccessedKey> {
-        if self.versions_only {
-            Vec::new()
-        } else {
-            self.gets.iter().map(|get| AccessedKey::of_item(&get.key)).collect()
-        }
-    }
-
-    fn is_metered(&self) -> bool {
-        !self.versions_only
-    }
-
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
         read.copy_intents(state, self.gets.iter().map(|get| &get.key));
         let Some(table) = state.description() else { return };
@@ -104,24 +90,24 @@ fn get(command: &TransactGet, table: &TableDescription, state: &ReadState, rows:
                 state.parts.transactions.last_deletes.get(&row_key).unwrap_or(&state.progress.last_delete);
             let last_delete = if stator_mutants::is(Mutant::ConstantMissingVersion) { 0 } else { last_delete.0 };
             let version = ItemVersion::Missing { last_delete };
-            return Ok(Some(TransactGetResult { version, got: GetReply::default() }));
+            return Ok(Some(TransactGetResult { version, reply: GetReply::default() }));
         };
         let row = row::split_row(&stored)?;
-        let got = match command.versions_only {
+        let reply = match command.versions_only {
             true => GetReply::default(),
             false => build_get_reply(get, stored.slice_ref(row.encoded_item), row.item_bytes)?,
         };
-        Ok(Some(TransactGetResult { version: ItemVersion::Item(row.header.written), got }))
+        Ok(Some(TransactGetResult { version: ItemVersion::Item(row.header.written), reply }))
     };
     let (mut items, mut bytes) = (Vec::with_capacity(command.gets.len()), 0);
     for get in &command.gets {
         let item = one(get)?;
-        bytes += item.as_ref().map_or(0, |item| item.got.read_bytes);
+        bytes += item.as_ref().map_or(0, |item| item.reply.read_bytes);
         // Check the size here, because the coordinator would only reject the result after up to 40 MB were in memory.
         if bytes > TRANSACTION_BYTES_MAX {
             return Ok(Err(Refusal::TransactionTooLarge));
         }
         items.push(item);
     }
-    Ok(Ok(Reply::TransactGot(items)))
+    Ok(Ok(Reply::TransactGet(items)))
 }

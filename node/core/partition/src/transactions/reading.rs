@@ -1,8 +1,9 @@
 //! The transaction state as command evaluation sees it: the applied state, overlaid with the changes in flight.
 
-use super::{Decision, Intent, RememberedRequest, ReplacedItem, TransactionId};
+use super::{Intent, RememberedRequest, ReplacedItem};
 use crate::evaluate::EvalReader;
 use bytes::Bytes;
+use stator_commands::transactions::{Decision, TransactionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -8,25 +8,26 @@
 mod tests;
 
 use super::{
-    CommitRecord, Decision, IntendedChange, Intent, ItemLocation, REQUEST_AGE_MS_MAX, ReadTransactions,
-    RememberedRequest, TransactionChange, TransactionId, TransactionsInFlight,
+    IntendedChange, Intent, ReadTransactions, RememberedRequest, TransactionChange, TransactionsInFlight,
     journal::{Journal, LiveRecords, RecordId, StoredRow},
 };
 use crate::{
-    effects::EntryNumber,
     evaluate::EvalReader,
     keys::tag,
     parts::{ApplyContext, Part, Split, number, stored},
-    reply::Refusal,
-    rows::ReadError,
     state::{PartitionState, REMEMBERED_AGE_MS_MAX, REMEMBERED_COUNT_MAX},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    EntryNumber, Refusal,
+    transactions::{CommitRecord, Decision, ItemLocation, REQUEST_AGE_MS_MAX, TransactionId},
+};
 use stator_format::first_version;
 use stator_item::{TableId, key};
 use stator_mutants::Mutant;
+use stator_rows::ReadError;
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -44,9 +45,21 @@ pub(crate) const REQUESTS_MAX: usize = 1 << 19;
 pub enum UnfinishedTransaction {
     /// The transaction has intents in this partition. `location` locates one of their items, and `home` locates the
     /// decision.
-    Intent { transaction: TransactionId, home: ItemLocation, location: ItemLocation },
+    Intent {
+        /// The transaction's id.
+        transaction: TransactionId,
+        /// The location of the transaction's first item, whose partition stores the decision.
+        home: ItemLocation,
+        /// The location of one item that has an intent.
+        location: ItemLocation,
+    },
     /// The transaction committed here, but some participants may not have applied it yet.
-    Committed { transaction: TransactionId, committed: CommitRecord },
+    Committed {
+        /// The transaction's id.
+        transaction: TransactionId,
+        /// The commit record.
+        committed: CommitRecord,
+    },
 }
 
 impl UnfinishedTransaction {
@@ -114,12 +127,12 @@ impl Transactions {
 
     /// Returns whether intents of size `bytes` can be added without making the row that stores them too large for a
     /// Raft snapshot message.
-    pub(crate) fn has_room_in_journal(&self, bytes: usize) -> bool {
-        self.journal.has_room(&self.open, bytes)
+    pub(crate) fn has_journal_capacity(&self, bytes: usize) -> bool {
+        self.journal.has_capacity(&self.open, bytes)
     }
 
     /// Returns whether the number of request tokens is below its limit.
-    pub fn has_room_for_requests(&self) -> bool {
+    pub fn has_request_capacity(&self) -> bool {
         self.requests.len() < REQUESTS_MAX
     }
 

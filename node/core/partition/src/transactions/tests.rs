@@ -10,19 +10,22 @@ mod sizes;
 mod stored;
 
 use crate::{
-    AdvanceLowWaterMark, Attempt, Call, Close, Command, CommandId, Refusal, Reply,
-    items::Get,
-    keys,
-    rows::FamilyKind,
+    Attempt, Call, keys,
     state::{PartitionState, REMEMBERED_AGE_MS_MAX},
     testing::{Leader, PARTITION, TABLE, check_partition, command, condition, show_item, table},
+    transactions::{JOURNAL_ROWS_MAX, UnfinishedTransaction},
+};
+use stator_commands::{
+    AdvanceLowWaterMark, Close, Command, CommandId, Refusal, Reply,
+    items::Get,
     transactions::{
         CancellationReason, Check, Decide, Decision, DuplicateRequest, Finish, FinishResult, Forget, ForgetRequests,
-        ItemLocation, ItemVersion, JOURNAL_ROWS_MAX, Prepare, PreparedParticipants, RequestToken, ShowDecision,
-        TransactGet, TransactOne, TransactionId, TransactionWrite, UnfinishedTransaction, Verdict,
+        ItemLocation, ItemVersion, Prepare, PreparedParticipants, RequestToken, ShowDecision, TransactGet, TransactOne,
+        TransactionId, TransactionWrite, Verdict,
     },
 };
 use stator_item::{Timestamp, Token};
+use stator_rows::FamilyKind;
 
 pub(super) const HOME: ItemLocation = ItemLocation { table: TABLE, token: Token(5) };
 
@@ -115,8 +118,8 @@ fn successive_transactions_on_one_item_keep_item_and_byte_counts_correct() {
 /// Returns the item as an eventually consistent read sees it, formatted as text.
 fn applied(leader: &Leader, a: &str) -> String {
     let get = command(&format!("get {a}"));
-    match get.read(&leader.replica.state.for_reads(), &leader.replica.store) {
-        Ok(Ok(Reply::Get(got))) => got.item.map(|item| show_item(&item)).unwrap_or_default(),
+    match leader.replica.state.for_reads().read(&get, &leader.replica.store) {
+        Ok(Ok(Reply::Get(read))) => read.item.map(|item| show_item(&item)).unwrap_or_default(),
         other => panic!("{other:?}"),
     }
 }
@@ -125,9 +128,10 @@ fn transact_get(leader: &Leader, keys: &[&str]) -> Vec<Option<(ItemVersion, Opti
     let gets = keys.iter().map(|a| Get { key: key(a), projection: None }).collect();
     let command = Command::TransactGet(Box::new(TransactGet { gets, versions_only: false }));
     match leader.read(&command) {
-        Ok(Reply::TransactGot(got)) => {
-            got.into_iter().map(|got| got.map(|got| (got.version, got.got.item.map(|item| show_item(&item))))).collect()
-        }
+        Ok(Reply::TransactGet(results)) => results
+            .into_iter()
+            .map(|read| read.map(|read| (read.version, read.reply.item.map(|item| show_item(&item)))))
+            .collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -253,7 +257,7 @@ fn strong_read_of_an_item_with_an_intent_returns_old_and_new_value() {
     let both = |leader: &Leader, a: &str| match leader.read(&command(&format!("get {a}"))) {
         Ok(Reply::Intended(intended)) => {
             assert_eq!((intended.transaction, intended.home), (id(1), HOME));
-            [intended.old, intended.new].map(|got| got.item.map(|item| show_item(&item)))
+            [intended.old, intended.new].map(|read| read.item.map(|item| show_item(&item)))
         }
         other => panic!("{other:?}"),
     };
@@ -313,7 +317,7 @@ fn deciding_partition_applies_its_own_writes_together_with_the_commit() {
     assert!(done.timestamp > prepared, "the commit timestamp must be later than all prepares");
     assert_eq!(done.written.len(), 1);
     check_partition(&mut leader, "get a=1 -> a=1 n=2");
-    assert_eq!(transact_get(&leader, &["a=1"])[0].as_ref().map(|got| got.0), Some(ItemVersion::Item(done.timestamp)));
+    assert_eq!(transact_get(&leader, &["a=1"])[0].as_ref().map(|read| read.0), Some(ItemVersion::Item(done.timestamp)));
     assert_eq!(committed(leader.write(&abort(1))), done.timestamp, "the commit is final");
     let again = decide_with(2, &["update a=1 ADD n :1"], prepared, request("token", 5));
     let Ok(Reply::Repeated(repeated)) = leader.write(&again) else { panic!("expected a duplicate request") };
@@ -386,35 +390,6 @@ fn request_token_deduplicates_retries_for_ten_minutes() {
     assert_eq!(leader.replica.state.requests_due(u64::MAX / 2), None, "no token is left");
     assert!(matches!(leader.write(&add(2)), Ok(Reply::Transacted(_))));
     check_partition(&mut leader, "get a=1 -> a=1 n=2");
-}
-
-#[test]
-fn request_token_is_checked_again_at_commit() {
-    let mut leader = Leader::of(table(false, true));
-    let token = |payload| request("token", payload);
-    let prepared = |leader: &mut Leader, number, line, payload| match leader.write(&prepare(
-        number,
-        writes(&[line]),
-        token(payload),
-    )) {
-        Ok(Reply::Prepared(prepared)) => Ok(prepared.timestamp),
-        Ok(other) => panic!("{other:?}"),
-        Err(refusal) => Err(refusal),
-    };
-    let timestamp = prepared(&mut leader, 1, "put a=1", 1).unwrap();
-    assert_eq!(prepared(&mut leader, 2, "put a=1", 1), Err(Refusal::TransactionInProgress));
-    let other = prepared(&mut leader, 3, "put a=2", 2).expect("the token has not committed yet");
-    let decided = committed(leader.write(&commit(1, timestamp, token(1))));
-    assert_eq!(leader.write(&commit(3, other, token(2))), Err(Refusal::TokenMismatch));
-    let again = leader.write(&prepare(4, writes(&["put a=1"]), token(1)));
-    let Ok(Reply::Repeated(DuplicateRequest { unfinished: Some((transaction, commit)) })) = again else {
-        panic!("{again:?}")
-    };
-    assert_eq!((transaction, commit.timestamp), (id(1), decided));
-    leader.write(&finish(1, Some(decided))).unwrap();
-    leader.write(&forget(1)).unwrap();
-    let again = leader.write(&prepare(5, writes(&["put a=1"]), token(1)));
-    assert_eq!(again, Ok(Reply::Repeated(DuplicateRequest { unfinished: None })));
 }
 
 #[test]

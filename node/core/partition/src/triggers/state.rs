@@ -1,20 +1,20 @@
 //! The positions of event source mappings in a partition's state.
 
-use super::{Trigger, TriggerChange, TriggerPosition};
 use crate::{
-    command::{Answer, Read, Write, impl_ask},
+    command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
     parts::{ApplyContext, Part, PartChange, Split, stored},
-    reply::{Refusal, Reply},
-    rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
     streams::shard_id,
 };
-use serde::{Deserialize, Serialize};
 use stator_catalog::{MappingId, StartingPosition, StreamLabel};
 use stator_changelog::SequenceNumber;
-use stator_format::first_version;
+use stator_commands::{
+    Refusal, Reply,
+    triggers::{BeginTrigger, ShowTrigger, Trigger, TriggerChange, TriggerPosition},
+};
+use stator_rows::{ReadError, ReadRows};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of event source mappings per partition. The catalog's own limit is lower.
@@ -23,32 +23,6 @@ const TRIGGERS_MAX: usize = 10_000;
 /// The event source mappings that read the streams of a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Triggers(Arc<BTreeMap<MappingId, Trigger>>);
-
-/// A command that registers a new event source mapping in a partition. The starting position is resolved when the
-/// command is evaluated.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct BeginTrigger {
-    /// The id of the new event source mapping.
-    pub mapping: MappingId,
-    /// The stream that the mapping reads.
-    pub stream: StreamLabel,
-    /// The mapping's `StartingPosition`.
-    pub starting: StartingPosition,
-    /// Whether the mapping starts out disabled.
-    pub is_disabled: bool,
-}
-
-/// A read that returns the partition's state for an event source mapping, including its position.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShowTrigger {
-    /// The id of the event source mapping to look up.
-    pub mapping: MappingId,
-}
-
-first_version!(1, Trigger => "trigger", TriggerChange => "trigger state change");
-impl_ask!(BeginTrigger, Done);
-impl_ask!(TriggerChange, Done);
-impl_ask!(ShowTrigger, Trigger(Option<Box<Trigger>>));
 
 impl Write for BeginTrigger {
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {

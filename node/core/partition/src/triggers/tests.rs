@@ -2,14 +2,17 @@
 
 mod changes;
 
-use super::*;
-use crate::{
-    Close, Command, Refusal, Reply,
-    testing::{Leader, STREAM, command, table},
-    triggers::ShowTrigger,
-};
+use crate::testing::{Leader, STREAM, command, table};
+use bytes::Bytes;
 use proptest::prelude::*;
-use stator_catalog::StartingPosition;
+use stator_catalog::{MappingId, StartingPosition};
+use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Close, Command, Refusal, Reply,
+    triggers::{
+        BeginTrigger, ShowTrigger, Trigger, TriggerChange, TriggerPosition, TriggerWindow, WINDOW_STATE_BYTES_MAX,
+    },
+};
 
 const MAPPING: MappingId = MappingId(3);
 
@@ -132,13 +135,22 @@ fn trigger_checkpoint_with_oversized_tumbling_window_state_is_rejected() {
 
 proptest! {
     #[test]
-    fn trigger_checkpoint_marks_all_read_records_as_processed_except_pending_ones(open in proptest::collection::btree_set(1..40_u64, 0..20), more in 0..5_u64) {
+    fn trigger_checkpoint_marks_all_read_records_as_processed_except_pending_ones(
+        open in proptest::collection::btree_set(1..40_u64, 0..20),
+        more in 0..5_u64,
+    ) {
         let up_to = open.last().copied().unwrap_or(0) + more;
         let position =
             TriggerPosition::new(None, SequenceNumber(up_to), open.iter().map(|sequence| SequenceNumber(*sequence)));
         for sequence in 1..50 {
             let is_processed = sequence <= up_to && !open.contains(&sequence);
-            prop_assert_eq!(position.is_processed(SequenceNumber(sequence)), is_processed, "record {} in position {:?}", sequence, &position);
+            prop_assert_eq!(
+                position.is_processed(SequenceNumber(sequence)),
+                is_processed,
+                "record {} in position {:?}",
+                sequence,
+                &position
+            );
         }
         prop_assert!(position.follows(&TriggerPosition::at(None, SequenceNumber(0))));
     }

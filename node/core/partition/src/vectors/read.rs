@@ -3,25 +3,26 @@
 //!
 //! An item is decoded only if its vector is near enough to enter the result.
 
-use super::{
-    NearestNeighbours, Neighbour, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult,
-    vector::{self, DistanceCalculator},
-};
 use crate::{
     command::{Answer, Read},
-    reply::{Refusal, Reply},
-    rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::ReadState,
 };
 use bytes::Bytes;
 use stator_catalog::{TableDescription, VectorSchema};
+use stator_commands::{
+    Refusal, Reply,
+    vectors::{NearestNeighbours, Neighbour, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult},
+};
 use stator_expression::Projection;
 use stator_item::{Bounds, IndexNumber, Token, key, row};
+use stator_rows::{
+    Direction, FamilyKind, ReadError, ReadRows,
+    vector::{self, DistanceCalculator},
+    visit_until,
+};
 use std::{ops::ControlFlow, slice};
 
 impl Read for Search {
-    const REQUIRES_LEADER: bool = false;
-
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         match state.table() {
             Ok(table) => Ok(read(self, table, state, rows)?.map(Reply::SearchResult)),

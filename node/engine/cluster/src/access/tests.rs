@@ -3,8 +3,8 @@ use crate::{
     catalog::{Answer, Message},
     testing::*,
 };
-use stator_catalog::{GlobalTable, SystemTable, import::ImportChange, loading::NewTable};
-use stator_partition::transactions::{Check, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite};
+use stator_catalog::{GlobalTable, SystemTable, loading::NewTable};
+use stator_commands::transactions::{Check, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite};
 
 #[test]
 fn catalog_change_defaults_to_node_settings_and_avoids_dead_nodes() {
@@ -25,7 +25,7 @@ fn catalog_change_defaults_to_node_settings_and_avoids_dead_nodes() {
                 lost: BTreeSet::new(),
             };
             let description = Box::new((*description).clone());
-            let new = Box::new(NewTable { spec: spec("t"), partitions, tables_max, avoid: avoid() });
+            let new = NewTable { spec: spec("t"), partitions, tables_max, avoid: avoid() };
             [
                 Change::CreateTable { table: Box::new(spec("t")), partitions, tables_max, avoid: avoid() },
                 Change::UpdateTable { name: "t".to_owned(), update: Box::default(), partitions, avoid: avoid() },
@@ -37,13 +37,13 @@ fn catalog_change_defaults_to_node_settings_and_avoids_dead_nodes() {
                     partitions,
                     avoid: avoid(),
                 })),
-                ImportChange::Start { request: Default::default(), table: new, number: 1 }.into(),
+                stator_catalog::testing::start_restore(new),
             ]
         };
         for (open, filled) in changes(None, None, &[]).into_iter().zip(changes(Some(5), Some(6), &[3])) {
             assert_eq!(sent(cluster, open).await, filled);
         }
-        // Explicit values are kept. The last change is skipped, because an import cannot set these values.
+        // Explicit values are kept. The last change is skipped, because a restore cannot set these values.
         for named in &changes(Some(7), Some(8), &[1])[..5] {
             assert_eq!(sent(cluster, named.clone()).await, *named);
         }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::testing::*;
+use stator_capacity::throttle::Pool;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
-use stator_partition::throttle::Pool;
 
 fn provisioned() -> TableSpec {
     let billing = BillingSpec::Provisioned { throughput: Throughput { read_units: 6, write_units: 6 } };
@@ -51,11 +51,11 @@ fn capacity_request_to_next_node_covers_only_the_remaining_shortfall() {
             cluster.network.answer(id, move |_| Some(Answer::CapacityGranted(granted)));
         }
         CapacityRequester { router: cluster.node(1).router.clone() }
-            .request_grants(CapacityRequest { rows, pool, wanted: grant(10) })
+            .request_grants(CapacityRequest { rows, pool, shortfall: grant(10) })
             .await;
         let requests = cluster.network.take(|call| match call.payload {
-            Payload::Catalog(Message::GrantCapacity { table_id, pool, wanted }) => {
-                Some((call.to, table_id, pool, wanted))
+            Payload::Catalog(Message::GrantCapacity { table_id, pool, shortfall }) => {
+                Some((call.to, table_id, pool, shortfall))
             }
             _ => None,
         });
@@ -70,7 +70,7 @@ fn global_index_grants_capacity_like_a_table() {
         cluster.add(&[1]).await;
         let (table, node) = (cluster.catalog_only_table(indexed(provisioned()), 1).await, cluster.node(1));
         let request =
-            Message::GrantCapacity { table_id: table.global_indexes[0].id, pool: Pool::Read, wanted: grant(10) };
+            Message::GrantCapacity { table_id: table.global_indexes[0].id, pool: Pool::Read, shortfall: grant(10) };
         // The first request creates the pool, which always retains one second's worth of capacity, so the first grant
         // is empty.
         for granted in [grant(0), grant(10)] {

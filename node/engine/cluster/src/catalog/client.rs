@@ -88,14 +88,14 @@ impl CatalogClient {
 
     /// Sends the message to each possible catalog leader in turn. Returns `None` if no node handles it as the leader.
     async fn ask_leader(&self, message: &Message, deadline: Deadline) -> Result<Option<Answer>, ChangeError> {
-        let mut asked = Vec::new();
+        let mut tried = Vec::new();
         let mut next = self.likely_leader();
         loop {
             let candidates = self.candidates();
-            let Some(node) = next.take().or_else(|| candidates.into_iter().find(|node| !asked.contains(node))) else {
+            let Some(node) = next.take().or_else(|| candidates.into_iter().find(|node| !tried.contains(node))) else {
                 return Ok(None);
             };
-            asked.push(node);
+            tried.push(node);
             let within = self.left(deadline)?.min(ATTEMPT_TIMEOUT);
             let answer = if node == self.node {
                 // Boxed, because otherwise the future type of every caller would contain Raft's deeply nested futures.
@@ -105,7 +105,7 @@ impl CatalogClient {
                 reply.ok().and_then(|bytes| decode::<Answer>(&bytes))
             };
             match answer {
-                Some(Answer::NotLeader { leader }) => next = leader.filter(|leader| !asked.contains(leader)),
+                Some(Answer::NotLeader { leader }) => next = leader.filter(|leader| !tried.contains(leader)),
                 Some(Answer::Failed(_)) | None => {}
                 Some(answer) => return Ok(Some(answer)),
             }

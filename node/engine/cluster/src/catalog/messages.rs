@@ -2,13 +2,13 @@
 
 use crate::{impairments::Impairment, recovery::Inventory};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
-use stator_format::{Record, first_version};
-use stator_item::{NodeId, PartitionId, TableId};
-use stator_partition::{
+use stator_capacity::{
     insights::Contributor,
     throttle::{CapacityGrant, Pool},
 };
+use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
+use stator_format::{Record, first_version};
+use stator_item::{NodeId, PartitionId, TableId};
 use stator_replica::ConsumedHalfUnits;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ pub(crate) enum Message {
     /// Requests the list of partitions that the receiver leads.
     LedPartitions,
     /// Requests a grant of table capacity that the receiver's partitions do not use.
-    GrantCapacity { table_id: TableId, pool: Pool, wanted: CapacityGrant },
+    GrantCapacity { table_id: TableId, pool: Pool, shortfall: CapacityGrant },
     /// Requests the capacity that each table and index has consumed on the receiver.
     Consumed,
     /// Requests an inventory of the receiver's replicas, for `stator recover`.

@@ -67,7 +67,11 @@ impl CatalogWatcher {
     /// Reports the local catalog replica as lost, so that the cluster replaces it.
     async fn report_lost(&self, replica: ReplicaId) -> Result<(), ClusterError> {
         if !self.client.copy.catalog().is_lost(replica) {
-            tracing::error!(%replica, "the Raft log of this node's catalog replica is missing; reporting the replica as lost so that it is replaced");
+            tracing::error!(
+                %replica,
+                "the Raft log of this node's catalog replica is missing; reporting the replica as lost so that it is \
+                 replaced"
+            );
             let deadline = Deadline(self.client.environment.clock.elapsed() + REQUEST_TIMEOUT);
             self.client.change(Change::ReplicaLost { replica }, deadline).await?;
         }
@@ -88,7 +92,7 @@ impl CatalogWatcher {
     /// Keeps the catalog copy and the local catalog replica up to date until the node stops.
     pub async fn run(self) {
         let mut changes = self.client.copy.subscribe();
-        let mut ctx = 0;
+        let mut next_node = 0;
         loop {
             match self.reconcile_replica().await {
                 Ok(()) => {}
@@ -100,7 +104,7 @@ impl CatalogWatcher {
                 Err(error) => tracing::error!(%error, "cannot open or close this node's catalog replica"),
             }
             if self.is_behind() {
-                if !self.poll_catalog(&mut ctx).await {
+                if !self.poll_catalog(&mut next_node).await {
                     self.client.environment.sleep(RETRY_DELAY).await;
                 }
                 continue;
@@ -111,12 +115,12 @@ impl CatalogWatcher {
                 Some(Err(_)) => return,
                 // Fetch the catalog, because a replica that was removed from the Raft group never receives the entry
                 // that removed it.
-                None if self.client.copy.revision() < newest_reported => _ = self.poll_catalog(&mut ctx).await,
+                None if self.client.copy.revision() < newest_reported => _ = self.poll_catalog(&mut next_node).await,
                 // A stale copy may list none of the nodes that have a newer catalog, so heartbeats would not reveal it.
                 // Poll each known node in turn.
                 None if self.has_no_leader() => {
-                    self.poll_catalog(&mut ctx).await;
-                    ctx += 1;
+                    self.poll_catalog(&mut next_node).await;
+                    next_node += 1;
                 }
                 None => {}
             }
@@ -132,8 +136,8 @@ impl CatalogWatcher {
     /// Opens or closes this node's catalog replica to match the catalog.
     async fn reconcile_replica(&self) -> Result<(), ClusterError> {
         let catalog = self.client.copy.catalog();
-        let wanted = assigned_replica(&catalog, self.client.node);
-        match (self.client.replica(), wanted) {
+        let assigned = assigned_replica(&catalog, self.client.node);
+        match (self.client.replica(), assigned) {
             (None, Some(own_replica)) if !self.last_removal.is_after(&catalog) => {
                 let own = CatalogStateMachine::own_replica(&*self.rows)?;
                 if let Some(replaced) = own.filter(|own| own.replica != own_replica.replica) {
@@ -145,9 +149,9 @@ impl CatalogWatcher {
                     false => self.open_replica(state_machine, own_replica).await,
                 }
             }
-            (Some(replica), wanted)
+            (Some(replica), assigned)
                 if catalog.revision() >= replica.since
-                    && wanted.map(|own_replica| own_replica.replica) != Some(replica.group.replica()) =>
+                    && assigned.map(|own_replica| own_replica.replica) != Some(replica.group.replica()) =>
             {
                 *self.client.replica.write() = None;
                 replica.group.close().await;
@@ -172,9 +176,9 @@ impl CatalogWatcher {
         self.client.replica().is_none_or(|replica| replica.state_machine.revision() < known.max(replica.since))
     }
 
-    /// Polls the node selected by `ctx` for a newer catalog. Advances `ctx` if that node does not respond or lacks a
-    /// revision that other nodes have. Returns `false` if no node responds.
-    async fn poll_catalog(&self, ctx: &mut usize) -> bool {
+    /// Polls the node selected by `next_node` for a newer catalog. Advances `next_node` if that node does not respond
+    /// or lacks a revision that other nodes have. Returns `false` if no node responds.
+    async fn poll_catalog(&self, next_node: &mut usize) -> bool {
         let client = &self.client;
         let message = encode(&Message::Watch { newer_than: client.copy.revision() });
         let catalog = client.copy.catalog();
@@ -183,7 +187,7 @@ impl CatalogWatcher {
             members.iter().map(|member| member.node).chain(client.contacts.iter().copied()).collect();
         nodes.retain(|node| *node != client.node);
         for _ in 0..nodes.len() {
-            let node = nodes[*ctx % nodes.len()];
+            let node = nodes[*next_node % nodes.len()];
             let reply = client.network.call(node, Service::Catalog, message.clone(), REQUEST_TIMEOUT).await;
             match reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
                 Some(Answer::Catalog(Some(bytes))) => match Catalog::decode(&bytes) {
@@ -196,12 +200,12 @@ impl CatalogWatcher {
                     }
                 },
                 Some(Answer::Catalog(None)) => {
-                    *ctx += usize::from(client.copy.revision() < client.copy.newest_reported());
+                    *next_node += usize::from(client.copy.revision() < client.copy.newest_reported());
                     return true;
                 }
                 _ => {}
             }
-            *ctx += 1;
+            *next_node += 1;
         }
         false
     }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::*;
-use stator_partition::{
+use stator_commands::{
     Command,
     items::{Delete, Put},
     transactions::{Finish, ItemLocation, Prepare, TransactionWrite},
@@ -86,11 +86,11 @@ fn oversized_command_is_served_and_one_transaction_may_exceed_memory_budget() {
         ask(message(1, get("a"))).await.unwrap();
 
         let _holds_the_budget = handler.handle(NodeId(2), message(2, get("a")));
-        let ctx = handler.overdraft.admit(&prepare(1, "a"));
+        let permit = handler.overdraft.admit(&prepare(1, "a"));
         assert_eq!(ask(message(3, get("a"))).await, Err(Refusal::Overloaded));
         assert_ne!(ask(message(4, prepare(1, "b"))).await, Err(Refusal::Overloaded));
         assert_eq!(ask(message(5, prepare(2, "c"))).await, Err(Refusal::Overloaded));
-        drop(ctx);
+        drop(permit);
         assert_ne!(ask(message(6, prepare(2, "c"))).await, Err(Refusal::Overloaded));
     });
 }

@@ -34,7 +34,7 @@ fn network_receives_addresses_of_all_other_nodes() {
 fn shutdown_transfers_leadership_of_catalog_and_active_groups_and_opens_no_replicas() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
-        let [quiescent, active] = [cluster.table(spec("asleep"), 1).await, cluster.table(spec("awake"), 1).await];
+        let [quiescent, active] = [cluster.table(spec("quiescent"), 1).await, cluster.table(spec("active"), 1).await];
         let groups = [cluster.partitions(quiescent)[0], cluster.partitions(active)[0], CATALOG];
         for group in groups {
             cluster.move_leader(group, 1).await;

@@ -107,7 +107,8 @@ impl WorkKind {
     pub fn advice(self) -> &'static str {
         match self {
             WorkKind::Transaction => {
-                "the transaction's items stay locked. Check that all tables of the transaction have leaders, with `stator status --partitions`"
+                "the transaction's items stay locked. Check that all tables of the transaction have leaders, with \
+                 `stator status --partitions`"
             }
             WorkKind::Table => {
                 "check that all partitions of the table have leaders, and read the log of the catalog's leader"

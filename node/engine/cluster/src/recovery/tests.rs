@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::*;
-use stator_partition::{Reply, items::GetReply};
+use stator_commands::{Reply, items::GetReply};
 
 fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> SurvivingState {
     SurvivingState { has_lease, log_end: LogPosition { term, index }, written_ms }
@@ -79,9 +79,10 @@ fn recovery_fails_if_the_given_lost_nodes_are_wrong_or_a_live_node_fails_a_reque
         assert!(has_failed(recover(&[2, 3, 4, 5, 6]).await), "recovery must fail if a live node returns no inventory");
         fake_survivor(cluster, 2, 0, [(member(2).replica, surviving_state(false, 1, 1, 1))].into());
         for named in [&[3, 4, 5][..], &[2, 3, 4, 5, 6]] {
-            assert!(
-                matches!(recover(named).await, Err(RecoveryError::LostNodesMismatch(unresponsive)) if unresponsive == nodes(&[3, 4, 5, 6]))
-            );
+            assert!(matches!(
+                recover(named).await,
+                Err(RecoveryError::LostNodesMismatch(unresponsive)) if unresponsive == nodes(&[3, 4, 5, 6])
+            ));
         }
         assert!(
             has_failed(recover(&[3, 4, 5, 6]).await),

@@ -1,9 +1,8 @@
 use super::*;
 use crate::{Impairment, Node, testing::*};
-use stator_partition::{
-    Throttled,
+use stator_commands::{
+    capacity::{Limit, Throttled},
     items::{Delete, GetReply},
-    throttle::Limit,
     transactions::{CommitRecord, Decide, Decision, IntentRead, ItemLocation, ShowDecision, TransactionId},
 };
 
@@ -183,7 +182,7 @@ fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let partition = node.catalog().routing().partition(table, Token(0)).unwrap().clone();
-        for (consistency, refusals, asked, leader) in [
+        for (consistency, refusals, expected_calls, leader) in [
             (Eventual, vec![unavailable()], vec![2, 3], 2),
             (Strong, vec![unavailable(), not_leader(None)], vec![2, 3, 4], 4),
             (Strong, vec![], vec![4], 4),
@@ -198,7 +197,7 @@ fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
                 .unwrap();
             assert_eq!(
                 sent(cluster, |to, request| (to, request.consistency)),
-                asked.iter().map(|to| (*to, consistency)).collect::<Vec<_>>()
+                expected_calls.iter().map(|to| (*to, consistency)).collect::<Vec<_>>()
             );
             assert_eq!(node.locator().probable_leader(&partition), NodeId(leader));
         }
@@ -248,8 +247,8 @@ fn forwarded_read_is_not_retried_while_large_replies_arrive_from_same_node() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let item = stator_item::Item::from([("pk".into(), stator_item::Value::String("x".repeat(100_000)))]);
-        let got = GetReply { item: Some(stator_item::row::item_encoding(&item).into()), read_bytes: 0 };
-        let reply = bytes::Bytes::from(stator_partition::codec::encode_outcome(&Ok(Reply::Get(got))));
+        let get_reply = GetReply { item: Some(stator_item::row::item_encoding(&item).into()), read_bytes: 0 };
+        let reply = bytes::Bytes::from(stator_commands::codec::encode_outcome(&Ok(Reply::Get(get_reply))));
         cluster.network.script([800, 1_600, 2_400].map(|after| Delivery::Answered(ms(after), reply.clone())));
         let outcomes = futures::future::join_all((0..3).map(|_| submit(&node, table, get("a")))).await;
         assert!(outcomes.iter().all(Result::is_ok));
@@ -326,7 +325,7 @@ fn full_disks_reject_new_writes_but_allow_deletes_request_tokens_and_retries() {
 #[test]
 fn follower_serves_eventual_reads_locally_unless_capacity_is_enforced() {
     use stator_replica::Throttling::{Count, Enforce};
-    for (throttling, asked) in [(Count, vec![]), (Enforce, vec![3])] {
+    for (throttling, expected_calls) in [(Count, vec![]), (Enforce, vec![3])] {
         run_test(async |cluster| {
             cluster.replica_settings.throttling = throttling;
             cluster.add(&[1, 2, 3]).await;
@@ -339,7 +338,7 @@ fn follower_serves_eventual_reads_locally_unless_capacity_is_enforced() {
                 .submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(LONG_TIMEOUT))
                 .await
                 .unwrap();
-            assert_eq!(sent(cluster, |to, _| to), asked);
+            assert_eq!(sent(cluster, |to, _| to), expected_calls);
             submit(&node, table, get("a")).await.unwrap();
             assert_eq!(sent(cluster, |to, _| to), [3]);
         });
@@ -404,7 +403,7 @@ fn command_waits_until_the_only_replica_is_open() {
 
 #[test]
 fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
-    let got = |read_bytes| GetReply { item: None, read_bytes };
+    let get_reply = |read_bytes| GetReply { item: None, read_bytes };
     let transaction = |number: u64| TransactionId { number: number.into(), ..TransactionId::default() };
     let committed = Ok(Reply::Decided(Decision::Committed(CommitRecord {
         timestamp: Timestamp::default(),
@@ -418,8 +417,8 @@ fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
             Ok(Reply::Intended(Box::new(IntentRead {
                 transaction: transaction(number),
                 home,
-                old: got(old),
-                new: got(new),
+                old: get_reply(old),
+                new: get_reply(new),
             })))
         };
         // Each case: the replies that follow the first intent, and the expected item, identified by its `read_bytes`.
@@ -427,8 +426,8 @@ fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
             (vec![committed.clone()], Ok(11)),
             (vec![aborted.clone(), intent(1, 12, 13)], Ok(12)),
             (vec![Ok(Reply::Undecided), intent(1, 12, 13)], Ok(12)),
-            (vec![Ok(Reply::Undecided), Ok(Reply::Get(got(14)))], Ok(14)),
-            (vec![Err(Refusal::NoSuchTable), Ok(Reply::Get(got(14)))], Ok(14)),
+            (vec![Ok(Reply::Undecided), Ok(Reply::Get(get_reply(14)))], Ok(14)),
+            (vec![Err(Refusal::NoSuchTable), Ok(Reply::Get(get_reply(14)))], Ok(14)),
             (vec![Ok(Reply::Undecided), intent(2, 20, 21), committed], Ok(21)),
             (vec![Ok(Reply::Undecided), intent(2, 20, 21), aborted.clone(), intent(2, 20, 21)], Ok(20)),
             (vec![Err(Refusal::Overloaded)], Err(Refusal::Overloaded)),
@@ -436,8 +435,8 @@ fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
         ] {
             let count = 1 + outcomes.len();
             cluster.network.script([intent(1, 10, 11)].into_iter().chain(outcomes).map(Delivery::outcome));
-            assert_eq!(submit(&node, table, get("a")).await, read.map(|read| Reply::Get(got(read))));
-            let asked = cluster.network.take(|call| match call.payload {
+            assert_eq!(submit(&node, table, get("a")).await, read.map(|read| Reply::Get(get_reply(read))));
+            let expected_calls = cluster.network.take(|call| match call.payload {
                 Payload::Forward(sent) => {
                     Some((sent.partition, Command::clone(&sent.request.command), sent.request.consistency))
                 }
@@ -451,7 +450,7 @@ fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
                     Consistency::Strong,
                 )
             };
-            assert_eq!(asked, [item.clone(), decision(1), item.clone(), decision(2), item][..count]);
+            assert_eq!(expected_calls, [item.clone(), decision(1), item.clone(), decision(2), item][..count]);
         }
     });
 }

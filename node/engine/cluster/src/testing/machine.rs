@@ -4,79 +4,15 @@ use super::*;
 use crate::NodeDeps;
 use parking_lot::Mutex;
 use stator_catalog::{ClusterIdentity, Secret};
-use stator_environment::{BoxFuture, Environment, NoRegions, Random, Task, Tasks};
+use stator_environment::{Environment, NoRegions};
 use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
-use std::{
-    hash::{DefaultHasher, Hasher},
-    sync::atomic::{AtomicI64, Ordering},
-};
-use tokio::{
-    sync::{Notify, oneshot, watch},
-    task::AbortHandle,
-};
-
-/// A test clock that follows Tokio's paused time.
-pub(crate) struct TestClock {
-    origin: Instant,
-    ahead_ms: AtomicI64,
-}
-
-impl TestClock {
-    pub fn new() -> Arc<TestClock> {
-        Arc::new(TestClock { origin: Instant::now(), ahead_ms: AtomicI64::new(0) })
-    }
-
-    /// Returns a new clock that shows the true test time and can be skewed independently of this one.
-    pub fn twin(&self) -> Arc<TestClock> {
-        Arc::new(TestClock { origin: self.origin, ahead_ms: AtomicI64::new(0) })
-    }
-
-    pub fn set_ahead(&self, ahead_ms: i64) {
-        self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
-    }
-}
-
-impl Clock for TestClock {
-    fn wall_ms(&self) -> u64 {
-        let right_ms = 1_800_000_000_000 + self.elapsed().as_millis() as u64;
-        right_ms.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed))
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.origin.elapsed() + 3_600 * SECOND
-    }
-}
+use stator_testkit::{SeededRandom, TestTasks};
+use tokio::sync::{Notify, oneshot, watch};
 
 #[derive(Default)]
 struct Process {
-    tasks: Mutex<Vec<AbortHandle>>,
-    rng: Mutex<DefaultHasher>,
+    tasks: Arc<TestTasks>,
     node: Mutex<Option<Arc<Node>>>,
-}
-
-impl Tasks for Process {
-    fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> Task {
-        let task = tokio::spawn(future);
-        self.tasks.lock().push(task.abort_handle());
-        Task::new(task)
-    }
-
-    fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            sleep(ms(1)).await;
-            work();
-        })
-    }
-}
-
-impl Random for Process {
-    fn fill(&self, bytes: &mut [u8]) {
-        let mut rng = self.rng.lock();
-        for byte in bytes {
-            rng.write_u8(0);
-            *byte = rng.finish() as u8;
-        }
-    }
 }
 
 pub(crate) struct Machine {
@@ -116,7 +52,7 @@ impl Machine {
     }
 
     pub(super) fn kill(&self) {
-        self.process.tasks.lock().iter().for_each(AbortHandle::abort);
+        self.process.tasks.abort_all();
         self.process.node.lock().take();
         self.log.crash(|waiting| waiting);
         self.rows.crash(|_| 0);
@@ -128,10 +64,11 @@ impl TestCluster {
     pub async fn launch(&mut self, id: u64) -> oneshot::Receiver<Result<(), ClusterError>> {
         let start = self.info(id, self.machines[&id].starts + 1);
         let contacts = self.machines.keys().filter(|other| **other != id).copied().map(NodeId).collect();
-        let (machine, process) = (self.machines.get_mut(&id).unwrap(), Arc::<Process>::default());
+        let (machine, tasks) = (self.machines.get_mut(&id).unwrap(), TestTasks::with_blocking_delay(ms(1)));
+        let process = Arc::new(Process { tasks: tasks.clone(), node: Mutex::default() });
         (machine.starts, machine.process) = (start.start_counter, process.clone());
-        process.rng.lock().write(format!("{start:?}").as_bytes());
-        let environment = Environment { clock: machine.clock.clone(), random: process.clone(), tasks: process.clone() };
+        let random = SeededRandom::new(id * 7_919 + start.start_counter);
+        let environment = Environment { clock: machine.clock.clone(), random, tasks };
         let (region, account_id, authority) = ("here".to_owned(), "0".repeat(12), Secret("a certificate".into()));
         let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority };
         let deps = NodeDeps {
@@ -139,7 +76,7 @@ impl TestCluster {
             start,
             bootstrap_identity: std::mem::take(&mut machine.bootstraps).then_some(identity),
             contacts,
-            network: self.network.connect(NodeId(id), environment.clone()),
+            network: self.network.connect(NodeId(id), Some(environment.tasks.clone())),
             environment: environment.clone(),
             regions: Arc::new(NoRegions),
             rows: machine.rows.clone(),

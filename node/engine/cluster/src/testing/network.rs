@@ -1,4 +1,4 @@
-//! The test network. A call takes one millisecond, unless a test rule drops, delays or answers it.
+//! Rules for the test network. A call takes one millisecond, unless a test rule drops, delays or answers it.
 
 use super::*;
 use crate::{
@@ -7,10 +7,10 @@ use crate::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Service};
-use stator_partition::codec;
+use stator_commands::codec;
+use stator_environment::{NetworkError, Service};
+use stator_testkit::{Links, environment};
 use std::{collections::VecDeque, future::pending};
-use tokio::sync::oneshot;
 
 pub(crate) struct Call {
     pub from: u64,
@@ -54,31 +54,18 @@ impl Delivery {
 }
 
 type Rule = Box<dyn FnMut(&Call) -> Option<Delivery> + Send>;
-type Endpoint = (Environment, BTreeMap<Service, Arc<dyn Handler>>);
 
-pub(crate) struct TestNetwork {
+/// Links that record every call and deliver it as the test's rules decide.
+pub(crate) struct ScriptedLinks {
     /// The reference clock, which is never skewed.
     pub clock: Arc<TestClock>,
-    /// The peer addresses that each node passed to the network, keyed by (node, peer).
-    pub addresses: Mutex<BTreeMap<(u64, u64), String>>,
-    endpoints: Mutex<BTreeMap<NodeId, Endpoint>>,
     rules: Mutex<Vec<Rule>>,
     calls: Mutex<Vec<Call>>,
 }
 
-impl TestNetwork {
-    pub(super) fn new() -> Arc<TestNetwork> {
-        let (addresses, endpoints, rules, calls) = Default::default();
-        Arc::new(TestNetwork { clock: TestClock::new(), addresses, endpoints, rules, calls })
-    }
-
-    pub(super) fn connect(self: &Arc<TestNetwork>, node: NodeId, environment: Environment) -> Arc<dyn Network> {
-        self.endpoints.lock().insert(node, (environment, BTreeMap::new()));
-        Arc::new(NodeNetwork(self.clone(), node))
-    }
-
-    pub(super) fn disconnect(&self, node: NodeId) {
-        self.endpoints.lock().remove(&node);
+impl ScriptedLinks {
+    pub(super) fn new() -> ScriptedLinks {
+        ScriptedLinks { clock: TestClock::new(), rules: Mutex::default(), calls: Mutex::default() }
     }
 
     /// Adds a rule that decides how calls are delivered. Later rules take precedence.
@@ -124,7 +111,7 @@ impl TestNetwork {
     }
 
     fn delivery(&self, from: NodeId, to: NodeId, service: Service, body: &[u8]) -> Delivery {
-        let environment = Environment { clock: self.clock.clone(), ..Environment::system() };
+        let environment = environment(self.clock.clone());
         let payload = match service {
             Service::Catalog => Payload::Catalog(decode(body).unwrap()),
             Service::Forward => Payload::Forward(forward::decode(body, &environment).unwrap()),
@@ -135,48 +122,21 @@ impl TestNetwork {
         self.calls.lock().push(call);
         delivery.unwrap_or(Delivery::Late(ms(1)))
     }
-
-    /// Runs the receiver's handler in its own task and returns the response, or `None` if the receiver is down.
-    async fn deliver(&self, from: NodeId, to: NodeId, service: Service, body: Bytes) -> Option<Bytes> {
-        let (environment, handlers) = self.endpoints.lock().get(&to)?.clone();
-        let (answering, (sender, answer)) = (handlers.get(&service)?.handle(from, body), oneshot::channel());
-        environment.tasks.spawn("message", Box::pin(async move { _ = sender.send(answering.await) }));
-        answer.await.ok()?.ok()
-    }
 }
 
-struct NodeNetwork(Arc<TestNetwork>, NodeId);
-
-impl Network for NodeNetwork {
-    fn call(
-        &self,
-        to: NodeId,
-        service: Service,
-        body: Bytes,
-        within: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
-        let (network, from) = (self.0.clone(), self.1);
-        let call = async move {
-            let (delay, answer) = match network.delivery(from, to, service, &body) {
-                Delivery::Lost => pending().await,
-                Delivery::NotSent => {
-                    sleep(ms(1)).await;
-                    return Err(NetworkError::NotSent(to, "connection refused".to_owned()));
-                }
-                Delivery::Late(delay) => (delay, network.deliver(from, to, service, body).await),
-                Delivery::Answered(delay, answer) => (delay, Some(answer)),
-            };
-            sleep(delay).await;
-            answer.ok_or_else(|| NetworkError::Unreachable(to, "the node is down".to_owned()))
+impl Links for ScriptedLinks {
+    async fn transmit(&self, message: stator_testkit::Message) -> Result<Bytes, NetworkError> {
+        let to = message.to;
+        let (delay, response) = match self.delivery(message.from, to, message.service, &message.body) {
+            Delivery::Lost => pending().await,
+            Delivery::NotSent => (ms(1), Err(NetworkError::NotSent(to, "connection refused".to_owned()))),
+            Delivery::Late(delay) => {
+                let down = |_| NetworkError::Unreachable(to, "the node is down".to_owned());
+                (delay, message.deliver().await.map_err(down))
+            }
+            Delivery::Answered(delay, response) => (delay, Ok(response)),
         };
-        Box::pin(async move { tokio::time::timeout(within, call).await.unwrap_or(Err(NetworkError::TimedOut(to))) })
-    }
-
-    fn serve(&self, service: Service, handler: Arc<dyn Handler>) {
-        self.0.endpoints.lock().get_mut(&self.1).unwrap().1.insert(service, handler);
-    }
-
-    fn register_peer(&self, node: NodeId, address: &str) {
-        self.0.addresses.lock().insert((self.1.0, node.0), address.to_owned());
+        sleep(delay).await;
+        response
     }
 }

@@ -74,7 +74,7 @@ fn joint_membership_lists_both_old_and_new_voters() {
 fn decoding_a_malformed_entry_fails() {
     let entry = encode_entry(&entries(2, 1..=1)[0]);
     let with = |at: usize, byte| Bytes::from([&entry[..at], &[byte], &entry[at + 1..]].concat());
-    assert_eq!(decode_entry(1, &with(0, 2)), Err(FormatError::UnknownVersion { what: "log entry", version: 2 }));
+    assert_eq!(decode_entry(1, &with(0, 2)), Err(FormatError::UnknownVersion { record_name: "log entry", version: 2 }));
     // The cases are: version 0, a blank entry with a body, an invalid membership, an unknown kind, and a truncated
     // header.
     for bytes in [with(0, 0), with(1, 0), with(1, 2), with(1, 3), entry.slice(..9)] {
@@ -90,7 +90,7 @@ fn decoding_a_malformed_entry_fails() {
 fn disk_is_stalled_if_an_unsynced_write_is_too_old_and_overloaded_if_too_many_bytes_wait() {
     run(async {
         let fixture = Fixture::new(Settings { unsynced_bytes_max: 30, ..settings() }).await;
-        let seen = || (fixture.world.groups(1).is_stalled(), fixture.node().unsynced.is_full());
+        let seen = || (fixture.cluster.groups(1).is_stalled(), fixture.node().unsynced.is_full());
         let first = fixture.pending_write(10);
         pause(400).await;
         let second = fixture.pending_write(20);
@@ -133,8 +133,8 @@ fn snapshot_transfer_is_rate_limited() {
         let fixture =
             Fixture::leader(Settings { snapshot_bytes_per_second: 8, purge_interval_ms: 100, ..settings() }).await;
         fixture.write(3).await;
-        fixture.world.state(1).flush();
-        fixture.world.groups(1).set_short_of_space(true);
+        fixture.cluster.state(1).flush();
+        fixture.cluster.groups(1).set_short_of_space(true);
         wait_until("a purge", || fixture.status().purged.is_some()).await;
         let start = Instant::now();
         fixture.change(&[1, 2, 3, 4], &[], DEADLINE).await.expect("the membership change should succeed");
@@ -157,14 +157,14 @@ impl Handler for Echo {
 #[test]
 fn heartbeats_are_batched_and_each_gets_its_own_response() {
     run(async {
-        let mut world = TestCluster::new(1, settings());
-        let sender = world.boot(1).0.clone();
-        world.port(2).serve(Service::Raft, Arc::new(Echo));
+        let mut cluster = TestCluster::new(1, settings());
+        let sender = cluster.boot(1).0.clone();
+        cluster.port(2).serve(Service::Raft, Arc::new(Echo));
         for count in [2_500, 1, 3] {
-            let before = world.messages();
+            let before = cluster.messages();
             let answers = join_all((1..=count).map(|number| heartbeats::send(&sender, node(2), payload(number)))).await;
             assert_eq!(answers.into_iter().flatten().collect::<Vec<_>>(), payloads(1..=count));
-            assert!(world.messages() - before < 20);
+            assert!(cluster.messages() - before < 20);
             pause(100).await;
         }
         assert!(

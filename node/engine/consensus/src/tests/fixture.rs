@@ -239,22 +239,22 @@ impl Peer {
 }
 
 pub struct Fixture {
-    pub world: TestCluster,
+    pub cluster: TestCluster,
     script: Arc<Mutex<Script>>,
 }
 
 impl Fixture {
     /// Returns a fixture whose replica is open but has no vote, entries or members yet.
     pub async fn new(settings: Settings) -> Fixture {
-        let mut fixture = Fixture { world: TestCluster::new(1, settings), script: Arc::default() };
+        let mut fixture = Fixture { cluster: TestCluster::new(1, settings), script: Arc::default() };
         for number in 2..=5 {
             for service in [Service::Raft, Service::Snapshot] {
                 let handler = MockHandler { number, service, script: fixture.script.clone() };
-                fixture.world.port(number).serve(service, Arc::new(handler));
+                fixture.cluster.port(number).serve(service, Arc::new(handler));
             }
         }
-        fixture.world.boot(1);
-        fixture.world.open(1).await;
+        fixture.cluster.boot(1);
+        fixture.cluster.open(1).await;
         fixture
     }
 
@@ -262,7 +262,7 @@ impl Fixture {
     pub async fn leader(settings: Settings) -> Fixture {
         let fixture = Fixture::new(settings).await;
         fixture.group().initialize(&members(1..=3), DEADLINE).await.expect("the group should initialize");
-        fixture.world.leader([1]).await;
+        fixture.cluster.leader([1]).await;
         fixture.matched(3, 1).await;
         fixture.clear_recorded();
         fixture
@@ -278,7 +278,7 @@ impl Fixture {
         let fixture = Fixture::new(settings).await;
         fixture.on(&[2, 3, 4, 5], &[Kind::PreVote, Kind::Vote], Reaction::Refuse);
         fixture.peer(LEADER).bootstrap(voters, learners).await;
-        assert_eq!((fixture.status().applied, fixture.world.state(1).payloads()), (Some(LAST), payloads(1..=5)));
+        assert_eq!((fixture.status().applied, fixture.cluster.state(1).payloads()), (Some(LAST), payloads(1..=5)));
         fixture
     }
 
@@ -290,9 +290,9 @@ impl Fixture {
 
     /// Crashes and restarts the real replica's node, and clears the recorded requests.
     pub async fn restart(&mut self) {
-        self.world.crash(1);
-        self.world.boot(1);
-        self.world.open(1).await;
+        self.cluster.crash(1);
+        self.cluster.boot(1);
+        self.cluster.open(1).await;
         self.clear_recorded();
     }
 
@@ -302,7 +302,7 @@ impl Fixture {
     }
 
     pub fn peer(&self, vote: VoteRecord) -> Peer {
-        Peer { port: self.world.port(vote.candidate - 100), vote }
+        Peer { port: self.cluster.port(vote.candidate - 100), vote }
     }
 
     pub fn clear_recorded(&self) {
@@ -370,7 +370,7 @@ impl Fixture {
     }
 
     pub fn group(&self) -> Group {
-        self.world.group(1)
+        self.cluster.group(1)
     }
 
     pub fn status(&self) -> Status {
@@ -382,11 +382,11 @@ impl Fixture {
     }
 
     pub fn leadership(&self) -> Leadership {
-        self.world.leadership(1)
+        self.cluster.leadership(1)
     }
 
     pub fn node(&self) -> Arc<Node> {
-        self.world.groups(1).0.clone()
+        self.cluster.groups(1).0.clone()
     }
 
     pub fn log(&self) -> LogStore {

@@ -11,11 +11,11 @@ fn follower_applies_committed_entries_and_adopts_a_newer_leaders_log() {
         let mut fixture = Fixture::follower(settings()).await;
         let (old, new) = (fixture.peer(LEADER), fixture.peer(leader(3, 3)));
         assert_eq!(old.append(LAST, &entries(2, 6..=9), at(2, 6)).await, Some(Response::Appended));
-        assert_eq!((fixture.world.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(2, 2)));
+        assert_eq!((fixture.cluster.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(2, 2)));
         assert_eq!(new.append(at(3, 10), &[], LAST).await, Some(Response::Conflict));
         assert_eq!(new.append(at(2, 7), &entries(3, 8..=8), LAST).await, Some(Response::Appended));
         assert_eq!(old.heartbeat(at(2, 9)).await, Some(Response::HigherVote(new.vote)));
-        assert_eq!((fixture.world.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(3, 3)));
+        assert_eq!((fixture.cluster.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(3, 3)));
         fixture.restart().await;
         assert_eq!(
             fixture.log().read_all(1, 20).expect("the log should be readable"),
@@ -30,14 +30,14 @@ fn entries_and_votes_are_not_acknowledged_until_durable() {
     for fault in [Fault::Hangs, Fault::Fails] {
         run(async {
             let fixture = Fixture::follower(settings()).await;
-            fixture.world.log(1).break_syncs(fault);
+            fixture.cluster.log(1).break_syncs(fault);
             assert_eq!(fixture.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await, None);
-            assert_eq!(fixture.world.groups(1).is_stalled(), matches!(fault, Fault::Hangs));
+            assert_eq!(fixture.cluster.groups(1).is_stalled(), matches!(fault, Fault::Hangs));
             assert_eq!(fixture.group().failed().is_some(), matches!(fault, Fault::Fails));
             let fixture = Fixture::new(settings()).await;
-            fixture.world.log(1).break_syncs(fault);
+            fixture.cluster.log(1).break_syncs(fault);
             assert_eq!(fixture.peer(candidate(1, 2)).ask(vote_for(LAST)).await, None);
-            assert_eq!(fixture.world.groups(1).is_stalled(), matches!(fault, Fault::Hangs));
+            assert_eq!(fixture.cluster.groups(1).is_stalled(), matches!(fault, Fault::Hangs));
         });
     }
 }
@@ -75,7 +75,7 @@ fn follower_reports_caught_up_only_after_reaching_a_commit_index_of_the_current_
     run(async {
         let mut fixture = Fixture::follower(settings()).await;
         assert!(fixture.group().has_caught_up());
-        fixture.world.state(1).flush();
+        fixture.cluster.state(1).flush();
         fixture.restart().await;
         let new = fixture.peer(leader(3, 3));
         assert!(!fixture.group().has_caught_up(), "a follower without leader contact must not count as caught up");
@@ -180,7 +180,7 @@ fn follower_without_leader_wins_a_pre_vote_before_starting_a_new_term() {
         assert_eq!(fixture.first(Kind::Vote).await.message, Message::Raft(vote_for(LAST)));
         assert!(!fixture.sends(APPENDS, 500).await && !fixture.leadership().leads);
         fixture.on(&[3], ALL, Reaction::Accept);
-        fixture.world.leader([1]).await;
+        fixture.cluster.leader([1]).await;
         assert!(
             fixture.recorded(&[Kind::Inquire]).is_empty(),
             "a new leader must not probe yet: the check-quorum timer starts with its term"
@@ -218,9 +218,9 @@ fn leadership_transfer_wakes_a_quiescent_target_and_requires_it_to_have_the_whol
 fn batched_heartbeats_are_answered_independently() {
     run(async {
         let mut fixture = Fixture::follower(settings()).await;
-        fixture.world.open_replica(1, PartitionId(2), replica(7)).await;
+        fixture.cluster.open_replica(1, PartitionId(2), replica(7)).await;
         // Replica 7 blocks because it must first save its leader's vote, and replica 8 does not exist.
-        fixture.world.log(1).break_syncs(Fault::Hangs);
+        fixture.cluster.log(1).break_syncs(Fault::Hangs);
         let heartbeat = |number, previous| {
             let body = RequestBody::Append { previous, committed: None, entries_count: 0 };
             encode(&Request { to: replica(number).0, vote: LEADER, body })
@@ -234,7 +234,7 @@ fn batched_heartbeats_are_answered_independently() {
             Some(vec![Bytes::new(), encode(&Response::Appended), Bytes::new(), encode(&Response::Conflict)])
         );
         assert!(
-            start.elapsed() < ms(fixture.world.settings.heartbeat_ms),
+            start.elapsed() < ms(fixture.cluster.settings.heartbeat_ms),
             "the batch should be answered before the sender's timeout"
         );
     });

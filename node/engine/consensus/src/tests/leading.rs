@@ -31,7 +31,7 @@ fn leader_lease_counts_from_when_a_message_was_sent_not_when_it_was_acknowledged
 fn new_leader_serves_no_reads_until_it_applies_an_entry_of_its_term() {
     run(async {
         let mut fixture = Fixture::leader(settings()).await;
-        fixture.world.state(1).flush();
+        fixture.cluster.state(1).flush();
         fixture.on(&[2, 3], &[Kind::Entries], Reaction::Refuse);
         fixture.restart().await;
         wait_until("an election", || fixture.leadership().leads).await;
@@ -112,7 +112,7 @@ fn rejected_appends_do_not_commit_the_entry_or_crash_the_leader() {
             pause(500).await;
             assert_eq!((fixture.status().applied, fixture.group().failed()), (None, None));
             fixture.on(&[2, 3], ALL, Reaction::Accept);
-            fixture.world.leader([1]).await;
+            fixture.cluster.leader([1]).await;
         });
     }
 }
@@ -138,7 +138,7 @@ fn leader_rejects_proposals_above_the_unsynced_bytes_limit() {
         for index in 2..5 {
             assert_eq!(propose().await, Ok(at(1, index)));
         }
-        fixture.world.log(1).break_syncs(Fault::Hangs);
+        fixture.cluster.log(1).break_syncs(Fault::Hangs);
         for outcome in [Ok(at(1, 5)), Ok(at(1, 6)), Err(ProposeError::Overloaded)] {
             assert_eq!(propose().await, outcome);
         }
@@ -151,7 +151,7 @@ fn status_reports_every_log_position() {
         let fixture = Fixture::leader(settings()).await;
         fixture.on(&[3], &[Kind::Entries], Reaction::Refuse);
         fixture.write(1).await;
-        fixture.world.state(1).flush();
+        fixture.cluster.state(1).flush();
         fixture.write(1).await;
         fixture.on(&[2], &[Kind::Entries], Reaction::Refuse);
         let _waits = fixture.group().propose(payload(4));

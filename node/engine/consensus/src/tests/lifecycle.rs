@@ -7,8 +7,8 @@ use stator_item::PartitionId;
 
 fn apply(fixture: &Fixture, term: u64, indexes: RangeInclusive<u64>) {
     let entry = |index| Committed { position: at(term, index), payload: None, membership: None };
-    fixture.world.state(1).apply(indexes.map(entry).collect()).expect("the entries should be applied");
-    fixture.world.state(1).flush();
+    fixture.cluster.state(1).apply(indexes.map(entry).collect()).expect("the entries should be applied");
+    fixture.cluster.state(1).flush();
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn bootstrap_retries_election_even_after_voting_for_a_failed_candidate() {
             let alone = fixture.group().initialize(&members(1..=3), ms(3_000)).await;
             assert!(matches!(alone, Err(ConsensusError::TimedOut(_))), "{alone:?}");
             fixture.on(&[2, 3], ALL, Reaction::Accept);
-            fixture.world.leader([1]).await;
+            fixture.cluster.leader([1]).await;
             assert_eq!(
                 fixture.log().read(0, 1).expect("the log should be readable"),
                 [members_entry(at(0, 0), &[1, 2, 3], &[])]
@@ -168,7 +168,7 @@ fn restart_keeps_only_log_entries_consistent_with_the_applied_state() {
             fixture.log().save_vote_record(leader(3, 3)).await.expect("the vote should be saved");
             fixture.restart().await;
             assert_eq!(
-                fixture.world.groups(1).log_end(replica(1)).expect("the log should be readable"),
+                fixture.cluster.groups(1).log_end(replica(1)).expect("the log should be readable"),
                 Some(end),
                 "{applied:?} {purged:?}"
             );
@@ -183,14 +183,14 @@ fn open_fails_if_the_state_is_behind_the_purged_log_position() {
         run(async {
             let mut fixture = Fixture::follower(settings()).await;
             if is_flushed {
-                fixture.world.state(1).flush();
+                fixture.cluster.state(1).flush();
             }
             fixture.log().purge_applied(at(2, 6));
             fixture.log().save_vote_record(LEADER).await.expect("the vote should be saved");
-            fixture.world.crash(1);
-            fixture.world.boot(1);
-            assert!(matches!(fixture.world.opening(1).await, Err(ConsensusError::Disk(DiskError::Damaged(_)))));
-            assert!(fixture.world.try_group(1).is_none());
+            fixture.cluster.crash(1);
+            fixture.cluster.boot(1);
+            assert!(matches!(fixture.cluster.opening(1).await, Err(ConsensusError::Disk(DiskError::Damaged(_)))));
+            assert!(fixture.cluster.try_group(1).is_none());
         });
     }
 }
@@ -199,8 +199,8 @@ fn open_fails_if_the_state_is_behind_the_purged_log_position() {
 fn closed_replica_is_inactive_and_can_be_reopened_or_removed() {
     run(async {
         let mut fixture = Fixture::leader(settings()).await;
-        let (old, groups) = (fixture.group(), fixture.world.groups(1));
-        assert_refused(&fixture.world.opening(1).await.map(drop));
+        let (old, groups) = (fixture.group(), fixture.cluster.groups(1));
+        assert_refused(&fixture.cluster.opening(1).await.map(drop));
         assert_eq!(fixture.leadership(), led_by(1, 1));
         old.close().await;
         assert_eq!(
@@ -212,16 +212,16 @@ fn closed_replica_is_inactive_and_can_be_reopened_or_removed() {
         assert_eq!(fixture.peer(LEADER).heartbeat(at(1, 1)).await, None);
         assert!(!fixture.sends(ALL, 1_000).await && old.failed().is_none());
 
-        fixture.world.open(1).await;
-        fixture.world.open_replica(1, PartitionId(2), replica(7)).await;
+        fixture.cluster.open(1).await;
+        fixture.cluster.open_replica(1, PartitionId(2), replica(7)).await;
         old.close().await;
         let open = || groups.groups().iter().map(|group| (group.partition().0, group.replica())).collect::<Vec<_>>();
         assert_eq!(open(), [(1, replica(1)), (2, replica(7))]);
         groups.close().await;
         assert_eq!(open(), []);
         groups.remove(replica(1)).await.expect("removed");
-        fixture.world.crash(1);
-        assert_eq!(fixture.world.log(1).replicas(), []);
+        fixture.cluster.crash(1);
+        assert_eq!(fixture.cluster.log(1).replicas(), []);
     });
 }
 
@@ -229,8 +229,8 @@ fn closed_replica_is_inactive_and_can_be_reopened_or_removed() {
 fn apply_error_stops_the_replica_and_only_the_first_failure_is_reported() {
     run(async {
         let mut fixture = Fixture::leader(settings()).await;
-        let other = fixture.world.open_replica(1, PartitionId(2), replica(7)).await;
-        fixture.world.state(1).fail("apply");
+        let other = fixture.cluster.open_replica(1, PartitionId(2), replica(7)).await;
+        fixture.cluster.state(1).fail("apply");
         let outcome = fixture.group().propose(payload(2)).await;
         assert!(matches!(outcome, Err(ProposeError::Stopped | ProposeError::Lost)), "{outcome:?}");
         let failure = wait("a failure", || fixture.group().failed()).await;
@@ -241,7 +241,7 @@ fn apply_error_stops_the_replica_and_only_the_first_failure_is_reported() {
         assert_eq!(fixture.group().propose(payload(3)).await, Err(ProposeError::Stopped));
         other.0.fail("later".to_owned());
         fixture.group().0.fail("later".to_owned());
-        assert_eq!(fixture.world.groups(1).failure().borrow().as_ref(), Some(&failure));
+        assert_eq!(fixture.cluster.groups(1).failure().borrow().as_ref(), Some(&failure));
         assert_eq!(fixture.group().failed(), Some(failure));
     });
 }
@@ -261,8 +261,8 @@ fn forced_restart_as_the_only_member_commits_the_whole_log_in_an_unused_term() {
         assert!(position.term > 21_000 && position.index == 9, "{position:?}");
         assert!(!fixture.campaigns().await, "the old Raft core should have stopped campaigning");
         fixture.restart().await;
-        fixture.world.leader([1]).await;
+        fixture.cluster.leader([1]).await;
         assert!(fixture.leadership().term > position.term);
-        assert_eq!(fixture.world.state(1).payloads(), payloads(1..=8));
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=8));
     });
 }

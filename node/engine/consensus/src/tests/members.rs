@@ -116,7 +116,7 @@ fn membership_change_fails_if_the_leader_is_reelected_in_a_later_term() {
             fixture.first(Kind::Inquire).await;
             fixture.peer(LEADER).append(at(1, 1), &entries(2, 2..=2), at(2, 2)).await;
             fixture.peer(LEADER).ask(RequestBody::Transfer { target: replica(1).0, last: Some(at(2, 2)) }).await;
-            fixture.world.leader([1]).await
+            fixture.cluster.leader([1]).await
         };
         tokio::join!(fixture.change(&[1, 2], &[], DEADLINE), reelection)
             .0
@@ -192,7 +192,7 @@ fn leadership_transfer_returns_once_any_member_is_elected_and_the_old_leader_can
                 outcome if winner == 3 => outcome.expect("the leadership transfer should succeed"),
                 outcome => assert_redirected_to(2, &outcome),
             }
-            fixture.world.leader([1]).await;
+            fixture.cluster.leader([1]).await;
         });
     }
 }

@@ -11,7 +11,7 @@ fn purging() -> Settings {
 
 async fn write_durably(fixture: &Fixture, count: u64) {
     fixture.write(count).await;
-    fixture.world.state(1).flush();
+    fixture.cluster.state(1).flush();
 }
 
 /// Waits long enough for a purge to run, then returns the index up to which the log is purged.
@@ -26,17 +26,17 @@ fn log_purge_always_keeps_unflushed_entries_and_keeps_recent_ones_unless_disk_sp
         run(async {
             let log_bytes_max = if pressure == "budget" { 10 } else { 10_000 };
             let mut fixture = Fixture::leader(Settings { log_bytes_max, ..purging() }).await;
-            fixture.world.groups(1).set_short_of_space(pressure == "space");
+            fixture.cluster.groups(1).set_short_of_space(pressure == "space");
             fixture.write(29).await;
             assert_eq!(purged(&fixture).await, None);
             for round in [0, 40] {
-                fixture.world.state(1).flush();
+                fixture.cluster.state(1).flush();
                 fixture.write(20).await;
                 assert_eq!(purged(&fixture).await, Some(end + round), "{pressure}");
                 fixture.write(20).await;
             }
             fixture.restart().await;
-            assert_eq!(fixture.world.applied([1], 109).await, payloads(2..=110));
+            assert_eq!(fixture.cluster.applied([1], 109).await, payloads(2..=110));
         });
     }
 }
@@ -58,14 +58,14 @@ fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
                     assert_eq!(purged(&fixture).await, Some(10));
                     pause(5_000).await;
                 }
-                "space" => fixture.world.groups(1).set_short_of_space(true),
+                "space" => fixture.cluster.groups(1).set_short_of_space(true),
                 _ => fixture.on(&[3], &[Kind::Entries], respond(Response::NeedsSnapshot)),
             }
             // Give openraft time to retry replication to the follower.
             pause(1_000).await;
             assert_eq!(purged(&fixture).await, Some(end), "{cause}");
             fixture.on(&[3], ALL, Reaction::Accept);
-            fixture.world.groups(1).set_short_of_space(false);
+            fixture.cluster.groups(1).set_short_of_space(false);
             fixture.matched(3, 40).await;
             // The leader retains log entries for a follower for 60 seconds after sending it a snapshot.
             pause(60_000).await;
@@ -80,14 +80,14 @@ fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
 fn idle_follower_unloaded_from_memory_is_reloaded_to_purge_its_log_only_if_disk_space_is_low() {
     run(async {
         let fixture = Fixture::quiescent_follower().await;
-        fixture.world.state(1).flush();
+        fixture.cluster.state(1).flush();
         for (is_short, end, activity) in [
             (false, None, Activity::Unloaded),
             (true, Some(LAST), Activity::Quiescent),
             (true, Some(LAST), Activity::Unloaded),
         ] {
-            fixture.world.groups(1).set_short_of_space(is_short);
-            pause(fixture.world.settings.purge_interval_ms + 100).await;
+            fixture.cluster.groups(1).set_short_of_space(is_short);
+            pause(fixture.cluster.settings.purge_interval_ms + 100).await;
             assert_eq!((fixture.status().purged, fixture.activity()), (end, activity));
         }
     });
@@ -98,7 +98,7 @@ fn error_reading_the_state_machines_durable_log_position_stops_the_node() {
     run(async {
         let fixture = Fixture::leader(purging()).await;
         fixture.write(20).await;
-        fixture.world.state(1).fail("durable");
+        fixture.cluster.state(1).fail("durable");
         wait_until("a failure", || fixture.group().failed().is_some()).await;
     });
 }
@@ -108,12 +108,12 @@ fn error_reading_the_state_machines_durable_log_position_stops_the_node() {
 async fn leader_sending_snapshot(spare_entries: u64, kind: Kind, act: Reaction) -> Fixture {
     let (log_bytes_max, snapshot_log_bytes_max) = (8 * ENTRY_BYTES, spare_entries * ENTRY_BYTES);
     let fixture = Fixture::leader(Settings { log_bytes_max, snapshot_log_bytes_max, ..purging() }).await;
-    fixture.world.groups(1).set_short_of_space(true);
+    fixture.cluster.groups(1).set_short_of_space(true);
     fixture.on(&[3], ALL, Reaction::Refuse);
     write_durably(&fixture, 5).await;
     wait_until("a purge", || fixture.status().purged == Some(at(1, 6))).await;
     assert!(!fixture.group().is_sending_snapshot());
-    fixture.world.groups(1).set_short_of_space(false);
+    fixture.cluster.groups(1).set_short_of_space(false);
     fixture.on(&[3], ALL, Reaction::Accept);
     fixture.on(&[3], &[kind], act);
     fixture.clear_recorded();
@@ -138,7 +138,7 @@ fn snapshot_sends_the_state_in_chunks_and_retries_a_lost_chunk() {
         assert!(fixture.group().is_sending_snapshot());
         fixture.on(&[3], ALL, Reaction::Accept);
         fixture.matched(3, 6).await;
-        let head = SnapshotHead { position: at(1, 6), membership: fixture.world.state(1).rows().applied.membership };
+        let head = SnapshotHead { position: at(1, 6), membership: fixture.cluster.state(1).rows().applied.membership };
         let expected = [0, 0, 1, 2, 3, 4, 5].map(|number| {
             let chunk_kind = if number == 0 { ChunkKind::First(head.clone()) } else { ChunkKind::Middle };
             let content = if number == 5 { (true, Bytes::new()) } else { (false, payload(2 + number)) };
@@ -199,7 +199,7 @@ fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
             if fault == "the receiver loses it" {
                 fixture.on(&[3], &[Kind::Entries], respond(Response::Conflict));
             }
-            fixture.world.groups(1).set_short_of_space(fault == "no room");
+            fixture.cluster.groups(1).set_short_of_space(fault == "no room");
             fixture.matched(3, 28).await;
             assert_eq!(
                 (chunk_numbers(&fixture).len() > 6, fixture.group().is_sending_snapshot()),
@@ -236,7 +236,7 @@ fn snapshot_transfer_restarts_if_log_entries_written_meanwhile_are_purged() {
         run(async {
             let fixture = leader_sending_snapshot(spare_entries, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
             let (first, _) = transfer_and_number(&fixture.first(Kind::Chunk).await);
-            fixture.world.groups(1).set_short_of_space(is_short_of_space);
+            fixture.cluster.groups(1).set_short_of_space(is_short_of_space);
             write_durably(&fixture, 10).await;
             if more > 0 {
                 fixture.write(1).await;

@@ -43,7 +43,7 @@ fn group_with_pending_work_does_not_quiesce() {
             let fixture = Fixture::leader(quiescing()).await;
             fixture.change(&[1, 2, 3], &[4], DEADLINE).await.expect("the membership change should succeed");
             fixture.matched(4, 2).await;
-            fixture.world.state(1).set_work(left == "work in the state");
+            fixture.cluster.state(1).set_work(left == "work in the state");
             match left {
                 "a lagging voter" => fixture.on(&[3], &[Kind::Entries], Reaction::Refuse),
                 "a lagging learner" => fixture.on(&[4], &[Kind::Entries], Reaction::Refuse),
@@ -53,7 +53,7 @@ fn group_with_pending_work_does_not_quiesce() {
             }
             let _proposal = fixture.group().propose(payload(3));
             assert!(!fixture.sends(&[Kind::Quiesce], 2_000).await, "{left}");
-            fixture.world.state(1).set_work(false);
+            fixture.cluster.state(1).set_work(false);
             fixture.on(&[2, 3, 4], ALL, Reaction::Accept);
             fixture.becomes(Activity::Quiescent).await;
         });
@@ -78,7 +78,7 @@ fn quiescing_is_aborted_if_a_follower_refuses_or_the_group_is_used() {
                 "the leader should give up its lease before asking followers to quiesce"
             );
             assert_eq!(fixture.group().propose(payload(2)).await, Err(ProposeError::NotLeader { leader: None }));
-            fixture.world.state(1).set_work(obstacle == "new work");
+            fixture.cluster.state(1).set_work(obstacle == "new work");
             if obstacle == "a read" {
                 fixture.group().read_index(DEADLINE).await.expect("read_index should wake the group");
             }
@@ -184,7 +184,7 @@ fn replica_is_not_unloaded_from_memory_while_it_leads_or_searches_for_its_leader
     run(async {
         let fixture = Fixture::quiescent_follower().await;
         fixture.on(&[2, 3], ALL, Reaction::Refuse);
-        fixture.world.groups(1).node_is_dead(node(2));
+        fixture.cluster.groups(1).node_is_dead(node(2));
         for _ in 0..2 {
             pause(6_000).await;
             assert_eq!(fixture.activity(), Activity::Quiescent);

@@ -87,7 +87,7 @@ fn outdated_or_invalid_snapshot_does_not_wipe_the_state() {
         assert_eq!(sender.chunk(0, ChunkKind::First(invalid_head), false).await, None);
         assert_eq!((sender.middle(1).await, sender.entries(6..=6).await), (None, None));
         assert_eq!(sender.offer(at(2, 6)).await, Some(Continue));
-        assert_eq!((fixture.status(), fixture.world.state(1).payloads()), (before, payloads(1..=5)));
+        assert_eq!((fixture.status(), fixture.cluster.state(1).payloads()), (before, payloads(1..=5)));
     });
 }
 
@@ -109,7 +109,7 @@ fn snapshot_chunks_and_log_entries_apply_once_in_order_and_only_from_the_current
         }
         assert_eq!((sender.entries(21..=22).await, sender.entries(25..=26).await), (Some(Continue), None));
         assert_eq!((sender.last(3).await, sender.offer(SNAPSHOT).await), (Some(UpToDate), Some(UpToDate)));
-        let (rows, membership) = (fixture.world.state(1).rows(), head(SNAPSHOT).membership);
+        let (rows, membership) = (fixture.cluster.state(1).rows(), head(SNAPSHOT).membership);
         assert_eq!(
             (rows.applied, rows.payloads),
             (Applied { position: Some(SNAPSHOT), membership }, payloads(10..=13))
@@ -121,7 +121,7 @@ fn snapshot_chunks_and_log_entries_apply_once_in_order_and_only_from_the_current
         assert_eq!(sender.0.append(at(2, 25), &entries(2, 26..=26), at(2, 26)).await, Some(Response::Appended));
         fixture.restart().await;
         assert_eq!(sender.0.heartbeat(at(2, 26)).await, Some(Response::Appended));
-        assert_eq!(fixture.world.state(1).payloads(), [payloads(10..=13), payloads(21..=26)].concat());
+        assert_eq!(fixture.cluster.state(1).payloads(), [payloads(10..=13), payloads(21..=26)].concat());
         assert_eq!((fixture.status().purged, fixture.group().members().learners.len()), (Some(SNAPSHOT), 1));
     });
 }
@@ -135,7 +135,7 @@ fn new_snapshot_fully_replaces_an_incomplete_one() {
         assert_eq!(new.first(at(2, 15)).await, Some(Continue));
         assert_eq!((old.middle(1).await, old.first(SNAPSHOT).await), (None, Some(HigherVote(new.0.vote))));
         assert_eq!(new.last(1).await, Some(UpToDate));
-        assert_eq!((fixture.world.state(1).payloads(), fixture.status().last), (payloads(20..=21), Some(15)));
+        assert_eq!((fixture.cluster.state(1).payloads(), fixture.status().last), (payloads(20..=21), Some(15)));
 
         assert_eq!(new.first(at(3, 40)).await, Some(Continue));
         assert_eq!((new.offer(at(2, 14)).await, new.offer(at(2, 15)).await), (None, Some(Continue)));
@@ -167,7 +167,7 @@ fn replica_requests_a_new_snapshot_after_an_interrupted_transfer() {
             assert_eq!(
                 (
                     sender.middle(2).await,
-                    fixture.world.groups(1).log_end(replica(1)).expect("the log should be readable")
+                    fixture.cluster.groups(1).log_end(replica(1)).expect("the log should be readable")
                 ),
                 (None, None)
             );
@@ -230,9 +230,9 @@ fn snapshot_receiver_persists_the_leaders_term_and_vote_before_wiping_its_state(
         assert!(fixture.saved_vote() == Some(leader(3, 3)) && fixture.group().status().is_err());
 
         let fixture = Fixture::follower(settings()).await;
-        fixture.world.log(1).break_syncs(log::Fault::Fails);
+        fixture.cluster.log(1).break_syncs(log::Fault::Fails);
         assert_eq!(Sender(fixture.peer(LEADER), 1).first(SNAPSHOT).await, None);
-        assert_eq!(fixture.world.state(1).payloads(), payloads(1..=5));
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=5));
     });
 }
 
@@ -242,10 +242,10 @@ fn disk_failure_during_snapshot_installation_stops_the_node() {
         run(async {
             let (fixture, _) = installing().await;
             let sender = Sender(fixture.peer(LEADER), 2);
-            fixture.world.state(1).fail(action);
+            fixture.cluster.state(1).fail(action);
             let mut answer = sender.first(SNAPSHOT).await;
             if action == "append" {
-                fixture.world.log(1).break_syncs(log::Fault::Fails);
+                fixture.cluster.log(1).break_syncs(log::Fault::Fails);
                 answer = sender.entries(21..=21).await;
             } else if action == "finish" {
                 answer = sender.last(1).await;
@@ -260,9 +260,9 @@ fn disk_failure_during_snapshot_installation_stops_the_node() {
 fn snapshot_never_completes_after_a_failed_chunk_write() {
     run(async {
         let (fixture, sender) = installing().await;
-        fixture.world.state(1).fail("chunk");
+        fixture.cluster.state(1).fail("chunk");
         assert_eq!(sender.middle(1).await, None);
-        fixture.world.state(1).fail("nothing");
+        fixture.cluster.state(1).fail("nothing");
         assert_eq!((sender.middle(1).await, sender.last(2).await), (None, None));
     });
 }

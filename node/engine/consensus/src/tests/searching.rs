@@ -27,7 +27,7 @@ fn replica_searching_for_a_leader_campaigns_only_if_a_majority_responds_and_none
             );
             assert_eq!((fixture.saved_vote(), fixture.status().applied), (Some(LEADER), None));
             fixture.on(&[2, 3, 4], ALL, Reaction::Accept);
-            fixture.world.leader([1]).await;
+            fixture.cluster.leader([1]).await;
             assert!(fixture.group().knows_leader() && fixture.activity() == Activity::Active);
         });
     }
@@ -40,12 +40,12 @@ fn replica_that_finds_a_quiescent_leader_applies_its_log_and_quiesces() {
         fixture.on(&[2], &[Kind::Inquire], respond(Response::Quiescent));
         fixture.restart().await;
         wait_until("the leader", || fixture.group().knows_leader()).await;
-        assert_eq!((fixture.world.state(1).payloads(), fixture.group().has_caught_up()), (payloads(1..=5), true));
+        assert_eq!((fixture.cluster.state(1).payloads(), fixture.group().has_caught_up()), (payloads(1..=5), true));
         assert!(!fixture.sends(ALL, 5_500).await);
         assert_eq!(fixture.activity(), Activity::Unloaded);
         // Run more searches than the concurrency limit, to check that each one releases its slot.
         for _ in 0..40 {
-            fixture.world.groups(1).node_is_dead(node(2));
+            fixture.cluster.groups(1).node_is_dead(node(2));
             assert!(!fixture.group().knows_leader());
             pause(150).await;
             assert_eq!((fixture.group().knows_leader(), fixture.activity()), (true, Activity::Unloaded));
@@ -57,8 +57,8 @@ fn replica_that_finds_a_quiescent_leader_applies_its_log_and_quiesces() {
 fn quiescent_follower_forgets_its_leader_if_the_leaders_node_dies_or_a_vote_is_requested() {
     run(async {
         let (active, fixture) = (Fixture::follower(quiescing()).await, Fixture::quiescent_follower().await);
-        active.world.groups(1).node_is_dead(node(2));
-        fixture.world.groups(1).node_is_dead(node(3));
+        active.cluster.groups(1).node_is_dead(node(2));
+        fixture.cluster.groups(1).node_is_dead(node(3));
         active.group().search_for_leader();
         assert!(active.group().knows_leader() && fixture.group().knows_leader());
         assert!(!active.sends(ALL, NO_VOTE_MS).await);

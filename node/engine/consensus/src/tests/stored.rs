@@ -21,16 +21,16 @@ use std::{
 
 /// Returns a log with entries 0 to 6 of term 2, whose read limit is two entries at a time.
 async fn filled_log() -> (TestCluster, LogStore) {
-    let mut world = TestCluster::new(1, Settings { append_bytes_max: 40, ..settings() });
-    let log = world.boot(1).0.log_of(replica(1));
+    let mut cluster = TestCluster::new(1, Settings { append_bytes_max: 40, ..settings() });
+    let log = cluster.boot(1).0.log_of(replica(1));
     log.append_durably(entries(2, 0..=6)).await.expect("the entries should be written");
-    (world, log)
+    (cluster, log)
 }
 
 #[test]
 fn reading_any_log_range_returns_all_its_entries() {
     run(async {
-        let (_world, mut log) = filled_log().await;
+        let (_cluster, mut log) = filled_log().await;
         let bounds = |indexes: [u64; 3]| {
             indexes
                 .into_iter()
@@ -55,7 +55,7 @@ fn reading_any_log_range_returns_all_its_entries() {
 #[test]
 fn log_end_is_the_last_entry_or_the_purged_position() {
     run(async {
-        let (_world, mut log) = filled_log().await;
+        let (_cluster, mut log) = filled_log().await;
         assert!(log.truncate_after(None).await.is_err());
         for (purged, kept, last) in
             [(at(2, 1), 5, at(2, 5)), (at(2, 2), 3, at(2, 3)), (at(2, 2), 2, at(2, 2)), (at(3, 9), 9, at(3, 9))]
@@ -77,8 +77,8 @@ fn log_end_is_the_last_entry_or_the_purged_position() {
 fn crash_during_snapshot_install_never_leaves_a_truncated_log_that_looks_usable() {
     for changes in 0..3 {
         run(async {
-            let (world, log) = filled_log().await;
-            world.log(1).lose_changes_after(changes);
+            let (cluster, log) = filled_log().await;
+            cluster.log(1).lose_changes_after(changes);
             log.begin_install(at(2, 20)).expect("the installation should start");
             assert!(log.summary().expect("a log").is_installing() || log.last().expect("a log") == Some(at(2, 6)));
         });
@@ -88,7 +88,7 @@ fn crash_during_snapshot_install_never_leaves_a_truncated_log_that_looks_usable(
 #[test]
 fn incomplete_snapshot_marker_written_by_an_older_release_is_recognized() {
     run(async {
-        let (_world, log) = filled_log().await;
+        let (_cluster, log) = filled_log().await;
         log.log.purge(replica(1), 6, encode(&PurgeMark::InstallingWithoutPosition));
         assert!(log.summary().expect("the log should be readable").is_installing());
     });

@@ -68,7 +68,7 @@ fn request_with_unknown_version_is_rejected() {
     let message = append(None, &[]);
     let later = Bytes::from([&[2], &message[1..]].concat());
     assert!(decode_request(&message).is_ok());
-    assert_eq!(decode_request(&later), Err(FormatError::UnknownVersion { what: "Raft request", version: 2 }));
+    assert_eq!(decode_request(&later), Err(FormatError::UnknownVersion { record_name: "Raft request", version: 2 }));
 }
 
 #[test]

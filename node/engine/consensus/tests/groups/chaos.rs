@@ -1,7 +1,7 @@
 //! Seeded random fault injection. Checks that no acknowledged write is lost or duplicated, that all replicas agree, and
 //! that at most one node holds a lease at a time.
 
-use crate::world::{TestCluster, node, payload, replica, settings, simulate, wait};
+use crate::harness::{TestCluster, node, payload, replica, settings, simulate, wait};
 use parking_lot::Mutex;
 use stator_consensus::Settings;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -22,7 +22,7 @@ type Shared = Arc<Mutex<TestCluster>>;
 
 /// Proposes entries on randomly chosen nodes and records which ones were acknowledged.
 async fn write(
-    world: Shared,
+    cluster: Shared,
     seed: u64,
     first: u64,
     acknowledged: Arc<Mutex<BTreeSet<u64>>>,
@@ -34,7 +34,7 @@ async fn write(
             return;
         }
         tokio::time::sleep(Duration::from_millis(rng.below(40))).await;
-        let group = world.lock().try_group(1 + rng.below(NODES));
+        let group = cluster.lock().try_group(1 + rng.below(NODES));
         let Some(group) = group else { continue };
         let proposal = tokio::time::timeout(Duration::from_secs(1), group.propose(payload(number)));
         if let Ok(Ok(_)) = proposal.await {
@@ -44,11 +44,11 @@ async fn write(
 }
 
 /// Checks continuously that no two nodes hold a lease at the same time.
-async fn watch_leases(world: Shared) {
+async fn watch_leases(cluster: Shared) {
     loop {
         {
-            let world = world.lock();
-            let groups = (1..=NODES).filter_map(|number| world.try_group(number));
+            let cluster = cluster.lock();
+            let groups = (1..=NODES).filter_map(|number| cluster.try_group(number));
             let leases: Vec<_> = groups.filter_map(|group| Some((group.replica(), group.lease()?))).collect();
             assert!(leases.len() <= 1, "more than one replica holds a lease: {leases:?}");
         }
@@ -56,31 +56,31 @@ async fn watch_leases(world: Shared) {
     }
 }
 
-async fn inject_fault(world: &Shared, rng: &mut Rng) {
+async fn inject_fault(cluster: &Shared, rng: &mut Rng) {
     let number = 1 + rng.below(NODES);
     let pause = Duration::from_millis(200 + rng.below(3_000));
     match rng.below(6) {
         0 | 1 => {
-            world.lock().cut(number);
+            cluster.lock().isolate(number);
             tokio::time::sleep(pause).await;
-            world.lock().heal();
+            cluster.lock().heal();
         }
         2 | 3 => {
             let all = rng.below(4) == 0;
             let down: Vec<u64> = if all { (1..=NODES).collect() } else { vec![number] };
-            down.iter().for_each(|number| world.lock().crash(*number));
+            down.iter().for_each(|number| cluster.lock().crash(*number));
             tokio::time::sleep(pause).await;
             for number in down {
                 let opening = {
-                    let mut world = world.lock();
-                    world.boot(number);
-                    world.opening(number)
+                    let mut cluster = cluster.lock();
+                    cluster.boot(number);
+                    cluster.opening(number)
                 };
                 opening.await.expect("the replica should reopen");
             }
         }
         4 => {
-            let group = world.lock().try_group(number);
+            let group = cluster.lock().try_group(number);
             let to = replica(1 + rng.below(NODES));
             if let Some(group) = group {
                 // Ignore the result, because the chosen replica may not be the leader.
@@ -88,7 +88,7 @@ async fn inject_fault(world: &Shared, rng: &mut Rng) {
             }
         }
         _ => {
-            world.lock().state(number).flush();
+            cluster.lock().state(number).flush();
             tokio::time::sleep(pause / 4).await;
         }
     }
@@ -103,41 +103,41 @@ async fn run(seed: u64) -> (usize, u64) {
         ..settings()
     };
     let mut rng = Rng(seed);
-    let mut world = TestCluster::new(seed, settings);
+    let mut cluster = TestCluster::new(seed, settings);
     for number in 1..=NODES {
         // Each node's clock runs at 50%, 75% or 100% of the simulated time.
-        world.skew(number, [50, 75, 100][rng.below(3) as usize]);
-        world.boot(number);
-        world.open(number).await;
+        cluster.skew(number, [50, 75, 100][rng.below(3) as usize]);
+        cluster.boot(number);
+        cluster.open(number).await;
     }
-    world.initialize(1..=NODES).await;
-    let world = Arc::new(Mutex::new(world));
+    cluster.initialize(1..=NODES).await;
+    let cluster = Arc::new(Mutex::new(cluster));
     let acknowledged: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
     let until = tokio::time::Instant::now() + SIMULATED;
-    let leases = tokio::spawn(watch_leases(world.clone()));
+    let leases = tokio::spawn(watch_leases(cluster.clone()));
     let writers: Vec<_> = (0..3)
         .map(|writer| {
-            tokio::spawn(write(world.clone(), seed * 10 + writer, writer * 1_000_000, acknowledged.clone(), until))
+            tokio::spawn(write(cluster.clone(), seed * 10 + writer, writer * 1_000_000, acknowledged.clone(), until))
         })
         .collect();
     while tokio::time::Instant::now() < until {
-        inject_fault(&world, &mut rng).await;
+        inject_fault(&cluster, &mut rng).await;
     }
     for writer in writers {
         writer.await.expect("the writer task should not panic");
     }
     let acknowledged = acknowledged.lock().clone();
     let report = tokio::spawn({
-        let world = world.clone();
+        let cluster = cluster.clone();
         async move {
             tokio::time::sleep(Duration::from_secs(60)).await;
             for number in 1..=NODES {
-                let world = world.lock();
-                let group = world.try_group(number);
+                let cluster = cluster.lock();
+                let group = cluster.try_group(number);
                 println!(
                     "node {number}: {} payloads, first entry {:?}, {:?}",
-                    world.state(number).payloads().len(),
-                    world.log(number).first(replica(number)),
+                    cluster.state(number).payloads().len(),
+                    cluster.log(number).first(replica(number)),
                     group.map(|group| (group.status(), group.failed())),
                 );
             }
@@ -146,16 +146,16 @@ async fn run(seed: u64) -> (usize, u64) {
     // Read from every replica, as the application would. This wakes quiescent replicas, including those that have not
     // noticed their leader's death.
     let lists = wait("all replicas to agree", || {
-        let world = world.lock();
+        let cluster = cluster.lock();
         for number in 1..=NODES {
-            let group = world.try_group(number)?;
+            let group = cluster.try_group(number)?;
             // Flush the state, as the application does periodically. Otherwise no log is purged, and a replica that
             // needs a snapshot waits forever, because a leader with a complete log sends none.
-            world.state(number).flush();
+            cluster.state(number).flush();
             tokio::spawn(async move { group.read_index(Duration::from_secs(1)).await });
-            (1..=NODES).for_each(|dead| world.groups(number).node_is_dead(node(dead)));
+            (1..=NODES).for_each(|dead| cluster.groups(number).node_is_dead(node(dead)));
         }
-        let lists: Vec<_> = (1..=NODES).map(|number| world.state(number).payloads()).collect();
+        let lists: Vec<_> = (1..=NODES).map(|number| cluster.state(number).payloads()).collect();
         let all = acknowledged.iter().all(|number| lists[0].contains(&payload(*number)));
         (all && lists.iter().all(|list| *list == lists[0])).then_some(lists)
     })
@@ -165,7 +165,7 @@ async fn run(seed: u64) -> (usize, u64) {
     assert_eq!(once.len(), lists[0].len(), "a payload was applied twice");
     assert!(!leases.is_finished(), "the lease watcher saw two leases at the same time");
     leases.abort();
-    let trace = world.lock().trace();
+    let trace = cluster.lock().trace();
     (acknowledged.len(), trace)
 }
 

@@ -1,20 +1,20 @@
 //! Tests of proposals and leader election in whole groups.
 
-use crate::world::{DEADLINE, TestCluster, payload, settings, simulate, wait};
+use crate::harness::{DEADLINE, TestCluster, payload, settings, simulate, wait};
 use bytes::Bytes;
 use stator_consensus::{ProposeError, Settings};
 
 #[test]
 fn proposals_are_applied_in_the_order_of_the_calls() {
     simulate(1, async {
-        let (world, leader) = TestCluster::cluster(1, settings(), 3).await;
-        let group = world.group(leader);
+        let (cluster, leader) = TestCluster::cluster(1, settings(), 3).await;
+        let group = cluster.group(leader);
         let waiting: Vec<_> = (0..100).map(|number| group.propose(payload(number))).collect();
         let positions = futures::future::join_all(waiting).await;
         let indexes: Vec<u64> =
             positions.iter().map(|position| position.as_ref().expect("the proposal should commit").index).collect();
         assert!(indexes.windows(2).all(|pair| pair[0] < pair[1]));
-        let applied = world.applied(1..=3, 100).await;
+        let applied = cluster.applied(1..=3, 100).await;
         assert_eq!(applied, (0..100).map(payload).collect::<Vec<_>>());
     });
 }
@@ -22,11 +22,14 @@ fn proposals_are_applied_in_the_order_of_the_calls() {
 #[test]
 fn proposal_on_a_follower_is_rejected_with_a_leader_hint() {
     simulate(2, async {
-        let (world, leader) = TestCluster::cluster(2, settings(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(2, settings(), 3).await;
         let follower = (1..=3).find(|number| *number != leader).expect("the group should have a follower");
-        let expected = world.leadership(leader).leader;
-        assert_eq!(world.group(follower).propose(payload(1)).await, Err(ProposeError::NotLeader { leader: expected }));
-        assert!(world.group(follower).lease().is_none());
+        let expected = cluster.leadership(leader).leader;
+        assert_eq!(
+            cluster.group(follower).propose(payload(1)).await,
+            Err(ProposeError::NotLeader { leader: expected })
+        );
+        assert!(cluster.group(follower).lease().is_none());
     });
 }
 
@@ -34,8 +37,8 @@ fn proposal_on_a_follower_is_rejected_with_a_leader_hint() {
 fn oversized_or_excess_proposals_are_rejected() {
     simulate(3, async {
         let settings = Settings { proposals_max: 4, entry_bytes_max: 10, ..settings() };
-        let (world, leader) = TestCluster::cluster(3, settings, 3).await;
-        let group = world.group(leader);
+        let (cluster, leader) = TestCluster::cluster(3, settings, 3).await;
+        let group = cluster.group(leader);
         let large = group.propose(Bytes::from(vec![0; 11])).await;
         assert_eq!(large, Err(ProposeError::TooLarge { bytes: 11, bytes_max: 10 }));
         let waiting: Vec<_> = (0..5).map(|number| group.propose(payload(number))).collect();
@@ -49,19 +52,19 @@ fn oversized_or_excess_proposals_are_rejected() {
 #[test]
 fn crashed_leader_is_replaced_without_losing_acknowledged_writes() {
     simulate(4, async {
-        let (mut world, leader) = TestCluster::cluster(4, settings(), 3).await;
+        let (mut cluster, leader) = TestCluster::cluster(4, settings(), 3).await;
         for number in 0..10 {
-            world.group(leader).propose(payload(number)).await.expect("the proposal should commit");
+            cluster.group(leader).propose(payload(number)).await.expect("the proposal should commit");
         }
-        world.crash(leader);
+        cluster.crash(leader);
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
         let start = tokio::time::Instant::now();
-        let next = world.leader(others.clone()).await;
+        let next = cluster.leader(others.clone()).await;
         assert!(start.elapsed() < std::time::Duration::from_secs(4), "took {:?}", start.elapsed());
-        world.group(next).propose(payload(10)).await.expect("the proposal should commit");
-        world.boot(leader);
-        world.open(leader).await;
-        let applied = world.applied(1..=3, 11).await;
+        cluster.group(next).propose(payload(10)).await.expect("the proposal should commit");
+        cluster.boot(leader);
+        cluster.open(leader).await;
+        let applied = cluster.applied(1..=3, 11).await;
         assert_eq!(applied, (0..=10).map(payload).collect::<Vec<_>>());
     });
 }
@@ -69,28 +72,28 @@ fn crashed_leader_is_replaced_without_losing_acknowledged_writes() {
 #[test]
 fn isolated_leader_commits_nothing() {
     simulate(5, async {
-        let (world, leader) = TestCluster::cluster(5, settings(), 3).await;
-        world.cut(leader);
-        let waiting = tokio::spawn(world.group(leader).propose(payload(66)));
+        let (cluster, leader) = TestCluster::cluster(5, settings(), 3).await;
+        cluster.isolate(leader);
+        let waiting = tokio::spawn(cluster.group(leader).propose(payload(66)));
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-        let next = world.leader(others).await;
-        world.group(next).propose(payload(1)).await.expect("the proposal should commit");
-        world.heal();
+        let next = cluster.leader(others).await;
+        cluster.group(next).propose(payload(1)).await.expect("the proposal should commit");
+        cluster.heal();
         let outcome = waiting.await.expect("the proposal task should not panic");
         assert!(matches!(outcome, Err(ProposeError::Lost | ProposeError::NotLeader { .. })), "{outcome:?}");
-        assert_eq!(world.applied(1..=3, 1).await, vec![payload(1)]);
+        assert_eq!(cluster.applied(1..=3, 1).await, vec![payload(1)]);
     });
 }
 
 #[test]
 fn read_index_covers_acknowledged_writes() {
     simulate(6, async {
-        let (world, leader) = TestCluster::cluster(6, settings(), 3).await;
-        let written = world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let read = world.group(leader).read_index(DEADLINE).await.expect("a quorum should confirm the leader");
+        let (cluster, leader) = TestCluster::cluster(6, settings(), 3).await;
+        let written = cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let read = cluster.group(leader).read_index(DEADLINE).await.expect("a quorum should confirm the leader");
         assert!(read >= written);
         let follower = (1..=3).find(|number| *number != leader).expect("the group should have a follower");
-        assert!(world.group(follower).read_index(DEADLINE).await.is_err());
+        assert!(cluster.group(follower).read_index(DEADLINE).await.is_err());
     });
 }
 
@@ -98,13 +101,13 @@ fn read_index_covers_acknowledged_writes() {
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
         simulate(seed, async move {
-            let (mut world, leader) = TestCluster::cluster(seed, settings(), 3).await;
+            let (mut cluster, leader) = TestCluster::cluster(seed, settings(), 3).await;
             for number in 0..20 {
-                world.group(leader).propose(payload(number)).await.expect("the proposal should commit");
+                cluster.group(leader).propose(payload(number)).await.expect("the proposal should commit");
             }
-            world.crash(leader);
-            world.leader((1..=3).filter(|number| *number != leader)).await;
-            (world.trace(), world.messages())
+            cluster.crash(leader);
+            cluster.leader((1..=3).filter(|number| *number != leader)).await;
+            (cluster.trace(), cluster.messages())
         })
     };
     assert_eq!(run(7), run(7));
@@ -115,23 +118,23 @@ fn the_same_seed_gives_the_same_trace() {
 fn two_hundred_groups_elect_their_leaders() {
     simulate(9, async {
         use stator_item::{PartitionId, ReplicaId};
-        let mut world = TestCluster::new(9, settings());
-        (1..=3).for_each(|number| _ = world.boot(number));
+        let mut cluster = TestCluster::new(9, settings());
+        (1..=3).for_each(|number| _ = cluster.boot(number));
         let id = |group: u64, number: u64| ReplicaId(1_000 + group * 10 + number);
         for group in 0..200 {
             for number in 1..=3 {
-                world.open_replica(number, PartitionId(group), id(group, number)).await;
+                cluster.open_replica(number, PartitionId(group), id(group, number)).await;
             }
         }
         let voters = |group| (1..=3).map(|number| (id(group, number), stator_item::NodeId(number))).collect::<Vec<_>>();
         for group in 0..200 {
-            let first = world.groups(1).group(id(group, 1)).expect("the replica should be open");
+            let first = cluster.groups(1).group(id(group, 1)).expect("the replica should be open");
             first.initialize(&voters(group), DEADLINE).await.expect("the group should initialize");
         }
         for group in 0..200 {
             let leader = wait("a lease in each group", || {
                 (1..=3)
-                    .filter_map(|number| world.groups(number).group(id(group, number)))
+                    .filter_map(|number| cluster.groups(number).group(id(group, number)))
                     .find(|one| one.lease().is_some())
             })
             .await;

@@ -1,6 +1,7 @@
 //! Integration tests that run whole Raft groups in one process on simulated time.
 
 mod chaos;
+mod harness;
 mod leading;
 mod lease;
 mod lifecycle;
@@ -8,4 +9,3 @@ mod log;
 mod members;
 mod quiescence;
 mod state;
-mod world;

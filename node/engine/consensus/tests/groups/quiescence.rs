@@ -1,6 +1,6 @@
 //! Tests of quiescence and unloading of idle replicas in whole groups.
 
-use crate::world::{DEADLINE, TestCluster, node, payload, replica, settings, simulate, wait};
+use crate::harness::{DEADLINE, TestCluster, node, payload, replica, settings, simulate, wait};
 use stator_consensus::{Activity, ConsensusError, ProposeError, Settings};
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ fn quiescing() -> Settings {
     Settings { quiesce_after_ms: Some(2_000), ..settings() }
 }
 
-async fn all_quiescent(world: &TestCluster, numbers: impl IntoIterator<Item = u64> + Clone) {
+async fn all_quiescent(cluster: &TestCluster, numbers: impl IntoIterator<Item = u64> + Clone) {
     wait("all replicas to quiesce", || {
-        numbers.clone().into_iter().all(|number| world.group(number).activity() == Activity::Quiescent).then_some(())
+        numbers.clone().into_iter().all(|number| cluster.group(number).activity() == Activity::Quiescent).then_some(())
     })
     .await;
 }
@@ -18,63 +18,63 @@ async fn all_quiescent(world: &TestCluster, numbers: impl IntoIterator<Item = u6
 #[test]
 fn quiescent_group_sends_no_messages_and_wakes_on_a_leader_read() {
     simulate(1, async {
-        let (world, leader) = TestCluster::cluster(1, quiescing(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let term = world.leadership(leader).term;
-        all_quiescent(&world, 1..=3).await;
-        assert!(world.group(leader).lease().is_none(), "a quiescent group has no lease");
-        assert_eq!(world.group(leader).propose(payload(9)).await, Err(ProposeError::NotLeader { leader: None }));
+        let (cluster, leader) = TestCluster::cluster(1, quiescing(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let term = cluster.leadership(leader).term;
+        all_quiescent(&cluster, 1..=3).await;
+        assert!(cluster.group(leader).lease().is_none(), "a quiescent group has no lease");
+        assert_eq!(cluster.group(leader).propose(payload(9)).await, Err(ProposeError::NotLeader { leader: None }));
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let before = world.messages();
+        let before = cluster.messages();
         tokio::time::sleep(Duration::from_secs(600)).await;
-        assert_eq!(world.messages(), before);
+        assert_eq!(cluster.messages(), before);
 
-        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
-        world.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
-        assert!(world.group(leader).lease().is_some());
-        world.applied(1..=3, 2).await;
-        assert!((1..=3).all(|number| world.group(number).activity() == Activity::Active));
+        cluster.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        cluster.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
+        assert!(cluster.group(leader).lease().is_some());
+        cluster.applied(1..=3, 2).await;
+        assert!((1..=3).all(|number| cluster.group(number).activity() == Activity::Active));
         tokio::time::sleep(Duration::from_millis(1_900)).await;
-        assert_eq!(world.leadership(leader).term, term, "waking the group must not cause an election");
-        all_quiescent(&world, 1..=3).await;
+        assert_eq!(cluster.leadership(leader).term, term, "waking the group must not cause an election");
+        all_quiescent(&cluster, 1..=3).await;
     });
 }
 
 #[test]
 fn group_with_traffic_or_an_unreachable_follower_stays_active() {
     simulate(2, async {
-        let (world, leader) = TestCluster::cluster(2, quiescing(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(2, quiescing(), 3).await;
         for number in 0..20 {
-            world.group(leader).propose(payload(number)).await.expect("the proposal should commit");
+            cluster.group(leader).propose(payload(number)).await.expect("the proposal should commit");
             tokio::time::sleep(Duration::from_millis(500)).await;
-            assert_eq!(world.group(leader).activity(), Activity::Active);
+            assert_eq!(cluster.group(leader).activity(), Activity::Active);
         }
         let away = (1..=3).find(|number| *number != leader).expect("the group should have a follower");
-        world.cut(away);
+        cluster.isolate(away);
         for _ in 0..50 {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            assert!(world.group(leader).lease().is_some());
+            assert!(cluster.group(leader).lease().is_some());
         }
-        world.heal();
-        all_quiescent(&world, 1..=3).await;
+        cluster.heal();
+        all_quiescent(&cluster, 1..=3).await;
     });
 }
 
 #[test]
 fn a_dead_leader_of_a_quiescent_group_is_replaced() {
     simulate(3, async {
-        let (mut world, leader) = TestCluster::cluster(3, quiescing(), 3).await;
-        all_quiescent(&world, 1..=3).await;
-        world.crash(leader);
+        let (mut cluster, leader) = TestCluster::cluster(3, quiescing(), 3).await;
+        all_quiescent(&cluster, 1..=3).await;
+        cluster.crash(leader);
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(
-            others.iter().all(|number| !world.leadership(*number).leads),
+            others.iter().all(|number| !cluster.leadership(*number).leads),
             "quiescent followers should not notice the leader's death on their own"
         );
-        others.iter().for_each(|number| world.groups(*number).node_is_dead(node(leader)));
-        let next = world.leader(others).await;
-        world.group(next).propose(payload(1)).await.expect("the proposal should commit");
+        others.iter().for_each(|number| cluster.groups(*number).node_is_dead(node(leader)));
+        let next = cluster.leader(others).await;
+        cluster.group(next).propose(payload(1)).await.expect("the proposal should commit");
     });
 }
 
@@ -82,58 +82,58 @@ fn a_dead_leader_of_a_quiescent_group_is_replaced() {
 #[test]
 fn quiescent_leader_replica_missing_from_a_live_node_is_replaced_when_the_group_is_used() {
     simulate(11, async {
-        let (mut world, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        world.crash(leader);
-        world.boot(leader);
+        let (mut cluster, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        cluster.crash(leader);
+        cluster.boot(leader);
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(
-            followers.iter().all(|number| !world.leadership(*number).leads),
+            followers.iter().all(|number| !cluster.leadership(*number).leads),
             "quiescent followers should not notice the missing leader on their own"
         );
-        world.group(followers[0]).search_for_leader();
-        let next = world.leader(followers).await;
-        world.group(next).propose(payload(2)).await.expect("the proposal should commit");
+        cluster.group(followers[0]).search_for_leader();
+        let next = cluster.leader(followers).await;
+        cluster.group(next).propose(payload(2)).await.expect("the proposal should commit");
     });
 }
 
 #[test]
 fn unreachable_quiescent_leader_is_replaced_when_a_follower_gets_a_read() {
     simulate(13, async {
-        let (mut world, leader) = TestCluster::cluster(13, fast_unloading(), 3).await;
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        world.crash(leader);
-        let refused = world.group(followers[1]).read_index(DEADLINE).await;
+        let (mut cluster, leader) = TestCluster::cluster(13, fast_unloading(), 3).await;
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        cluster.crash(leader);
+        let refused = cluster.group(followers[1]).read_index(DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::NotLeader { .. })), "{refused:?}");
-        world.leader(followers).await;
+        cluster.leader(followers).await;
     });
 }
 
 #[test]
 fn leader_check_by_a_follower_does_not_wake_a_quiescent_leader() {
     simulate(12, async {
-        let (world, leader) = TestCluster::cluster(12, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        let before = world.messages();
+        let (cluster, leader) = TestCluster::cluster(12, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let before = cluster.messages();
         for _ in 0..1_000 {
-            followers.iter().for_each(|number| world.group(*number).search_for_leader());
+            followers.iter().for_each(|number| cluster.group(*number).search_for_leader());
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(world.messages() - before, 2 * 2, "each follower should send one request and get one response");
-        assert_eq!(wait_for_unloaded_followers(&world, leader).await, followers);
-        assert!(followers.iter().all(|number| world.group(*number).knows_leader()));
+        assert_eq!(cluster.messages() - before, 2 * 2, "each follower should send one request and get one response");
+        assert_eq!(wait_for_unloaded_followers(&cluster, leader).await, followers);
+        assert!(followers.iter().all(|number| cluster.group(*number).knows_leader()));
     });
 }
 
 #[test]
 fn quiescent_sole_voter_keeps_its_lease_and_accepts_proposals() {
     simulate(4, async {
-        let (world, _) = TestCluster::cluster(4, quiescing(), 1).await;
-        all_quiescent(&world, [1]).await;
-        assert!(world.group(1).lease().is_some());
-        world.group(1).propose(payload(1)).await.expect("the proposal should commit");
+        let (cluster, _) = TestCluster::cluster(4, quiescing(), 1).await;
+        all_quiescent(&cluster, [1]).await;
+        assert!(cluster.group(1).lease().is_some());
+        cluster.group(1).propose(payload(1)).await.expect("the proposal should commit");
     });
 }
 
@@ -142,95 +142,95 @@ fn fast_unloading() -> Settings {
     Settings { unload_after_ms: Some(5_000), ..quiescing() }
 }
 
-async fn wait_for_unloaded_followers(world: &TestCluster, leader: u64) -> Vec<u64> {
+async fn wait_for_unloaded_followers(cluster: &TestCluster, leader: u64) -> Vec<u64> {
     let followers: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
     wait("the followers to be unloaded", || {
-        followers.iter().all(|number| world.group(*number).activity() == Activity::Unloaded).then_some(())
+        followers.iter().all(|number| cluster.group(*number).activity() == Activity::Unloaded).then_some(())
     })
     .await;
-    assert_eq!(world.group(leader).activity(), Activity::Quiescent, "a leader must never be unloaded");
+    assert_eq!(cluster.group(leader).activity(), Activity::Quiescent, "a leader must never be unloaded");
     followers
 }
 
 #[test]
 fn append_wakes_an_idle_follower_that_was_unloaded_from_memory() {
     simulate(5, async {
-        let (world, leader) = TestCluster::cluster(5, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let before = world.leadership(leader);
-        let followers = wait_for_unloaded_followers(&world, leader).await;
+        let (cluster, leader) = TestCluster::cluster(5, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let before = cluster.leadership(leader);
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
         for number in &followers {
-            let status = world.group(*number).status().expect("an unloaded replica should report its status");
+            let status = cluster.group(*number).status().expect("an unloaded replica should report its status");
             assert_eq!((status.leadership.leader, status.applied.map(|at| at.index)), (before.leader, status.last));
-            assert!(world.group(*number).knows_leader());
-            let refused = world.group(*number).propose(payload(9)).await;
+            assert!(cluster.group(*number).knows_leader());
+            let refused = cluster.group(*number).propose(payload(9)).await;
             assert_eq!(refused, Err(ProposeError::NotLeader { leader: before.leader }));
             assert_eq!(
-                world.group(*number).activity(),
+                cluster.group(*number).activity(),
                 Activity::Unloaded,
                 "rejecting a proposal must not load the replica"
             );
         }
-        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
-        world.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
-        world.applied(1..=3, 2).await;
-        assert!(followers.iter().all(|number| world.group(*number).activity() == Activity::Active));
-        assert_eq!(world.leadership(leader), before, "waking the group must not cause an election");
-        wait_for_unloaded_followers(&world, leader).await;
+        cluster.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        cluster.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
+        cluster.applied(1..=3, 2).await;
+        assert!(followers.iter().all(|number| cluster.group(*number).activity() == Activity::Active));
+        assert_eq!(cluster.leadership(leader), before, "waking the group must not cause an election");
+        wait_for_unloaded_followers(&cluster, leader).await;
     });
 }
 
 #[test]
 fn leadership_transfer_to_a_follower_unloaded_from_memory_is_refused_until_the_next_write() {
     simulate(11, async {
-        let (world, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let to = wait_for_unloaded_followers(&world, leader).await[0];
-        let refused = world.group(leader).transfer(replica(to), DEADLINE).await;
+        let (cluster, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let to = wait_for_unloaded_followers(&cluster, leader).await[0];
+        let refused = cluster.group(leader).transfer(replica(to), DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::Refused(_))), "{refused:?}");
-        world
+        cluster
             .group(leader)
             .read_index(DEADLINE)
             .await
             .expect("the leader should keep leading after a refused transfer");
-        world.group(leader).propose(payload(2)).await.expect("the proposal should commit");
-        world.applied([to], 2).await;
-        world.group(leader).transfer(replica(to), DEADLINE).await.expect("the leadership transfer should succeed");
+        cluster.group(leader).propose(payload(2)).await.expect("the proposal should commit");
+        cluster.applied([to], 2).await;
+        cluster.group(leader).transfer(replica(to), DEADLINE).await.expect("the leadership transfer should succeed");
     });
 }
 
 #[test]
 fn followers_unloaded_from_memory_elect_a_new_leader_when_theirs_dies() {
     simulate(6, async {
-        let (mut world, leader) = TestCluster::cluster(6, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        world.crash(leader);
+        let (mut cluster, leader) = TestCluster::cluster(6, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        cluster.crash(leader);
         // Only one follower is notified that the node is dead. Its vote request wakes the other follower.
-        world.groups(followers[0]).node_is_dead(node(leader));
+        cluster.groups(followers[0]).node_is_dead(node(leader));
         let start = tokio::time::Instant::now();
-        let next = world.leader(followers.clone()).await;
+        let next = cluster.leader(followers.clone()).await;
         assert_eq!(next, followers[0]);
         assert!(start.elapsed() < Duration::from_secs(1), "took {:?}", start.elapsed());
-        world.group(next).propose(payload(2)).await.expect("the proposal should commit");
-        world.applied(followers, 2).await;
+        cluster.group(next).propose(payload(2)).await.expect("the proposal should commit");
+        cluster.applied(followers, 2).await;
     });
 }
 
 #[test]
 fn false_report_of_a_dead_leader_node_causes_no_election() {
     simulate(7, async {
-        let (world, leader) = TestCluster::cluster(7, fast_unloading(), 3).await;
-        let before = world.leadership(leader);
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        followers.iter().for_each(|number| world.groups(*number).node_is_dead(node(leader)));
-        assert!(followers.iter().all(|number| !world.group(*number).knows_leader()));
+        let (cluster, leader) = TestCluster::cluster(7, fast_unloading(), 3).await;
+        let before = cluster.leadership(leader);
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        followers.iter().for_each(|number| cluster.groups(*number).node_is_dead(node(leader)));
+        assert!(followers.iter().all(|number| !cluster.group(*number).knows_leader()));
         wait("the followers to find their leader", || {
-            followers.iter().all(|number| world.group(*number).knows_leader()).then_some(())
+            followers.iter().all(|number| cluster.group(*number).knows_leader()).then_some(())
         })
         .await;
-        assert_eq!(wait_for_unloaded_followers(&world, leader).await, followers);
-        assert_eq!(world.leadership(leader), before);
+        assert_eq!(wait_for_unloaded_followers(&cluster, leader).await, followers);
+        assert_eq!(cluster.leadership(leader), before);
     });
 }
 
@@ -238,24 +238,24 @@ fn false_report_of_a_dead_leader_node_causes_no_election() {
 fn follower_restart_does_not_wake_a_quiescent_group() {
     for is_flushed in [true, false] {
         simulate(8, async move {
-            let (mut world, leader) = TestCluster::cluster(8, fast_unloading(), 3).await;
-            world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-            let before = world.leadership(leader);
-            let followers = wait_for_unloaded_followers(&world, leader).await;
+            let (mut cluster, leader) = TestCluster::cluster(8, fast_unloading(), 3).await;
+            cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+            let before = cluster.leadership(leader);
+            let followers = wait_for_unloaded_followers(&cluster, leader).await;
             if is_flushed {
-                world.state(followers[0]).flush();
+                cluster.state(followers[0]).flush();
             }
-            world.crash(followers[0]);
-            world.boot(followers[0]);
-            world.open(followers[0]).await;
-            assert!(!world.group(followers[0]).knows_leader());
-            wait("the follower to find its leader", || world.group(followers[0]).knows_leader().then_some(())).await;
+            cluster.crash(followers[0]);
+            cluster.boot(followers[0]);
+            cluster.open(followers[0]).await;
+            assert!(!cluster.group(followers[0]).knows_leader());
+            wait("the follower to find its leader", || cluster.group(followers[0]).knows_leader().then_some(())).await;
             // The follower's log was complete, so it reapplies the unflushed entries without waking the other replicas.
-            assert_eq!(world.state(followers[0]).payloads(), [payload(1)]);
-            assert_eq!(world.group(leader).activity(), Activity::Quiescent);
-            assert_eq!(world.group(followers[1]).activity(), Activity::Unloaded);
-            wait_for_unloaded_followers(&world, leader).await;
-            assert_eq!(world.leadership(leader), before);
+            assert_eq!(cluster.state(followers[0]).payloads(), [payload(1)]);
+            assert_eq!(cluster.group(leader).activity(), Activity::Quiescent);
+            assert_eq!(cluster.group(followers[1]).activity(), Activity::Unloaded);
+            wait_for_unloaded_followers(&cluster, leader).await;
+            assert_eq!(cluster.leadership(leader), before);
         });
     }
 }
@@ -263,21 +263,21 @@ fn follower_restart_does_not_wake_a_quiescent_group() {
 #[test]
 fn restarted_follower_with_missing_entries_catches_up_in_a_quiescent_group() {
     simulate(9, async {
-        let (mut world, leader) = TestCluster::cluster(9, fast_unloading(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&world, leader).await;
-        let kept = world.log(followers[0]).copy();
-        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
-        world.group(leader).propose(payload(2)).await.expect("the proposal should commit");
-        world.applied(1..=3, 2).await;
-        wait_for_unloaded_followers(&world, leader).await;
+        let (mut cluster, leader) = TestCluster::cluster(9, fast_unloading(), 3).await;
+        cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let kept = cluster.log(followers[0]).copy();
+        cluster.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        cluster.group(leader).propose(payload(2)).await.expect("the proposal should commit");
+        cluster.applied(1..=3, 2).await;
+        wait_for_unloaded_followers(&cluster, leader).await;
         // Roll the follower's log back, as if it had been offline and never received the entry.
-        world.crash(followers[0]);
-        world.log(followers[0]).set_back(&kept);
-        world.boot(followers[0]);
-        world.open(followers[0]).await;
-        world.applied(1..=3, 2).await;
-        wait_for_unloaded_followers(&world, leader).await;
+        cluster.crash(followers[0]);
+        cluster.log(followers[0]).set_back(&kept);
+        cluster.boot(followers[0]);
+        cluster.open(followers[0]).await;
+        cluster.applied(1..=3, 2).await;
+        wait_for_unloaded_followers(&cluster, leader).await;
     });
 }
 
@@ -293,66 +293,66 @@ mod many {
         ReplicaId(10_000 + group * 10 + number)
     }
 
-    fn active(world: &TestCluster) -> usize {
-        let all = (1..=3).flat_map(|number| world.groups(number).groups());
+    fn active(cluster: &TestCluster) -> usize {
+        let all = (1..=3).flat_map(|number| cluster.groups(number).groups());
         all.filter(|group| group.activity() == Activity::Active).count()
     }
 
-    async fn open_all(world: &mut TestCluster, number: u64) {
+    async fn open_all(cluster: &mut TestCluster, number: u64) {
         for group in 0..GROUPS {
-            world.open_replica(number, PartitionId(group), id(group, number)).await;
+            cluster.open_replica(number, PartitionId(group), id(group, number)).await;
         }
     }
 
-    async fn quiescent(world: &TestCluster) {
+    async fn quiescent(cluster: &TestCluster) {
         wait("all replicas to know their leader and quiesce", || {
-            let mut all = (1..=3).flat_map(|number| world.groups(number).groups());
+            let mut all = (1..=3).flat_map(|number| cluster.groups(number).groups());
             all.all(|group| group.knows_leader() && group.activity() != Activity::Active).then_some(())
         })
         .await;
     }
 
-    fn leader(world: &TestCluster, group: u64) -> Option<stator_consensus::Group> {
-        let mut all = (1..=3).filter_map(|number| world.groups(number).group(id(group, number)));
+    fn leader(cluster: &TestCluster, group: u64) -> Option<stator_consensus::Group> {
+        let mut all = (1..=3).filter_map(|number| cluster.groups(number).group(id(group, number)));
         all.find(|one| one.leadership().borrow().leads)
     }
 
     #[test]
     fn full_restart_wakes_groups_gradually_but_a_requested_group_immediately() {
         simulate(10, async {
-            let mut world = TestCluster::new(10, Settings { active_for_searches_max: 20, ..quiescing() });
+            let mut cluster = TestCluster::new(10, Settings { active_for_searches_max: 20, ..quiescing() });
             for number in 1..=3 {
-                world.boot(number);
-                open_all(&mut world, number).await;
+                cluster.boot(number);
+                open_all(&mut cluster, number).await;
             }
             for group in 0..GROUPS {
                 let voters: Vec<_> = (1..=3).map(|number| (id(group, number), NodeId(number))).collect();
                 let first =
-                    world.groups(1 + group % 3).group(id(group, 1 + group % 3)).expect("the replica should be open");
+                    cluster.groups(1 + group % 3).group(id(group, 1 + group % 3)).expect("the replica should be open");
                 first.initialize(&voters, DEADLINE).await.expect("the group should initialize");
             }
-            quiescent(&world).await;
-            (1..=3).for_each(|number| world.crash(number));
+            quiescent(&cluster).await;
+            (1..=3).for_each(|number| cluster.crash(number));
             for number in 1..=3 {
-                world.boot(number);
-                open_all(&mut world, number).await;
+                cluster.boot(number);
+                open_all(&mut cluster, number).await;
             }
-            assert_eq!(active(&world), 0);
+            assert_eq!(active(&cluster), 0);
             // Request the last group, which would otherwise wait a long time in the leader search queue.
             let needed_group = GROUPS - 1;
-            world.groups(2).group(id(needed_group, 2)).expect("the replica should be open").search_for_leader();
+            cluster.groups(2).group(id(needed_group, 2)).expect("the replica should be open").search_for_leader();
             let start = tokio::time::Instant::now();
-            wait("a leader in the requested group", || leader(&world, needed_group)).await;
+            wait("a leader in the requested group", || leader(&cluster, needed_group)).await;
             assert!(start.elapsed() < Duration::from_secs(2), "took {:?}", start.elapsed());
             let mut most = 0;
-            while !(0..GROUPS).all(|group| leader(&world, group).is_some()) {
+            while !(0..GROUPS).all(|group| leader(&cluster, group).is_some()) {
                 assert!(start.elapsed() < Duration::from_secs(300), "some group still has no leader");
-                most = most.max(active(&world));
+                most = most.max(active(&cluster));
                 tokio::time::sleep(Duration::from_millis(250)).await;
             }
             println!("at most {most} replicas active, all groups had a leader after {:?}", start.elapsed());
             assert!(most < 450, "{most} replicas were active at once");
-            quiescent(&world).await;
+            quiescent(&cluster).await;
         });
     }
 }

@@ -155,10 +155,11 @@ impl S3Objects {
         let credential = timeout(STEP_TIMEOUT, self.server.credentials.get_credential()).await;
         let credential = credential
             .map_err(|_| "the credential provider timed out".to_owned())
-            .and_then(|got| got.map_err(|e| e.to_string()));
+            .and_then(|result| result.map_err(|e| e.to_string()));
         let credential = credential.map_err(|reason| {
             ObjectError::Unavailable(format!(
-                "{name}: no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY on the node, or give it an IAM role ({reason})"
+                "{name}: no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY on the node, or give \
+                 it an IAM role ({reason})"
             ))
         })?;
         // The signer would panic on credentials that are not valid HTTP header values.

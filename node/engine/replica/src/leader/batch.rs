@@ -73,7 +73,7 @@ impl<C> Batch<C> {
     }
 
     /// Returns whether the batch can hold more commands.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.commands.len() < BATCH_COMMANDS_MAX
     }
 
@@ -177,9 +177,9 @@ mod tests {
             assert!(!add(&mut batch, &[1], now, NEVER) && !batch.set_deadline(now));
             assert_eq!(batch.time_left(MS), Some(WAIT_MAX));
         }
-        for (count, has_room) in [(BATCH_COMMANDS_MAX - 1, true), (BATCH_COMMANDS_MAX, false)] {
+        for (count, has_capacity) in [(BATCH_COMMANDS_MAX - 1, true), (BATCH_COMMANDS_MAX, false)] {
             batch.commands().resize(count, 1);
-            assert_eq!(batch.has_room(), has_room);
+            assert_eq!(batch.has_capacity(), has_capacity);
         }
     }
 }

@@ -12,17 +12,17 @@ use crate::{
     shared::{AppliedNotice, Shared},
 };
 use bytes::Bytes;
+use stator_commands::{Command, CommandId, EntryNumber, Refusal, Reply};
 use stator_environment::MaxReadTier;
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
 use stator_partition::{
-    Command, CommandId, PartitionState, Refusal, Reply, codec,
-    effects::EntryNumber,
+    PartitionState, codec,
     evaluate::{Attempt, Base, Call, EvalResult, Now, evaluate},
     overlay::Overlay,
     pack::Pack,
-    rows::ReadError,
 };
+use stator_rows::ReadError;
 use std::{collections::VecDeque, time::Duration};
 use tokio::sync::oneshot;
 
@@ -99,7 +99,7 @@ impl Evaluation {
         self.overlay.last_number()
     }
 
-    pub fn has_room(&self, settings: &Settings) -> bool {
+    pub fn has_capacity(&self, settings: &Settings) -> bool {
         self.in_flight.len() < settings.entries_in_flight_max && !self.overlay.is_full()
     }
 

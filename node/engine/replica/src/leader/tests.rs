@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{shared::AppliedNotice, state_machine::PartitionStateMachine, testing::*};
+use stator_commands::transactions::{Finish, Prepare, TransactionId};
 use stator_item::{NodeId, ReplicaId};
-use stator_partition::transactions::{Finish, Prepare, TransactionId};
 use tokio::sync::oneshot::{self, Receiver};
 
 fn queued(node: &Node, command: impl Into<Command>) -> (QueuedCommand, Receiver<Outcome>) {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::testing::*;
 use stator_catalog::{Billing, OnDemandThroughput};
-use stator_partition::items::GetReply;
+use stator_commands::items::GetReply;
 
 const INDEX: TableId = INDEXES[0];
 
@@ -30,10 +30,10 @@ fn half(meters: &Arc<Meters>, index: TableId, number: u64) -> Metering {
 fn reads(metering: &Metering, index: TableId, now: Duration) -> usize {
     let (request, table) = (Node::standalone(1).request(get("a")), limited(index));
     let read = |_: &usize| {
-        let got = Ok(Reply::Get(GetReply::default()));
+        let outcome = Ok(Reply::Get(GetReply::default()));
         metering
             .admit(&request, Some(&table), now)
-            .and_then(|()| metering.charge(&request, &got, Some(&table), now))
+            .and_then(|()| metering.charge(&request, &outcome, Some(&table), now))
             .is_ok()
     };
     (0..1_000).take_while(read).count()

@@ -9,7 +9,7 @@ mod writes;
 use super::*;
 use crate::{StoredState, stored_state, testing::*};
 use stator_catalog::TableDescription;
-use stator_partition::items::Count;
+use stator_commands::items::Count;
 
 /// Returns a state machine that shares the state of a running replica.
 fn machine(host: &Host) -> PartitionStateMachine {

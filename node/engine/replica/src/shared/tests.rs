@@ -3,14 +3,13 @@
 use super::*;
 use crate::{state_machine::PartitionStateMachine, testing::*};
 use stator_catalog::archive::ChainId;
-use stator_consensus::{Committed, StateMachine};
-use stator_partition::{
+use stator_commands::{
     Close, Command,
     archive::{ArchiveBarrier, KeepChains},
     global_indexes::{Backfill, MoveFeed},
-    parts::PartChange,
-    regions::RegionsChange,
 };
+use stator_consensus::{Committed, StateMachine};
+use stator_partition::{parts::PartChange, regions::RegionsChange};
 
 fn position(term: u64, index: u64) -> Option<LogPosition> {
     Some(LogPosition { term, index })

@@ -86,9 +86,9 @@ async fn snapshot_replaces_the_whole_partition_and_leaves_adjacent_ones_unchange
             fill(node, &third(0), prefix);
             fill(node, &third(2), prefix);
         }
-        let (neighbours, mut expected) = (from.disk.all_rows(), to.disk.all_rows());
+        let (other_rows, mut expected) = (from.disk.all_rows(), to.disk.all_rows());
         let sender = fill(&from, &third(1), "new");
-        expected.extend(from.disk.all_rows().into_iter().filter(|(key, _)| !neighbours.contains_key(key)));
+        expected.extend(from.disk.all_rows().into_iter().filter(|(key, _)| !other_rows.contains_key(key)));
         let owner = (Family::State, keys::owner_key(PARTITION).to_vec());
         expected.insert(owner, to.replica_id(PARTITION).0.to_be_bytes().to_vec());
         let (applied, feed_status) = (sender.applied().unwrap(), sender.shared.feed_status.borrow().clone());

@@ -3,8 +3,8 @@
 use super::{MS, Node, Outcome, SECOND, get, number_of, partition, sleep, table, timed};
 use crate::{Replica, Request, Settings};
 use stator_catalog::{PartitionDescription, TableDescription};
+use stator_commands::{Command, Reply};
 use stator_consensus::Activity;
-use stator_partition::{Command, Reply};
 use std::sync::Arc;
 
 /// The configuration of a test group. By default, groups do not quiesce.
@@ -101,7 +101,7 @@ impl Host {
     /// Returns the attribute `n` of an item, using a strong read.
     pub async fn number(&self, name: &str) -> Option<i64> {
         match self.send(get(name)).await {
-            Ok(Reply::Get(got)) => got.item.map(|item| number_of(&item)),
+            Ok(Reply::Get(reply)) => reply.item.map(|item| number_of(&item)),
             other => panic!("{other:?}"),
         }
     }

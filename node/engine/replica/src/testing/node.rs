@@ -1,86 +1,39 @@
-//! A test node that runs on Tokio's paused time, with a fake clock, disk and network.
+//! A test node that runs on Tokio's paused time, with a fake disk.
 
-use super::{MS, SECOND, Setup, sleep};
+use super::{MS, SECOND, Setup};
 use crate::{Consistency, Meters, Metrics, ReplicaDeps, Request, shared::Shared, state_machine::PartitionStateMachine};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::PartitionDescription;
+use stator_commands::{Command, CommandId};
 use stator_consensus::Groups;
 use stator_environment::{
-    BoxFuture, Clock, Direction, DiskError, Environment, Family, Handler, KeyRange, MaxReadTier, Network, NetworkError,
-    Random, Rows, RowsView, Service, Task, Tasks, WriteBatch,
+    Clock, Direction, DiskError, Environment, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId, Timestamp};
-use stator_partition::{Attempt, Command, CommandId};
+use stator_partition::Attempt;
 use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
+use stator_testkit::{SeededRandom, TestClock, TestNetwork, TestTasks};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     ops::ControlFlow,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
-use tokio::{
-    sync::{oneshot, watch},
-    time::Instant,
-};
+use tokio::sync::oneshot;
 
-/// A deterministic clock, random generator and task spawner on Tokio's paused time.
-pub(crate) struct TestRuntime {
-    started: Instant,
-    random: AtomicU64,
-    /// How far the wall clock has been set forward, in milliseconds.
-    pub ahead_ms: AtomicU64,
-}
-
-impl TestRuntime {
-    fn new(seed: u64) -> Arc<TestRuntime> {
-        Arc::new(TestRuntime { started: Instant::now(), random: seed.into(), ahead_ms: 0.into() })
-    }
-
-    fn environment(self: &Arc<Self>) -> Environment {
-        Environment { clock: self.clone(), random: self.clone(), tasks: self.clone() }
-    }
+/// Returns a deterministic environment in which blocking work takes 5 ms, and its clock.
+fn seeded_environment(seed: u64) -> (Environment, Arc<TestClock>) {
+    let clock = TestClock::starting_at(1_600_000_000_000, 1_000 * SECOND);
+    let (random, tasks) = (SeededRandom::new(seed), TestTasks::with_blocking_delay(5 * MS));
+    (Environment { clock: clock.clone(), random, tasks }, clock)
 }
 
 pub(crate) fn environment() -> Environment {
-    TestRuntime::new(1).environment()
-}
-
-impl Clock for TestRuntime {
-    fn wall_ms(&self) -> u64 {
-        1_600_000_000_000 + self.started.elapsed().as_millis() as u64 + self.ahead_ms.load(Ordering::Relaxed)
-    }
-
-    fn elapsed(&self) -> Duration {
-        1_000 * SECOND + self.started.elapsed()
-    }
-}
-
-impl Random for TestRuntime {
-    fn fill(&self, bytes: &mut [u8]) {
-        for byte in bytes {
-            let next = self.random.load(Ordering::Relaxed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            self.random.store(next, Ordering::Relaxed);
-            *byte = (next >> 56) as u8;
-        }
-    }
-}
-
-impl Tasks for TestRuntime {
-    fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> Task {
-        Task::new(tokio::spawn(future))
-    }
-
-    fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            sleep(5 * MS).await;
-            work();
-        })
-    }
+    seeded_environment(1).0
 }
 
 /// In-memory rows, with hooks that let a test simulate another thread or a fault.
@@ -168,54 +121,11 @@ impl Rows for Disk {
     }
 }
 
-/// A fake network with a latency of 2 ms each way. Messages to or from an isolated node wait until it reconnects, or
-/// until their deadline.
-#[derive(Default)]
-pub(super) struct TestNetwork {
-    handlers: Mutex<BTreeMap<(NodeId, Service), Arc<dyn Handler>>>,
-    isolated: watch::Sender<BTreeSet<NodeId>>,
-}
-
-impl TestNetwork {
-    async fn hop(&self, ends: [NodeId; 2]) {
-        sleep(2 * MS).await;
-        let _ = self.isolated.subscribe().wait_for(|isolated| !ends.iter().any(|end| isolated.contains(end))).await;
-    }
-}
-
-struct Port(NodeId, Arc<TestNetwork>);
-
-impl Network for Port {
-    fn call(
-        &self,
-        to: NodeId,
-        service: Service,
-        body: Bytes,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
-        let (from, network) = (self.0, self.1.clone());
-        let call = async move {
-            network.hop([from, to]).await;
-            let handler = network.handlers.lock()[&(to, service)].clone();
-            let answer = handler.handle(from, body).await;
-            network.hop([from, to]).await;
-            answer.map_err(|reason| NetworkError::Refused(to, reason))
-        };
-        Box::pin(async move { tokio::time::timeout(deadline, call).await.unwrap_or(Err(NetworkError::TimedOut(to))) })
-    }
-
-    fn serve(&self, service: Service, handler: Arc<dyn Handler>) {
-        self.1.handlers.lock().insert((self.0, service), handler);
-    }
-
-    fn register_peer(&self, _node: NodeId, _address: &str) {}
-}
-
 #[derive(Clone)]
 pub(crate) struct Node {
     pub id: NodeId,
     pub deps: ReplicaDeps,
-    pub clock: Arc<TestRuntime>,
+    pub clock: Arc<TestClock>,
     pub disk: Arc<Disk>,
     network: Arc<TestNetwork>,
 }
@@ -227,14 +137,14 @@ impl Node {
     }
 
     pub(super) fn new(number: u64, setup: &Setup, network: Arc<TestNetwork>) -> Node {
-        let (id, clock, disk) = (NodeId(number), TestRuntime::new(number), Arc::<Disk>::default());
-        let (port, log) = (Arc::new(Port(id, network.clone())), Arc::new(MemoryLog::new(SyncMode::Immediate)));
+        let (id, (environment, clock), disk) = (NodeId(number), seeded_environment(number), Arc::<Disk>::default());
+        let (port, log) = (network.connect(id, None), Arc::new(MemoryLog::new(SyncMode::Immediate)));
         let mut registry = Registry::default();
         let metrics = Arc::new(Metrics::new(&mut registry));
         let deps = ReplicaDeps {
-            groups: Groups::new(setup.groups.clone(), id, clock.environment(), port, log, &mut registry),
+            groups: Groups::new(setup.groups.clone(), id, environment.clone(), port, log, &mut registry),
             rows: disk.clone(),
-            environment: clock.environment(),
+            environment,
             settings: setup.replicas.clone(),
             meters: Meters::new(setup.replicas.throttling, metrics.clone()),
             metrics,
@@ -248,11 +158,11 @@ impl Node {
     }
 
     pub fn isolate(&self) {
-        self.network.isolated.send_replace([self.id].into());
+        self.network.set_isolated([self.id]);
     }
 
     pub fn heal(&self) {
-        self.network.isolated.send_replace([].into());
+        self.network.set_isolated([]);
     }
 
     pub fn must_stop(&self) -> bool {
@@ -276,7 +186,7 @@ impl Node {
     /// Builds the first attempt of a new command, with strong consistency and a five-second deadline.
     pub fn request(&self, command: impl Into<Command>) -> Request {
         Request {
-            id: CommandId(self.clock.next_u128()),
+            id: CommandId(self.deps.environment.random.next_u128()),
             start_ts: Timestamp { wall_ms: self.clock.wall_ms(), counter: 0, node: 0 },
             attempt: Attempt::First,
             epoch: 1,

@@ -7,14 +7,15 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_catalog::{IndexProjection, LocalIndex, PartitionDescription, TableDescription};
-use stator_consensus::{Committed, LogPosition, StateMachine};
-use stator_environment::MaxReadTier;
-use stator_item::{IndexNumber, Timestamp, key::row_key_token};
-use stator_partition::{
-    Attempt, Base, Call, Command, CommandId, Entry, Now, Overlay, Pack, Reply, codec, evaluate,
+use stator_commands::{
+    Command, CommandId, Reply,
     global_indexes::{Delivery, ReadFeed},
     items::Delete,
 };
+use stator_consensus::{Committed, LogPosition, StateMachine};
+use stator_environment::MaxReadTier;
+use stator_item::{IndexNumber, Timestamp, key::row_key_token};
+use stator_partition::{Attempt, Base, Call, Entry, Now, Overlay, Pack, codec, evaluate};
 
 pub(crate) const TERM: u64 = 4;
 
@@ -74,7 +75,7 @@ pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) 
 pub(crate) fn deliver(source: &PartitionStateMachine, receiver: &PartitionDescription) -> Delivery {
     let state = source.shared.state.read();
     let command = Command::from(ReadFeed { index: receiver.table, after: None, backfill: None, bytes_max: 1 << 30 });
-    let read = command.read(&state.for_strong_read(&command), &ViewedRows(source.shared.rows.view().unwrap()));
+    let read = state.for_strong_read(&command).read(&command, &ViewedRows(source.shared.rows.view().unwrap()));
     let Ok(Ok(Reply::Feed(mut feed))) = read else { panic!("{read:?}") };
     feed.changes.retain(|row| receiver.tokens.contains(row_key_token(&row.key).unwrap().1));
     let (index, source, page) = (receiver.table, state.tokens(), Vec::new());

@@ -2,7 +2,7 @@ use super::*;
 use crate::testing::{MS, environment, sleep, timed};
 use futures::FutureExt;
 use stator_item::{IndexNumber, Key, KeyPart, TableId, key};
-use stator_partition::RowWrite;
+use stator_rows::RowWrite;
 
 const PARTITION: PartitionId = PartitionId(4);
 const TERM: u64 = 7;

@@ -78,7 +78,10 @@ impl FileWorker {
 fn remove_in_order(directory: &Path, obsolete: &mut VecDeque<PathBuf>) {
     while let Some(path) = obsolete.front() {
         if let Err(error) = segment::remove(directory, path) {
-            tracing::warn!(%error, "failed to delete an old Raft log segment; retrying when the next segment is deleted");
+            tracing::warn!(
+                %error,
+                "failed to delete an old Raft log segment; retrying when the next segment is deleted"
+            );
             return;
         }
         obsolete.pop_front();

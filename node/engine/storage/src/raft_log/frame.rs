@@ -51,7 +51,8 @@ impl SegmentHeader {
         }
         if header[8] > FORMAT_VERSION {
             let reason = format!(
-                "log segment {file} has format {}, but this program only supports up to {FORMAT_VERSION}: start a newer stator",
+                "log segment {file} has format {}, but this program only supports up to {FORMAT_VERSION}: start a \
+                 newer stator",
                 header[8]
             );
             return Err(DiskError::Failed { action: "open the Raft log", reason });

@@ -9,6 +9,7 @@
 
 mod file_worker;
 mod frame;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod index;
 mod marker;

@@ -166,7 +166,8 @@ impl ReplicaIndex {
     pub fn runs_in(&self, segment: u32, bytes_max: usize) -> Vec<(u64, Vec<Location>)> {
         let mut runs: Vec<(u64, Vec<Location>)> = Vec::new();
         let mut bytes = 0;
-        for (index, location) in (self.first..).zip(&self.locations).filter(|(_, place)| place.segment == segment) {
+        for (index, location) in (self.first..).zip(&self.locations).filter(|(_, location)| location.segment == segment)
+        {
             if bytes >= bytes_max {
                 break;
             }

@@ -183,8 +183,8 @@ fn view_outlives_database_handle_and_sizes_and_metrics_are_reported() {
     assert_eq!(rows.size(Family::Items, &range(Some(Bytes::from_static(&[0])))), 0);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).expect("text");
-    let shown = text.lines().find_map(|line| line.strip_prefix("stator_storage_rows_table_bytes "));
-    assert!(shown.is_some_and(|bytes| bytes.parse::<u64>().is_ok_and(|bytes| bytes > 250_000)), "{text}");
+    let value = text.lines().find_map(|line| line.strip_prefix("stator_storage_rows_table_bytes "));
+    assert!(value.is_some_and(|bytes| bytes.parse::<u64>().is_ok_and(|bytes| bytes > 250_000)), "{text}");
 
     let view = rows.view().expect("create a view");
     let mut batch = WriteBatch::default();

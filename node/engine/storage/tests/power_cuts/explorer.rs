@@ -175,7 +175,7 @@ impl Explorer<'_> {
     /// thread scheduling makes a trace impossible to reproduce.
     fn check_folder<S: Store>(&mut self, folder: &Folder, allowed: &[S::State], history: &str) -> S::State {
         self.tally.cuts += 1;
-        let root = self.scratch.path().join("judged");
+        let root = self.scratch.path().join("checked");
         folder.write(&root);
         let write_seed = self.tally.cuts.is_multiple_of(CUTS_PER_WRITE).then_some(self.tally.cuts as u64);
         check::<S>(&root, allowed, write_seed).unwrap_or_else(|error| {
@@ -193,7 +193,11 @@ fn check<S: Store>(root: &Path, allowed: &[S::State], write_seed: Option<u64>) -
     let found = store.read()?;
     if !allowed.contains(&found) {
         let least = &allowed[0];
-        return Err(format!("the recovered state matches no allowed prefix of the calls: {found:#?}\nState after the shortest allowed prefix: {least:#?}").into());
+        return Err(format!(
+            "the recovered state matches no allowed prefix of the calls: {found:#?}\nState after the \
+            shortest allowed prefix: {least:#?}"
+        )
+        .into());
     }
     if let Some(seed) = write_seed {
         let Script { calls, states } = Script::<S>::new(found.clone(), seed, CALLS_AFTER_CRASH);

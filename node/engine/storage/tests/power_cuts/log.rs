@@ -55,7 +55,11 @@ impl<const STRICT: bool> Store for Log<STRICT> {
             let first = state.purged.as_ref().map_or(1, |(index, _)| index + 1);
             let entries = BTreeMap::from_iter(self.log.read(replica, first, u64::MAX, usize::MAX)?);
             if entries.keys().last() != state.last.as_ref() {
-                return Err(format!("the entries of replica {replica}, read from index {first}, do not end at the last index in {state:?}").into());
+                return Err(format!(
+                    "the entries of replica {replica}, read from index {first}, do not end at the last \
+                    index in {state:?}"
+                )
+                .into());
             }
             replicas.insert(replica, Replica { vote: state.vote, purged: state.purged, entries });
         }

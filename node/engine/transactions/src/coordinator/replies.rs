@@ -2,11 +2,11 @@
 
 use super::{AllPrepared, Stop, Transaction};
 use crate::parts::{Part, in_order};
-use stator_item::Timestamp;
-use stator_partition::{
+use stator_commands::{
     Refusal, Reply,
     transactions::{CancellationReason, PrepareResult, TransactionWrite},
 };
+use stator_item::Timestamp;
 
 /// Checks that all participants have prepared. If not, returns why the undecided transaction must stop.
 pub(super) fn check_prepared(

@@ -4,13 +4,9 @@
 use super::without_message;
 use crate::{Coordinator, WriteOutcome};
 use parking_lot::Mutex;
-use stator_catalog::{
-    Catalog, Change, ClusterIdentity, NodeInfo, Outcome, Secret, Stamp, SystemTable, TableDescription, TokenRange,
-};
-use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, Tables};
-use stator_environment::{BoxFuture, Clock, Environment};
-use stator_item::{Key, KeyPart, TableId, Timestamp, Token};
-use stator_partition::{
+use stator_catalog::{Catalog, TokenRange};
+use stator_cluster::{ChangeError, Consistency, Deadline};
+use stator_commands::{
     Command, Refusal, Reply,
     items::{GetReply, WriteReply},
     transactions::{
@@ -18,8 +14,15 @@ use stator_partition::{
         TransactGetResult, TransactOneResult, TransactionWrite,
     },
 };
-use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use stator_environment::Clock;
+use stator_item::{Key, KeyPart, TableId, Timestamp, Token};
+use stator_testkit::{TestClock, environment};
+use stator_testkit_cluster::{FakeCluster, PartitionRequest, Partitions};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::time::sleep;
 
 pub const NOW_MS: u64 = 1_000_000;
 /// The timestamp of every commit.
@@ -71,7 +74,7 @@ pub fn written(write: &TransactionWrite) -> WriteReply {
 }
 
 /// Returns a fake read result that identifies the item.
-pub fn got(key: &Key) -> GetReply {
+pub fn get_reply(key: &Key) -> GetReply {
     GetReply { item: Some(key.token().0.to_string().into()), read_bytes: 1 }
 }
 
@@ -99,8 +102,6 @@ pub enum Behavior {
 
 #[derive(Default)]
 struct State {
-    catalog: Catalog,
-    catalog_failure: Option<ChangeError>,
     script: Vec<(&'static str, Behavior)>,
     /// Routing information becomes unavailable at the first command with this name.
     unrouted_from: Option<&'static str>,
@@ -111,21 +112,18 @@ struct State {
 }
 
 pub struct FakePartitions {
-    started: Instant,
+    clock: Arc<TestClock>,
+    cluster: OnceLock<Arc<FakeCluster<FakePartitions>>>,
     state: Mutex<State>,
 }
 
 impl FakePartitions {
     pub fn new() -> Arc<FakePartitions> {
-        let mut state = State::default();
-        let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
-        let (region, account_id) = Default::default();
-        let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority: Secret::default() };
-        state
-            .catalog
-            .step(Change::InitCluster { identity, node }, &Stamp { now_ms: NOW_MS })
-            .expect("the cluster should initialize");
-        Arc::new(FakePartitions { started: Instant::now(), state: Mutex::new(state) })
+        Arc::new(FakePartitions {
+            clock: TestClock::stopped_at(NOW_MS),
+            cluster: OnceLock::new(),
+            state: Mutex::default(),
+        })
     }
 
     /// Scripts the behaviour for one command with this name. Behaviours for the same name are used in order.
@@ -151,16 +149,21 @@ impl FakePartitions {
     }
 
     pub fn without_catalog(self: Arc<Self>, failure: ChangeError) -> Arc<Self> {
-        self.state.lock().catalog_failure = Some(failure);
+        *self.cluster().change_failure.lock() = Some(failure);
         self
     }
 
+    /// Returns the cluster in front of these partitions. The two refer to each other, so they are never freed.
+    pub fn cluster(self: &Arc<Self>) -> Arc<FakeCluster<FakePartitions>> {
+        self.cluster.get_or_init(|| FakeCluster::with_partitions(self.clone(), 1)).clone()
+    }
+
     pub fn coordinator(self: &Arc<Self>) -> Coordinator {
-        Coordinator::new(self.clone(), self.clone(), Environment { clock: self.clone(), ..Environment::system() })
+        Coordinator::new(self.cluster(), self.cluster(), environment(self.clock.clone()))
     }
 
     pub fn deadline(&self) -> Deadline {
-        Deadline(self.elapsed() + CLIENT_TIMEOUT)
+        Deadline(self.clock.elapsed() + CLIENT_TIMEOUT)
     }
 
     /// Runs a write transaction, and returns the client's outcome and the complete trace of commands.
@@ -174,7 +177,7 @@ impl FakePartitions {
         let outcome = tokio::time::timeout(CLIENT_TIMEOUT + COMMAND_LATENCY, writing)
             .await
             .expect("the coordinator should reply by the deadline");
-        self.state.lock().trace.push((self.elapsed(), "reply".to_owned()));
+        self.state.lock().trace.push((self.clock.elapsed(), "reply".to_owned()));
         (without_message(outcome), self.take_trace().await)
     }
 
@@ -192,34 +195,41 @@ impl FakePartitions {
     pub fn sent(&self, name: &str) -> Vec<SentCommand> {
         self.state.lock().sent.iter().filter(|sent| sent.name.starts_with(name)).cloned().collect()
     }
+}
 
-    fn send(
-        &self,
-        location: ItemLocation,
-        command: Command,
-        start_ts: Option<Timestamp>,
-        deadline: Deadline,
-    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        Box::pin(async move {
-            let (name, default_reply) = default_reply(partition_of(location), &command);
-            let behavior = {
-                let mut state = self.state.lock();
-                assert!(state.sent.len() < 10_000, "the coordinator sent 10,000 commands and seems to be looping");
-                state.is_unrouted |= state.unrouted_from == Some(&name);
-                state.trace.push((self.elapsed(), name.clone()));
-                let scripted = state.script.iter().position(|(of, _)| *of == name);
-                state.sent.push(SentCommand { name, location, command, start_ts });
-                scripted.map_or(Behavior::Delay(COMMAND_LATENCY), |at| state.script.remove(at).1)
-            };
-            let (time, outcome) = match behavior {
-                Behavior::Answer(outcome) => (COMMAND_LATENCY, outcome),
-                Behavior::Delay(time) => (time, Ok(default_reply)),
-                Behavior::Hang => std::future::pending().await,
-            };
-            let left = deadline.0.saturating_sub(self.elapsed());
-            sleep(time.min(left)).await;
-            if time <= left { outcome } else { Err(Refusal::DeadlinePassed) }
-        })
+impl Partitions for FakePartitions {
+    async fn answer(&self, request: PartitionRequest) -> Result<Reply, Refusal> {
+        let PartitionRequest { table, token, command, consistency, start_ts, deadline, .. } = request;
+        assert_eq!(consistency, Consistency::Strong);
+        let location = ItemLocation { table, token };
+        let (name, default_reply) = default_reply(partition_of(location), &command);
+        let behavior = {
+            let mut state = self.state.lock();
+            assert!(state.sent.len() < 10_000, "the coordinator sent 10,000 commands and seems to be looping");
+            state.is_unrouted |= state.unrouted_from == Some(&name);
+            state.trace.push((self.clock.elapsed(), name.clone()));
+            let scripted = state.script.iter().position(|(of, _)| *of == name);
+            state.sent.push(SentCommand { name, location, command, start_ts });
+            scripted.map_or(Behavior::Delay(COMMAND_LATENCY), |at| state.script.remove(at).1)
+        };
+        let (time, outcome) = match behavior {
+            Behavior::Answer(outcome) => (COMMAND_LATENCY, outcome),
+            Behavior::Delay(time) => (time, Ok(default_reply)),
+            Behavior::Hang => std::future::pending().await,
+        };
+        let left = deadline.0.saturating_sub(self.clock.elapsed());
+        sleep(time.min(left)).await;
+        if time <= left { outcome } else { Err(Refusal::DeadlinePassed) }
+    }
+
+    fn new_start_ts(&self) -> Timestamp {
+        let mut state = self.state.lock();
+        state.start_ts_count += 1;
+        at(NOW_MS + state.start_ts_count)
+    }
+
+    fn tokens(&self, _catalog: &Catalog, _table: TableId, token: Token) -> Option<TokenRange> {
+        [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)
     }
 }
 
@@ -246,100 +256,14 @@ fn default_reply(partition: char, command: &Command) -> (String, Reply) {
         }
         Command::Forget(_) => ("forget", Reply::Done),
         Command::TransactGet(read) => {
-            let result = |key| if read.versions_only { GetReply::default() } else { got(key) };
+            let result = |key| if read.versions_only { GetReply::default() } else { get_reply(key) };
             let each = read
                 .gets
                 .iter()
-                .map(|get| Some(TransactGetResult { version: ItemVersion::Item(at(1)), got: result(&get.key) }));
-            (if read.versions_only { "compare" } else { "read" }, Reply::TransactGot(each.collect()))
+                .map(|get| Some(TransactGetResult { version: ItemVersion::Item(at(1)), reply: result(&get.key) }));
+            (if read.versions_only { "compare" } else { "read" }, Reply::TransactGet(each.collect()))
         }
         other => panic!("{other:?}"),
     };
     (format!("{step} {partition}"), reply)
-}
-
-impl Clock for FakePartitions {
-    fn wall_ms(&self) -> u64 {
-        NOW_MS
-    }
-
-    fn elapsed(&self) -> Duration {
-        Duration::from_secs(3_600) + self.started.elapsed()
-    }
-}
-
-impl PartitionClient for FakePartitions {
-    fn table<'a>(&'a self, _: &'a str, _: Deadline) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
-        panic!("the coordinator must not look up tables by name")
-    }
-
-    fn submit(
-        &self,
-        table: TableId,
-        token: Token,
-        command: Command,
-        consistency: Consistency,
-        deadline: Deadline,
-    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        assert_eq!(consistency, Consistency::Strong);
-        self.send(ItemLocation { table, token }, command, None, deadline)
-    }
-
-    fn new_start_ts(&self) -> Timestamp {
-        let mut state = self.state.lock();
-        state.start_ts_count += 1;
-        at(NOW_MS + state.start_ts_count)
-    }
-
-    fn submit_with_start_ts(
-        &self,
-        table: TableId,
-        token: Token,
-        command: Command,
-        start_ts: Timestamp,
-        deadline: Deadline,
-    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        self.send(ItemLocation { table, token }, command, Some(start_ts), deadline)
-    }
-
-    fn partition_tokens(&self, _table: TableId, token: Token) -> Option<TokenRange> {
-        [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)
-    }
-}
-
-impl Tables for FakePartitions {
-    fn catalog(&self) -> Arc<Catalog> {
-        Arc::new(self.state.lock().catalog.clone())
-    }
-
-    fn newest(&self, _deadline: Deadline) -> BoxFuture<'_, Arc<Catalog>> {
-        Box::pin(async { self.catalog() })
-    }
-
-    /// Applies the change that creates the request token table, and marks the table as ready immediately.
-    fn change(&self, change: Change, _deadline: Deadline) -> BoxFuture<'_, Result<Outcome, ChangeError>> {
-        Box::pin(async move {
-            let (mut state, now) = (self.state.lock(), Stamp { now_ms: NOW_MS });
-            state.catalog_failure.take().map_or(Ok(()), Err)?;
-            state.catalog.step(change, &now)?;
-            let table = state
-                .catalog
-                .system_table(SystemTable::RequestTokens)
-                .expect("the request token table was just created");
-            let ready = Change::TableReady { id: table.id, version: table.version };
-            Ok(state.catalog.step(ready, &now)?)
-        })
-    }
-
-    fn wait_until_catalog<'a>(&'a self, condition: CatalogPredicate<'a>, _deadline: Deadline) -> BoxFuture<'a, bool> {
-        Box::pin(async move { condition(&self.catalog()) })
-    }
-
-    fn fresh(&self, _deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>> {
-        Box::pin(async { Some(self.catalog()) })
-    }
-
-    fn leads(&self, _table: TableId, _token: Token) -> bool {
-        false
-    }
 }

@@ -2,10 +2,10 @@
 
 use super::{
     FakePartitions, cancelled, deletes,
-    partitions::{at, got},
+    partitions::{at, get_reply},
     throttled, unavailable, without_message,
 };
-use stator_partition::{
+use stator_commands::{
     Refusal, Reply,
     items::GetReply,
     transactions::{
@@ -25,12 +25,12 @@ async fn read(partitions: Arc<FakePartitions>, layout: &str) -> (Result<Vec<GetR
 }
 
 fn all(layout: &str) -> Result<Vec<GetReply>, Refusal> {
-    Ok(deletes(layout).iter().map(|placed| got(placed.write.key())).collect())
+    Ok(deletes(layout).iter().map(|placed| get_reply(placed.write.key())).collect())
 }
 
 /// Returns a read result with the given version and size. Unscripted replies have version 1.
 fn item(version_ms: u64, read_bytes: u64) -> Option<TransactGetResult> {
-    Some(TransactGetResult { version: ItemVersion::Item(at(version_ms)), got: GetReply { item: None, read_bytes } })
+    Some(TransactGetResult { version: ItemVersion::Item(at(version_ms)), reply: GetReply { item: None, read_bytes } })
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,7 +44,7 @@ async fn read_transaction_reads_a_single_partition_once_and_multiple_partitions_
 async fn read_transaction_makes_up_to_four_attempts_if_items_change_between_its_two_reads() {
     for changes in 1..=4 {
         let change = |partitions: Arc<FakePartitions>, _| {
-            partitions.answers("compare b", Reply::TransactGot(vec![item(1, 0), item(2, 0)]))
+            partitions.answers("compare b", Reply::TransactGet(vec![item(1, 0), item(2, 0)]))
         };
         let outcome = if changes < 4 { all(LAYOUT) } else { Err(cancelled("...x", Conflict)) };
         let trace = vec![ROUND; (changes + 1).min(4)].join(" > ");
@@ -55,7 +55,7 @@ async fn read_transaction_makes_up_to_four_attempts_if_items_change_between_its_
 #[tokio::test(start_paused = true)]
 async fn read_transaction_fails_if_its_first_or_second_read_meets_an_intent_or_is_refused() {
     for (of_a, of_b) in [("read a", "read b"), ("compare a", "compare b")] {
-        let intent = || Reply::TransactGot(vec![None, item(1, 0)]);
+        let intent = || Reply::TransactGet(vec![None, item(1, 0)]);
         for (partitions, expected) in [
             (FakePartitions::new().answers(of_b, intent()), cancelled(".x..", Conflict)),
             (FakePartitions::new().answers(of_a, intent()).answers(of_b, intent()), cancelled("xx..", Conflict)),
@@ -78,7 +78,7 @@ async fn read_transaction_is_limited_to_four_megabytes_across_partitions() {
     for (bytes, expected) in
         [(TRANSACTION_BYTES_MAX - 1, None), (TRANSACTION_BYTES_MAX, Some(Refusal::TransactionTooLarge))]
     {
-        let partitions = FakePartitions::new().answers("read b", Reply::TransactGot(vec![item(1, bytes)]));
+        let partitions = FakePartitions::new().answers("read b", Reply::TransactGet(vec![item(1, bytes)]));
         assert_eq!(read(partitions, "ab").await.0.err(), expected);
     }
 }

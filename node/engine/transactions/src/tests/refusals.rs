@@ -9,8 +9,7 @@ use super::{
 use crate::WriteOutcome;
 use stator_catalog::CatalogRefusal;
 use stator_cluster::ChangeError;
-use stator_item::NodeId;
-use stator_partition::{
+use stator_commands::{
     Command, Refusal, Reply,
     items::WriteReply,
     transactions::{
@@ -18,6 +17,7 @@ use stator_partition::{
         CommitRecord, Decision, DuplicateRequest, Finish, Forget, TransactionId,
     },
 };
+use stator_item::NodeId;
 
 /// Two items in partition `a`, which decides the transaction, two in `b` and one in `c`.
 const LAYOUT: &str = "abcab";

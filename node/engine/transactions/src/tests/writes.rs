@@ -8,15 +8,15 @@ use super::{
 };
 use stator_catalog::SystemTable;
 use stator_cluster::known_system_table;
-use stator_expression::{Condition, Kind, Placeholders};
-use stator_item::{Item, Key, KeyPart, Value};
-use stator_partition::{
+use stator_commands::{
     Command, Refusal, Reply,
     transactions::{
-        Decide, FORGET_AT_ONCE_MAX, Finish, FinishResult, Forget, ItemLocation, LocatedWrite, Prepare,
-        PreparedParticipants, TransactOne, TransactionId, TransactionWrite, Verdict,
+        Decide, FORGET_AT_ONCE_MAX, FinishResult, Forget, ItemLocation, LocatedWrite, Prepare, PreparedParticipants,
+        TransactOne, TransactionId, TransactionWrite, Verdict,
     },
 };
+use stator_expression::{Condition, Kind, Placeholders};
+use stator_item::{Item, Key, KeyPart, Value};
 use std::collections::BTreeSet;
 
 fn of(writes: &[LocatedWrite], positions: &[usize]) -> Vec<TransactionWrite> {
@@ -51,7 +51,7 @@ async fn single_partition_transaction_records_its_request_token_before_writing()
         let one = TransactOne { writes: of(&writes, &[0, 1, 2]), request: request.clone(), others: None };
         assert_eq!(commands(&partitions, "write"), [one.into()]);
         let Some(put) = request.map(|request| request.claim(None, NOW_MS)) else { continue };
-        let table = known_system_table(&*partitions, SystemTable::RequestTokens)
+        let table = known_system_table(&*partitions.cluster(), SystemTable::RequestTokens)
             .expect("the claim should have created the request token table");
         let claim = partitions.sent("claim").remove(0);
         assert_eq!((claim.location, claim.command), (ItemLocation { table, token: put.key.token() }, put.into()));
@@ -77,7 +77,8 @@ async fn deciding_partition_writes_and_commits_in_one_command_after_all_others_p
         };
         let decide = TransactOne { writes: of(&writes, &[0, 3]), request: request(), others: Some(elsewhere) };
         assert_eq!(commands(&partitions, "decide"), [decide.into()]);
-        let is_same_transaction = |command: &Command| matches!(command, Command::Finish(Finish { transaction: id, .. }) if *id == transaction);
+        let is_same_transaction =
+            |command: &Command| matches!(command, Command::Finish(finish) if finish.transaction == transaction);
         assert!(commands(&partitions, "finish").iter().all(is_same_transaction));
         assert_eq!(commands(&partitions, "forget"), [Forget { transactions: vec![transaction] }.into()]);
     }
@@ -93,7 +94,8 @@ async fn deciding_partition_is_prepared_too_if_its_writes_do_not_fit_one_log_ent
         delete.key = Key { range: Some(KeyPart::String("more".to_owned())), ..delete.key.clone() };
     }
     writes.push(sibling);
-    let trace = "claim, prepare b, prepare c > decide a > prepare a > commit a > finish a, finish b, finish c > reply > forget a";
+    let trace = "claim, prepare b, prepare c > decide a > prepare a > commit a > finish a, finish b, finish c > reply \
+        > forget a";
     assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
     let participants = locations(&writes, &[0, 1, 2, 3, 4]);
     let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request() };

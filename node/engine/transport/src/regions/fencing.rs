@@ -21,7 +21,8 @@ const PROCESSES_MAX: usize = 1_024;
 const RECHECK_DELAY: Duration = Duration::from_secs(2);
 /// A process that has called within this time counts as running. Every node calls every region every five seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-const ADVICE: &str = "If this cluster is a copy, stop it and use `stator clone` instead. If it should replace the other cluster, stop the other cluster and restart this one";
+const ADVICE: &str = "If this cluster is a copy, stop it and use `stator clone` instead. If it should replace the \
+    other cluster, stop the other cluster and restart this one";
 const TEMPORARY: &str = "After a restart or move, this error clears within about 20 seconds";
 
 /// The reason why a call from another region is refused. The messages appear in the caller's log and status, after the
@@ -187,7 +188,12 @@ async fn check(region: Arc<Region>, local: Arc<LocalNode>, caller: ProcessKey, d
     let (verdict, has_changed) = region.fence.0.lock().decide(caller, probes, local.environment.clock.elapsed());
     if has_changed && let Err(rejection) = &verdict {
         let (id, node) = (region.id, caller.0);
-        tracing::warn!(region = %id, node, told = %rejection, "refused a node that may be a copy of a linked region");
+        tracing::warn!(
+            region = %id,
+            node,
+            response = %rejection,
+            "refused a node that may be a copy of a linked region"
+        );
     }
     drop(done.send(verdict));
 }

@@ -23,7 +23,7 @@ pub async fn link_region(
     deadline: Duration,
 ) -> Result<LinkRegionReply, TransportError> {
     request.token = secret.token.clone();
-    let rpc = |channel| async { RegionClient::new(channel).meet(request).await };
+    let rpc = |channel| async { RegionClient::new(channel).link_region(request).await };
     let reply = call_unauthenticated(environment, (address, secret), deadline, rpc).await.map_err(into_link_error)?;
     let ca_pem = reply.clusters.first().map_or("", |cluster| cluster.ca_pem.as_str());
     check_ca(ca_pem, address, secret).map_err(into_link_error)?;

@@ -37,7 +37,7 @@ pub(crate) fn services(
 
 #[tonic::async_trait]
 impl region_server::Region for RegionRpcService {
-    async fn meet(&self, request: Request<LinkRegionRequest>) -> Result<Response<LinkRegionReply>, Status> {
+    async fn link_region(&self, request: Request<LinkRegionRequest>) -> Result<Response<LinkRegionReply>, Status> {
         let from = unauthenticated_address(&request);
         let result = self.admission.admit_region(request.into_inner(), from).await;
         result.map(Response::new).map_err(|refusal| refusal.status("region"))

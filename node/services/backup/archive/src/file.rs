@@ -8,7 +8,7 @@ use crate::{DataKey, FileError, NONCE_BYTES, damaged};
 use bytes::Bytes;
 use ring::digest;
 use serde::{Deserialize, Serialize};
-use stator_partition::archive::BaseSnapshotFile;
+use stator_commands::archive::BaseSnapshotFile;
 
 const MAGIC: &[u8; 4] = b"STAR";
 /// The file format version. It also covers the encoding of keys and items, which is that of `stator_item` with

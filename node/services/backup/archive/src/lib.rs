@@ -11,6 +11,7 @@
 //! written.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 mod file;
 mod fold;
@@ -29,7 +30,7 @@ pub use layout::{Folder, Segment};
 pub use manifest::{BackupLabel, Manifest, PartitionFiles};
 pub use merge::{Merge, MergeStep};
 pub use records::{decode_changes, decode_rows, encode_changes, encode_rows};
-pub use stator_partition::archive::{ItemChange, Row};
+pub use stator_commands::archive::{ItemChange, Row};
 
 /// An error in reading the archive's files. It is permanent, so a retry will not help.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -42,12 +43,16 @@ pub enum FileError {
     UnknownVersion(u64),
     /// The file is encrypted, and the keyring lacks the key with this fingerprint.
     #[error(
-        "the file is encrypted with the key {0}, which was not given: pass that key in --archive-key-file to the nodes or to `stator archive verify`"
+        "the file is encrypted with the key {0}, which was not given: pass that key in --archive-key-file to the nodes \
+         or to `stator archive verify`"
     )]
     NoKey(String),
     /// A partition's log segments do not reach the requested point in time.
     #[error("some changes of partition {partition} up to the requested time are missing")]
-    Incomplete { partition: u64 },
+    Incomplete {
+        /// The id of the partition.
+        partition: u64,
+    },
 }
 
 fn damaged<T>(reason: impl ToString) -> Result<T, FileError> {

@@ -81,7 +81,11 @@ proptest! {
     }
 
     #[test]
-    fn applying_net_changes_between_two_times_to_the_earlier_table_gives_the_later_table(writes in writes(), from_ms in 0..50u64, length_ms in 0..30u64) {
+    fn applying_net_changes_between_two_times_to_the_earlier_table_gives_the_later_table(
+        writes in writes(),
+        from_ms in 0..50u64,
+        length_ms in 0..30u64,
+    ) {
         let (log, tables) = history(&writes);
         let mut table = table_at(&tables[0], &log, from_ms);
         let mut fold = folded(&log, Bytes::new(), usize::MAX, FoldMode::Between(from_ms, from_ms + length_ms));
@@ -93,11 +97,16 @@ proptest! {
     }
 
     #[test]
-    fn file_round_trips_and_any_corruption_is_detected(writes in writes(), is_encrypted: bool, changed: prop::sample::Index) {
+    fn file_round_trips_and_any_corruption_is_detected(
+        writes in writes(),
+        is_encrypted: bool,
+        changed: prop::sample::Index,
+    ) {
         let (log, _) = history(&writes);
         let keyring = Keyring::new(&[Zeroizing::new([7; 32])]);
         let key = keyring.data_key(keyring.new_key(|bytes| bytes.fill(3)).as_ref()).unwrap().filter(|_| is_encrypted);
-        let sealed = SealedFile::new(|out| encode_changes(&log, out), "label", key.as_ref().map(|key| (key, [1; NONCE_BYTES])));
+        let sealed =
+            SealedFile::new(|out| encode_changes(&log, out), "label", key.as_ref().map(|key| (key, [1; NONCE_BYTES])));
         let file = File::from(&sealed.file);
         prop_assert_eq!(file.open(&sealed.bytes, "label", key.as_ref()).and_then(decode_changes), Ok(log));
         prop_assert_eq!(file.open(&sealed.bytes, "another", key.as_ref()).is_err(), is_encrypted);

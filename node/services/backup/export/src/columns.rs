@@ -187,7 +187,8 @@ mod tests {
     fn inferred_column_type_fits_all_values_of_its_attribute() {
         let found = columns(&[
             json!({"far": {"N": "1e30"}, "mixed": {"S": "a"}, "price": {"N": "-1200"}, "Size": {"BOOL": true}}),
-            json!({"far": {"N": "1e-9"}, "mixed": {"N": "1"}, "price": {"N": "0.005"}, "Size": {"NULL": true}, "size": {"B": ""}}),
+            json!({"far": {"N": "1e-9"}, "mixed": {"N": "1"}, "price": {"N": "0.005"}, "Size": {"NULL": true},
+                "size": {"B": ""}}),
         ]);
         let expected = [
             ("pk", ColumnType::String),

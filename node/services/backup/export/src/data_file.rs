@@ -3,7 +3,7 @@
 use crate::{FileError, ItemChange};
 use bytes::Bytes;
 use md5::{Digest, Md5};
-use stator_catalog::export::{DataFile, ExportFormat};
+use stator_backup_state::export::{DataFile, ExportFormat};
 use stator_item::size::item_size_encoded;
 
 /// Encodes exported items, or item changes in an incremental export, in the format of a data file.

@@ -1,7 +1,7 @@
 //! Applies an export's `FilterSpecification` to items.
 
 use crate::FileError;
-use stator_catalog::export::ExportFilter;
+use stator_backup_state::export::ExportFilter;
 use stator_expression::{Condition, Kind, Placeholders, Projection};
 use stator_item::row::{decode_item, item_encoding};
 use std::borrow::Cow;

@@ -6,6 +6,7 @@
 //! This crate does not access the backup archive, a bucket or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 pub mod columns;
 mod data_file;
@@ -22,7 +23,7 @@ pub use data_file::{EncodedFile, Encoder, FileWriter, has_same_items, md5};
 pub use lines::LinesEncoder;
 /// An *entry* of an export. In an incremental export, it is the net change of an item during the export period. In a
 /// full export, only `new` is set, and holds the item.
-pub use stator_partition::archive::ItemChange;
+pub use stator_commands::archive::ItemChange;
 
 use stator_expression::ExpressionError;
 use stator_item::RowError;

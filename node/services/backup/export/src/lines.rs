@@ -2,7 +2,7 @@
 
 use crate::{Encoder, FileError, ItemChange, filter::Filter, ion};
 use flate2::{Compression, write::GzEncoder};
-use stator_catalog::export::{Export, ExportFormat, ExportView};
+use stator_backup_state::export::{Export, ExportFormat, ExportView};
 use stator_item::{
     Item,
     json::write_row_item_json,

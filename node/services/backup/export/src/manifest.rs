@@ -5,8 +5,9 @@
 use crate::md5;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::Serialize;
-use stator_catalog::export::{DataFile, Export, ExportFormat};
-use stator_dynamodb_api::{arn::Owner, date_time, operation::exports::export_arn};
+use stator_aws::{arn::Owner, date_time};
+use stator_backup_api::exports::export_arn;
+use stator_backup_state::export::{DataFile, Export, ExportFormat};
 
 const FILES: &str = "manifest-files.json";
 

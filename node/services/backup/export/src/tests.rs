@@ -1,8 +1,9 @@
 use crate::*;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
-use stator_catalog::{JobId, KeyAttribute, KeySchema, export::*};
-use stator_dynamodb_api::arn::Owner;
+use stator_aws::arn::Owner;
+use stator_backup_state::export::*;
+use stator_catalog::{JobId, KeyAttribute, KeySchema};
 use stator_item::{Item, KeyType, Number, TableId, Value, json as dynamodb_json, row::item_encoding};
 use std::io::Read;
 
@@ -84,7 +85,8 @@ fn incremental_export_writes_only_the_item_images_selected_by_its_view_type() {
         let image = |(name, v): &(&str, u8)| format!(r#","{name}Image":{{"pk":{{"S":"a"}},"v":{{"N":"{v}"}}}}"#);
         let images: String = images.iter().map(image).collect();
         format!(
-            r#"{{"Metadata":{{"WriteTimestampMicros":{{"N":"1792884188164000"}}}},"Keys":{{"pk":{{"S":"a"}}}}{images}}}"#
+            "{{\"Metadata\":{{\"WriteTimestampMicros\":{{\"N\":\"1792884188164000\"}}}},\
+             \"Keys\":{{\"pk\":{{\"S\":\"a\"}}}}{images}}}"
         )
     };
     assert_eq!(
@@ -172,9 +174,11 @@ fn manifests_contain_prefixed_object_keys_millisecond_times_and_all_fields() {
     let table = "arn:aws:dynamodb:us-east-1:000000000000:table/music";
     let expected = json!({
         "version": "2020-06-30", "exportArn": format!("{table}/export/01792884000001-0000000a"),
-        "startTime": "2026-10-24T23:20:00.001Z", "endTime": "2026-10-24T23:20:01.000Z", "exportTime": "2026-10-24T23:20:00.000Z",
+        "startTime": "2026-10-24T23:20:00.001Z", "endTime": "2026-10-24T23:20:01.000Z",
+        "exportTime": "2026-10-24T23:20:00.000Z",
         "tableArn": table, "tableId": owner.table_uuid("music", TableId(7), 1), "s3Bucket": "lake", "s3Prefix": "pre/",
-        "s3SseAlgorithm": "AES256", "s3SseKmsKeyId": null, "manifestFilesS3Key": files.0, "billedSizeBytes": 99, "itemCount": 8,
+        "s3SseAlgorithm": "AES256", "s3SseKmsKeyId": null, "manifestFilesS3Key": files.0, "billedSizeBytes": 99,
+        "itemCount": 8,
         "outputFormat": "DYNAMODB_JSON", "exportType": "FULL_EXPORT",
     });
     assert_eq!(serde_json::from_slice::<Json>(&summary.1).unwrap(), expected);
@@ -220,7 +224,11 @@ proptest! {
     }
 
     #[test]
-    fn data_file_content_is_independent_of_batch_size(items in prop::collection::vec(any_item(), 0..8), batch in 1..4_usize, bytes in 0..400_usize) {
+    fn data_file_content_is_independent_of_batch_size(
+        items in prop::collection::vec(any_item(), 0..8),
+        batch in 1..4_usize,
+        bytes in 0..400_usize,
+    ) {
         let entries: Vec<ItemChange> = items.iter().map(|item| entry(None, Some(item))).collect();
         let [one, other] = [batch, 8].map(|batch| {
             let mut writer = writer(ExportRequest::default(), bytes);

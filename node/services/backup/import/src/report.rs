@@ -3,7 +3,8 @@
 
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use stator_catalog::{JobId, import::Progress};
+use stator_backup_state::import::Progress;
+use stator_catalog::JobId;
 use stator_item::json::write_row_item_json;
 use std::io::Write;
 

@@ -50,8 +50,9 @@ fn outline((entries, end): (Vec<Entry>, ReadStep)) -> String {
     marks.chain((end != ReadStep::Ended).then_some('!')).collect()
 }
 
-const ALL_TYPES: &str = r#"{"pk":{"S":"a}\"\u2028😀"},"n":{"N":"1"},"h":{"N":"-100"},"b":{"B":"//8="},"t":{"BOOL":true},
-    "null":{"NULL":true},"a.b":{"L":[{"M":{"é":{"S":""}}}]},"ss":{"SS":["x","y"]},"ns":{"NS":["1","2.5"]},"bs":{"BS":["AP4="]}}"#;
+const ALL_TYPES: &str = r#"{"pk":{"S":"a}\"\u2028😀"},"n":{"N":"1"},"h":{"N":"-100"},"b":{"B":"//8="},
+    "t":{"BOOL":true},"null":{"NULL":true},"a.b":{"L":[{"M":{"é":{"S":""}}}]},"ss":{"SS":["x","y"]},
+    "ns":{"NS":["1","2.5"]},"bs":{"BS":["AP4="]}}"#;
 
 #[test]
 fn all_attribute_types_are_read_from_dynamodb_json_and_ion() {
@@ -119,7 +120,10 @@ fn invalid_value_skips_one_record_but_syntax_error_aborts_the_file() {
 fn record_with_a_condition_expression_is_accepted_in_bulk_puts_but_not_in_imports() {
     let json = r##"{"Item":{},"ConditionExpression":"#v < :n","ExpressionAttributeNames":{"#v":"ver"},
         "ExpressionAttributeValues":{":n":{"N":"6"}}}"##;
-    let ion = r##"{Item:{},ConditionExpression:"#v < :n",ExpressionAttributeNames:{'#v':"ver"},ExpressionAttributeValues:{':n':6.}}"##;
+    let ion = concat!(
+        r##"{Item:{},ConditionExpression:"#v < :n",ExpressionAttributeNames:{'#v':"ver"},"##,
+        r##"ExpressionAttributeValues:{':n':6.}}"##,
+    );
     let condition = RecordCondition {
         expression: Some("#v < :n".into()),
         names: Some([("#v".into(), "ver".into())].into()),
@@ -318,7 +322,8 @@ proptest! {
             expected.push(Entry { index, record: Ok(Record { item, ..Record::default() }) });
         }
         let expected = (expected.into_iter().skip(skipped).collect(), ReadStep::Ended);
-        for (compression, mut stored) in [(Compression::Gzip, gzip(&text)), (Compression::Zstd, zstd(&text)), (Compression::None, text)] {
+        let files = [(Compression::Gzip, gzip(&text)), (Compression::Zstd, zstd(&text)), (Compression::None, text)];
+        for (compression, mut stored) in files {
             let reader = || Reader::new(Format::DynamoDbJson, compression).skipping(skipped as u64);
             let mut sizes = sizes.iter().copied().cycle();
             let mut size = || sizes.next().unwrap_or(1);

@@ -12,13 +12,13 @@ use stator_catalog::{
     archive::{ArchiveChange, ChainChange, ChainId, PointInTime, SAFEGUARDS_FORMAT},
 };
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
-use stator_environment::{Buckets, Environment, ObjectError, Objects};
-use stator_item::TableId;
-use stator_mutants::{Mutant, first_only};
-use stator_partition::{
+use stator_commands::{
     Ask,
     archive::{ArchiveBarrier, ChainCursor, ShowArchive},
 };
+use stator_environment::{Buckets, Environment, ObjectError, Objects};
+use stator_item::TableId;
+use stator_mutants::{Mutant, first_only};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for one command to all partitions of a table, or for one catalog change.
@@ -127,7 +127,7 @@ impl Archive {
     pub async fn ask_all<A: Ask + Clone>(&self, table: TableId, command: &A) -> Result<Vec<A::Answer>, ArchiveError> {
         let outcomes = self.partition_client.ask_all((&self.tables.catalog(), table), command, self.deadline()).await;
         if outcomes.is_empty() {
-            return Err(stator_partition::Refusal::NoSuchTable.into());
+            return Err(stator_commands::Refusal::NoSuchTable.into());
         }
         Ok(outcomes.into_iter().collect::<Result<_, _>>()?)
     }

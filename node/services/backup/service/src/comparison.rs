@@ -10,11 +10,11 @@
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
 use stator_cluster::Consistency;
-use stator_item::{TableId, Token};
-use stator_partition::{
+use stator_commands::{
     Refusal,
     archive::{BaseSnapshotPage, ReadBaseSnapshot},
 };
+use stator_item::{TableId, Token};
 use std::collections::BTreeMap;
 
 const PAGE_BYTES: u64 = 256 * 1024;
@@ -126,7 +126,7 @@ impl Archive {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_partition::archive::Row;
+    use stator_commands::archive::Row;
 
     fn page(rows: &[(&'static str, &'static str, u64)]) -> BaseSnapshotPage {
         BaseSnapshotPage {

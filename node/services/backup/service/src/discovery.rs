@@ -128,12 +128,12 @@ impl Store {
         }
         // The damaged files may belong to a diverged history of the table that also covers the requested time.
         let is_in_doubt = damage.is_some() && chain.is_none() && (is_ambiguous || histories.has_marker());
-        let location = self.objects.location();
         match (best, target, damage) {
             (Some(best), RestoreTarget::At(at_ms), _) if !is_in_doubt => Ok((best, *at_ms)),
             (Some(best @ Restorable { until_ms, .. }), _, None) => Ok((best, until_ms)),
             (_, _, Some(damage)) => Err(ArchiveError::Lost(format!(
-                "{damage}. Run `stator archive list` to see what can still be restored, and select it with --backup, --time or --chain"
+                "{damage}. Run `stator archive list` to see what can still be restored, and select it with --backup, \
+                 --time or --chain"
             ))),
             (None, _, None) => {
                 let missing = match target {
@@ -143,9 +143,8 @@ impl Store {
                     RestoreTarget::Backup(_) => "no such backup of",
                     RestoreTarget::At(_) => "no restore point at that time for",
                 };
-                Err(ArchiveError::Lost(format!(
-                    "{location} has {missing} table {table}: run `stator archive list` to see its contents"
-                )))
+                let (location, advice) = (self.objects.location(), "run `stator archive list` to see its contents");
+                Err(ArchiveError::Lost(format!("{location} has {missing} table {table}: {advice}")))
             }
         }
     }

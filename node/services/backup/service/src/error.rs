@@ -3,13 +3,14 @@
 use crate::ChainSpan;
 use stator_archive::FileError;
 use stator_cluster::ChangeError;
+use stator_commands::Refusal;
 use stator_environment::ObjectError;
-use stator_partition::Refusal;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ArchiveError {
     #[error(
-        "a multi-node cluster has no default archive: start every node with the same --archive, a shared folder or s3://bucket/prefix"
+        "a multi-node cluster has no default archive: start every node with the same --archive, a shared folder or \
+         s3://bucket/prefix"
     )]
     NotSet,
     #[error(
@@ -17,12 +18,15 @@ pub enum ArchiveError {
     )]
     Foreign { location: String, cluster: String },
     #[error(
-        "{location} is not the archive that this cluster has written to: all nodes need the same --archive. If it has moved, copy all of \
+        "{location} is not the archive that this cluster has written to: all nodes need the same --archive. If it \
+         has moved, copy all of \
          its files; if it is lost, delete all backups with `stator backup delete` and disable point-in-time recovery"
     )]
     Mismatch { location: String },
     #[error(
-        "another cluster with the same identity holds the lease on {location}, so this cluster cannot write or delete there. One of the two runs on a copy of the other's data directories: stop the copy, or give it its own identity"
+        "another cluster with the same identity holds the lease on {location}, so this cluster cannot write or \
+         delete there. One of the two runs on a copy of the other's data directories: stop the copy, or give it its \
+         own identity"
     )]
     Leased { location: String },
     /// Times between `from_ms` and `until_ms` (milliseconds since 1970) cannot be restored exactly, because a clock was

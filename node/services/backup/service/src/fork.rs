@@ -18,11 +18,11 @@ use stator_catalog::{
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
-use stator_item::{PartitionId, TableId, Token};
-use stator_partition::{
+use stator_commands::{
     Refusal,
     archive::{Changes, LogProgress, ReadChanges, ShowArchive},
 };
+use stator_item::{PartitionId, TableId, Token};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},

@@ -4,18 +4,23 @@
 //! its cluster's store: it checks that the store is the right one, applies write barriers to tables, and starts backups
 //! and restores. A [`Loader`] writes items into a new table.
 //!
-//! The file formats are in `stator_archive`. `stator_consumers` uploads the files, and `stator_controllers` drives
-//! backups and restores to completion.
+//! The file formats are in `stator_archive`. The `consumer` uploads the files, and the `controllers` drive backups,
+//! restores, exports and imports to completion.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod admin;
 mod archive;
 mod claim;
 mod comparison;
+mod consumer;
+mod controllers;
 mod discovery;
 mod error;
 mod fork;
+pub mod handler;
 mod histories;
+mod jobs;
 mod lease;
 mod loader;
 mod metrics;
@@ -28,10 +33,12 @@ mod store;
 
 pub use archive::{Archive, ArchiveDeps, ArchiveOpener};
 pub use comparison::Comparison;
+pub use controllers::{exports, imports::ErrorLog};
 pub use discovery::{Restorable, RestoreTarget};
 pub use error::ArchiveError;
 pub use fork::has_diverged;
 pub use histories::{ChainSpan, DIVERGED_MARKERS, Histories};
+pub use jobs::start_jobs;
 pub use lease::Lease;
 pub use loader::Loader;
 pub use reader::{ChangedItemReader, ItemReader, RestorePoint};

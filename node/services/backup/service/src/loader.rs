@@ -5,12 +5,12 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use stator_catalog::TableDescription;
 use stator_cluster::Consistency;
-use stator_item::{Key, Token};
-use stator_mutants::{Mutant, first_only, is};
-use stator_partition::{
+use stator_commands::{
     Refusal,
     archive::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal, ShowArchive},
 };
+use stator_item::{Key, Token};
+use stator_mutants::{Mutant, first_only, is};
 use std::{collections::BTreeMap, sync::Arc};
 
 pub struct Loader {

@@ -11,8 +11,8 @@ use stator_catalog::{
     loading::NewTable,
 };
 use stator_cluster::ChangeError;
+use stator_commands::archive::ShowArchive;
 use stator_item::TableId;
-use stator_partition::archive::ShowArchive;
 use std::sync::Arc;
 
 /// The new table, in status CREATING, and its restore, which may already have ended.

@@ -10,8 +10,8 @@ use stator_catalog::{
     JobId,
     archive::{BackupState, Chain, ChainChange, ChainId},
 };
+use stator_commands::archive::ShowArchive;
 use stator_item::TableId;
-use stator_partition::archive::ShowArchive;
 use std::collections::{BTreeSet, VecDeque};
 
 const ROLLED_BACK: &str =

@@ -11,9 +11,9 @@ use stator_archive::Folder;
 use stator_catalog::archive::{
     ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew,
 };
+use stator_commands::archive::ArchiveBarrier;
 use stator_item::{PartitionId, TableId};
 use stator_mutants::{Mutant, is};
-use stator_partition::archive::ArchiveBarrier;
 use std::time::Duration;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);

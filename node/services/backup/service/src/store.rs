@@ -9,9 +9,9 @@ use stator_archive::{
 };
 use stator_catalog::archive::WrappedKey;
 use stator_changelog::SequenceNumber;
+use stator_commands::archive::BaseSnapshotFile;
 use stator_environment::{Environment, Object, ObjectError, Objects};
 use stator_mutants::{Mutant, is};
-use stator_partition::archive::BaseSnapshotFile;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum bytes read from one file, because the archive's contents are untrusted. Valid files are far smaller.

@@ -19,10 +19,16 @@ pub enum WireError {
     Unexpected(&'static str),
     /// The message is nested more than `max` levels deep.
     #[error("the DAX message is nested more than {max} levels deep")]
-    TooDeep { max: usize },
+    TooDeep {
+        /// The maximum number of nesting levels.
+        max: usize,
+    },
     /// The message, or a part of it, is longer than `max` bytes.
     #[error("the DAX message exceeds the limit of {max} bytes")]
-    TooLong { max: usize },
+    TooLong {
+        /// The maximum length in bytes.
+        max: usize,
+    },
     /// An item exceeds DynamoDB's item size limit. The error text is DynamoDB's.
     #[error("Item size has exceeded the maximum allowed size")]
     ItemTooLarge,

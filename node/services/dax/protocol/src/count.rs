@@ -26,6 +26,14 @@ pub fn count_values(arguments: &[Bytes]) -> ValueCounts {
     ValueCounts { repeated_bytes: counts.repeated_bytes.min(2 * REPEATED_BYTES_MAX), ..counts }
 }
 
+/// Returns the maximum bytes needed to parse and execute a request with these arguments. Excludes the attribute names
+/// that its attribute list ids refer to.
+pub fn memory_bytes(arguments: &[Bytes]) -> usize {
+    let counts = count_values(arguments);
+    let bytes: usize = arguments.iter().map(Bytes::len).sum();
+    stator_aws::memory::of_values(bytes + counts.repeated_bytes, counts.values)
+}
+
 /// Adds the CBOR items in `bytes` to `counts`. Byte strings directly in an argument hold nested CBOR and are counted
 /// recursively. Deeper byte strings are opaque binary values.
 fn count(bytes: &[u8], is_argument: bool, counts: &mut ValueCounts) {

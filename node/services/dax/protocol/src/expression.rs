@@ -189,9 +189,9 @@ impl<'b> TreeReader<'b> {
             (opcodes::EXISTS, 1) => Test::Exists(self.path_node()?),
             (opcodes::NOT_EXISTS, 1) => Test::NotExists(self.path_node()?),
             (opcodes::HAS_TYPE, 2) => {
-                let (path, wanted) = (self.path_node()?, ValueType::from_operand(&self.operand()?));
+                let (path, value_type) = (self.path_node()?, ValueType::from_operand(&self.operand()?));
                 let invalid = |problem| ExpressionError::Invalid { kind: self.kind, problem };
-                Test::HasType(path, wanted.map_err(invalid)?)
+                Test::HasType(path, value_type.map_err(invalid)?)
             }
             (opcodes::BEGINS_WITH, 2) => Test::BeginsWith(self.operand()?, self.operand()?),
             (opcodes::CONTAINS, 2) => Test::Contains(self.operand()?, self.operand()?),

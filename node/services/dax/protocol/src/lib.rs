@@ -8,6 +8,7 @@
 //! Go.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 mod attribute_list;
 mod cbor;
@@ -26,7 +27,7 @@ mod value;
 
 pub use attribute_list::{EMPTY_LIST, attribute_list_id};
 pub use cbor::{Head, WireError, write_bytes, write_float, write_head, write_text};
-pub use count::{ValueCounts, count_values};
+pub use count::{ValueCounts, count_values, memory_bytes};
 pub use expression::{read_condition, read_key_condition, read_projection, read_update};
 pub use frame::Framer;
 pub use key::{KeyTypes, read_key, write_key};

@@ -19,7 +19,7 @@ macro_rules! methods {
         /// The operation that a DAX request invokes.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Method {
-            $($method),+
+            $(#[doc = concat!("The method with the id ", stringify!($id), " on the wire.")] $method),+
         }
 
         impl Method {

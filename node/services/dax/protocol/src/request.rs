@@ -9,6 +9,7 @@ use crate::{
     value,
 };
 use bytes::Bytes;
+use stator_aws::sigv4::DetachedSignature;
 use stator_expression::{Condition, KeyCondition, Kind, Projection, Update};
 use stator_item::{
     Value, ValueError,
@@ -28,6 +29,21 @@ pub struct Authorization {
     pub string_to_sign: String,
     /// The session token, if the credentials are temporary.
     pub session_token: Option<String>,
+}
+
+impl Authorization {
+    /// Returns the signature in the form that `stator_aws::sigv4::authorize_connection` verifies.
+    pub fn detached(&self) -> DetachedSignature<'_> {
+        DetachedSignature {
+            service: "dax",
+            // The Go client signs the URL form.
+            hosts: &[b"dax.amazonaws.com", b"https://dax.amazonaws.com"],
+            access_key: &self.access_key,
+            signature: &self.signature,
+            string_to_sign: &self.string_to_sign,
+            session_token: self.session_token.as_deref(),
+        }
+    }
 }
 
 /// The non-key attribute values of an item, with the id of the attribute list that holds their names.

@@ -3,9 +3,9 @@
 use crate::watch::Watch;
 use bytes::Bytes;
 use moka::sync::Cache as Library;
+use stator_commands::items::{GetReply, PageReply, Position};
 use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
-use stator_partition::items::{GetReply, PageReply, Position};
 use std::sync::Arc;
 
 /// Size in bytes of a cache entry without its key and value. This includes a `Watch` (an invalidation subscription),

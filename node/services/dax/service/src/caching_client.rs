@@ -12,14 +12,15 @@ use crate::{
 use prometheus_client::registry::Registry;
 use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline, Node, PartitionClient};
-use stator_environment::{BoxFuture, Network, Service};
-use stator_item::{IndexNumber, Key, NodeId, TableId, Timestamp, Token, key};
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Command, EntryNumber, Refusal, Reply, codec,
     items::{Delete, Get, PageRange, Put, UpdateItem},
     transactions::TransactionWrite,
 };
+use stator_dax_state::DaxResources;
+use stator_environment::{BoxFuture, Network, Service};
+use stator_item::{IndexNumber, Key, NodeId, TableId, Timestamp, Token, key};
+use stator_mutants::Mutant;
 use stator_replica::WaitPolicy;
 use std::{sync::Arc, time::Duration};
 
@@ -216,7 +217,7 @@ impl Accelerator {
     /// Returns a cache watch that gets no invalidations and expires after the cache's TTL, for reads at the
     /// [`ConsistencyLevel::Dax`] level.
     fn ttl_watch(&self, read: &Read, key: &[u8]) -> Arc<Watch> {
-        let (items, pages) = AcceleratorView(&self.node.catalog()).dax().lifetimes();
+        let (items, pages) = self.node.catalog().section::<DaxResources>().lifetimes();
         let now = self.node.environment().clock.elapsed();
         if matches!(read.command, Command::Get(_)) {
             return Arc::new(Watch::expiring_at(now + items));
@@ -443,8 +444,8 @@ impl PartitionClient for CachingClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_commands::items::{ItemsAs, Page};
     use stator_item::KeyPart;
-    use stator_partition::items::{ItemsAs, Page};
 
     fn query(table: u64) -> Read {
         let hash = KeyPart::String("a".to_owned());

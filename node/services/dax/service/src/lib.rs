@@ -10,11 +10,14 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod admin;
 mod cache;
 mod caching_client;
+pub mod handler;
 mod loads;
 mod messages;
 mod metrics;
+pub mod server;
 mod watch;
 mod watch_server;
 mod watches;

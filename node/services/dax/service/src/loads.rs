@@ -6,8 +6,8 @@ use futures::{
 };
 use parking_lot::Mutex;
 use stator_catalog::ConsistencyLevel;
+use stator_commands::{Command, Refusal, Reply, codec};
 use stator_environment::BoxFuture;
-use stator_partition::{Command, Refusal, Reply, codec};
 use std::{
     collections::BTreeMap,
     sync::{

@@ -1,9 +1,9 @@
 //! Messages between a caching node and a node that leads the partitions it watches.
 
 use serde::{Deserialize, Serialize};
+use stator_commands::EntryNumber;
 use stator_format::first_version;
 use stator_item::{NodeId, PartitionId};
-use stator_partition::EntryNumber;
 use stator_replica::{Invalidation, WaitPolicy};
 use std::collections::BTreeSet;
 

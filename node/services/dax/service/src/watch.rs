@@ -1,9 +1,9 @@
 //! The caching node's state for one watched partition: its cache lease and its recent writes.
 
 use parking_lot::Mutex;
+use stator_commands::EntryNumber;
 use stator_item::key::TOKEN_PREFIX_BYTES;
 use stator_mutants::Mutant;
-use stator_partition::EntryNumber;
 use stator_replica::{CACHE_LEASE_DURATION, WaitPolicy};
 use std::{
     sync::atomic::{AtomicU64, Ordering},

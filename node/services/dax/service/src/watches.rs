@@ -101,7 +101,8 @@ impl Watches {
             let mut streams = FuturesUnordered::new();
             loop {
                 tokio::select! {
-                    Some(leader) = stream_requests.recv() => streams.push(WatchStream::new(task_watches.clone(), leader).run()),
+                    Some(leader) = stream_requests.recv() => streams.push(WatchStream::new(task_watches.clone(),
+                    leader).run()),
                     Some(()) = streams.next() => {}
                 }
             }

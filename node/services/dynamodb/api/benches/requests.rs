@@ -4,16 +4,18 @@
 //! benchmark under an instruction counter with two values of `ITERATIONS` and subtract the counts.
 
 use bytes::Bytes;
-use stator_catalog::{TableDescription, TokenRange};
-use stator_dynamodb_api::fuzz::table;
-use stator_dynamodb_api::operation::{BatchWriteItem, GetItem, ManyItems, OneItem, PutItem, Query, Tables, UpdateItem};
-use stator_dynamodb_api::sigv4::{
+use stator_aws::sigv4::{
     Credential, Keyring, Now, SKEW_MS, SignedRequest, Signer, SigningKey, SigningKeyCache, verify,
 };
+use stator_catalog::{TableDescription, TokenRange};
+use stator_commands::{
+    Command, Reply,
+    items::{GetReply, PageReply, WriteReply},
+};
+use stator_dynamodb_api::fuzz::table;
+use stator_dynamodb_api::operation::{BatchWriteItem, GetItem, ManyItems, OneItem, PutItem, Query, Tables, UpdateItem};
 use stator_item::{Item, Number, Value};
 use stator_item::{json::write_row_item_json, row::item_encoding};
-use stator_partition::items::{GetReply, PageReply, WriteReply};
-use stator_partition::{Command, Reply};
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -179,7 +181,9 @@ fn signature() -> Iteration {
     Box::new(move |_| {
         let headers: Vec<(&str, &[u8])> = headers.iter().map(|(name, value)| (*name, value.as_slice())).collect();
         let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-        black_box(verify(&request, &keyring, Now { ms: NOW_MS, skew_ms: SKEW_MS }).expect("a valid signature"));
+        black_box(
+            verify(&request, "dynamodb", &keyring, Now { ms: NOW_MS, skew_ms: SKEW_MS }).expect("a valid signature"),
+        );
     })
 }
 
@@ -197,9 +201,9 @@ const OPERATIONS: [(&str, Operation); 7] = [
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
-    let wanted = arguments.first();
+    let selected = arguments.first();
     let times: u32 = arguments.get(1).and_then(|times| times.parse().ok()).unwrap_or(20_000);
-    for (name, operation) in OPERATIONS.iter().filter(|(name, _)| wanted.is_none_or(|wanted| wanted == name)) {
+    for (name, operation) in OPERATIONS.iter().filter(|(name, _)| selected.is_none_or(|selected| selected == name)) {
         let mut run = operation();
         let mut out = Vec::new();
         let start = Instant::now();

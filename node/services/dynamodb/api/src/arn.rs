@@ -1,91 +1,31 @@
-//! Amazon Resource Names (ARNs) of tables and related resources.
+//! Amazon Resource Names (ARNs) of tables in requests.
 
 use crate::error_table::ApiError;
-use sha2::{Digest, Sha256};
-use stator_catalog::{ClusterIdentity, JobId};
-use stator_item::{TableId, Uuid};
+use stator_aws::arn::{Arn, Owner};
 
 /// Allowed length of a table name, in characters.
 const NAME_CHARACTERS: std::ops::RangeInclusive<usize> = 3..=255;
 
-/// Derives a deterministic UUID by hashing a string that uniquely identifies a resource.
-pub(crate) fn hashed_uuid(identity: &str) -> Uuid {
-    let mut bytes = [0u8; 16];
-    bytes.iter_mut().zip(Sha256::digest(identity)).for_each(|(byte, hashed)| *byte = hashed);
-    Uuid::hashed(u128::from_be_bytes(bytes))
-}
-
-/// The region and account that appear in a cluster's ARNs.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Owner {
-    /// Region name, such as `us-east-1`.
-    pub region: String,
-    /// AWS account id of twelve digits.
-    pub account_id: String,
-}
-
-impl From<&ClusterIdentity> for Owner {
-    fn from(identity: &ClusterIdentity) -> Owner {
-        Owner { region: identity.region.clone(), account_id: identity.account_id.clone() }
+/// Rejects a table ARN of another account or region. Plain table names pass. So do malformed ARNs, which
+/// [`table_name`] rejects.
+pub fn check_owner(owner: &Owner, name_or_arn: &str) -> Result<(), ApiError> {
+    let Some(arn) = TableArn::parse(name_or_arn) else { return Ok(()) };
+    let own = owner.table_arn(arn.table);
+    if arn.account_id != owner.account_id {
+        return Err(ApiError::AccessDenied(format!(
+            "The caller is not authorized to access the resource {name_or_arn}: it belongs to another account. In this \
+             cluster the ARN would be {own}. To choose the account, pass --account-id to the cluster's first `stator \
+             start`"
+        )));
     }
-}
-
-impl Owner {
-    /// Returns a table's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name`.
-    pub fn table_arn(&self, table: &str) -> String {
-        format!("arn:aws:dynamodb:{}:{}:table/{table}", self.region, self.account_id)
+    if arn.region != owner.region {
+        return Err(ApiError::Validation(format!(
+            "One or more parameter values were invalid: The region '{}' of the table's ARN is not '{}'. Send the \
+             request to that region's endpoint. In this region the ARN would be {own}",
+            arn.region, owner.region
+        )));
     }
-
-    /// Returns the UUID that clients see as a table's `TableId`.
-    pub fn table_uuid(&self, table: &str, id: TableId, created_ms: u64) -> String {
-        hashed_uuid(&format!("{}/{id}/{created_ms}", self.table_arn(table))).to_string()
-    }
-
-    /// Returns an index's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name/index/name`.
-    pub fn index_arn(&self, table: &str, index: &str) -> String {
-        format!("{}/index/{index}", self.table_arn(table))
-    }
-
-    /// Returns a stream's ARN, such as
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/stream/2015-05-11T21:21:33.291`.
-    pub fn stream_arn(&self, table: &str, label: &str) -> String {
-        format!("{}/stream/{label}", self.table_arn(table))
-    }
-
-    /// Returns a backup's ARN, such as
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/backup/01792884188164-1a2b3c4d`.
-    pub fn backup_arn(&self, table: &str, backup: JobId) -> String {
-        format!("{}/backup/{backup}", self.table_arn(table))
-    }
-
-    /// Returns a function's ARN, such as `arn:aws:lambda:us-east-1:000000000000:function:name`, followed by
-    /// `:qualifier` if one is given.
-    pub fn function_arn(&self, function: &str, qualifier: Option<&str>) -> String {
-        let arn = format!("arn:aws:lambda:{}:{}:function:{function}", self.region, self.account_id);
-        match qualifier {
-            Some(qualifier) => format!("{arn}:{qualifier}"),
-            None => arn,
-        }
-    }
-
-    /// Rejects a table ARN of another account or region. Plain table names pass. So do malformed ARNs, which
-    /// [`table_name`] rejects.
-    pub fn check(&self, name_or_arn: &str) -> Result<(), ApiError> {
-        let Some(arn) = TableArn::parse(name_or_arn) else { return Ok(()) };
-        let own = self.table_arn(arn.table);
-        if arn.account_id != self.account_id {
-            return Err(ApiError::AccessDenied(format!(
-                "The caller is not authorized to access the resource {name_or_arn}: it belongs to another account. In this cluster the ARN would be {own}. To choose the account, pass --account-id to the cluster's first `stator start`"
-            )));
-        }
-        if arn.region != self.region {
-            return Err(ApiError::Validation(format!(
-                "One or more parameter values were invalid: The region '{}' of the table's ARN is not '{}'. Send the request to that region's endpoint. In this region the ARN would be {own}",
-                arn.region, self.region
-            )));
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 struct TableArn<'a> {
@@ -96,13 +36,11 @@ struct TableArn<'a> {
 
 impl<'a> TableArn<'a> {
     fn parse(text: &'a str) -> Option<TableArn<'a>> {
-        let mut parts = text.splitn(6, ':');
-        let (arn, _partition, service) = (parts.next()?, parts.next()?, parts.next()?);
-        let (region, account_id) = (parts.next()?, parts.next()?);
-        let table = parts.next()?.strip_prefix("table/")?;
+        let Arn { service, region, account_id, resource, .. } = Arn::parse(text)?;
+        let table = resource.strip_prefix("table/")?;
         let is_name = NAME_CHARACTERS.contains(&table.len())
             && table.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'));
-        (arn == "arn" && service == "dynamodb" && is_name).then_some(TableArn { region, account_id, table })
+        (service == "dynamodb" && is_name).then_some(TableArn { region, account_id, table })
     }
 }
 
@@ -162,9 +100,9 @@ mod tests {
     #[test]
     fn table_arn_of_another_account_or_region_is_rejected() {
         let other = |region: &str, account: &str| {
-            owner().check(&Owner { region: region.into(), account_id: account.into() }.table_arn("music"))
+            check_owner(&owner(), &Owner { region: region.into(), account_id: account.into() }.table_arn("music"))
         };
-        assert_eq!(owner().check("music"), Ok(()));
+        assert_eq!(check_owner(&owner(), "music"), Ok(()));
         assert_eq!(other("eu-central-1", "000000000000"), Ok(()));
         assert!(matches!(other("us-east-1", "000000000000"), Err(ApiError::Validation(_))));
         assert!(matches!(other("eu-central-1", "111111111111"), Err(ApiError::AccessDenied(_))));

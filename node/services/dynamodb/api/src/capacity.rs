@@ -4,12 +4,12 @@
 //! secondary indexes".
 
 use crate::operation::{ReadConsistency, TableReference, Tables};
-use crate::reader::Members;
-use crate::render::{List, Object};
+use stator_aws::reader::Members;
+use stator_aws::render::{List, Object};
 use stator_catalog::TableDescription;
+pub use stator_commands::capacity::Units;
+use stator_commands::items::WriteReply;
 use stator_item::{IndexNumber, TableId};
-pub use stator_partition::capacity::Units;
-use stator_partition::items::WriteReply;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
@@ -62,7 +62,7 @@ pub struct ConsumedCapacity {
 }
 
 /// The consumed capacity of each table of a request.
-pub(crate) type ConsumedByTable<'r> = Vec<(&'r TableReference, ConsumedCapacity)>;
+pub type ConsumedByTable<'r> = Vec<(&'r TableReference, ConsumedCapacity)>;
 
 impl ConsumedCapacity {
     /// Adds units consumed on a local secondary index.
@@ -120,7 +120,7 @@ impl ConsumedCapacity {
             self.write_indexes(table, &mut object, write_capacity);
             write_capacity(self.table, object.member("Table"));
         }
-        crate::render::string(given, object.member("TableName"));
+        stator_aws::render::string(given, object.member("TableName"));
         object.end();
     }
 
@@ -173,7 +173,7 @@ pub(crate) fn write_vector_bytes(name: &str, bytes: u64, out: &mut Vec<u8>) {
 
 /// Whether a transaction consumed read or write capacity. Transaction responses report this in addition to the total.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TransactionMode {
+pub enum TransactionMode {
     /// Read capacity. The units already include the transactional surcharge.
     Read,
     /// Write capacity. The units are those of plain writes and must be doubled, for the prepare and the commit.
@@ -181,7 +181,8 @@ pub(crate) enum TransactionMode {
 }
 
 impl TransactionMode {
-    pub(crate) fn units(self, units: Units) -> Units {
+    /// Returns the units to report for a transaction in this mode.
+    pub fn units(self, units: Units) -> Units {
         if self == TransactionMode::Write { units.doubled() } else { units }
     }
 
@@ -210,7 +211,7 @@ impl TransactionMode {
             if detail == CapacityDetail::Indexes {
                 self.write_one(consumed.table, object.member("Table"));
             }
-            crate::render::string(&reference.given, object.member("TableName"));
+            stator_aws::render::string(&reference.given, object.member("TableName"));
             if self == TransactionMode::Write {
                 write_units(units, object.member("WriteCapacityUnits"));
             }

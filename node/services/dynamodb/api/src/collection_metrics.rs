@@ -1,7 +1,7 @@
 //! Renders `ItemCollectionMetrics`: the item collection that a write affected, and its approximate size.
 
 use crate::operation::TableReference;
-use crate::render::{List, Object};
+use stator_aws::render::{List, Object};
 use stator_catalog::{KeySchema, TableDescription};
 use stator_item::{Item, json::write_value_json};
 use std::io::Write as _;
@@ -9,7 +9,7 @@ use std::io::Write as _;
 const GB: u64 = 1 << 30;
 
 /// A table and its written item collections, each given as one of its items and the collection's size in bytes.
-pub(crate) type TableCollections<'c> = (&'c TableReference, &'c TableDescription, Vec<(&'c Item, u64)>);
+pub type TableCollections<'c> = (&'c TableReference, &'c TableDescription, Vec<(&'c Item, u64)>);
 
 /// Writes one `ItemCollectionMetrics` object: the partition key of `item`, and a size range in whole gigabytes.
 pub(crate) fn write_json(item: &Item, schema: &KeySchema, collection_bytes: u64, out: &mut Vec<u8>) {
@@ -25,7 +25,7 @@ pub(crate) fn write_json(item: &Item, schema: &KeySchema, collection_bytes: u64,
 }
 
 /// Returns the lower and upper bound of a collection's size, in whole gigabytes.
-pub(crate) fn size_range(collection_bytes: u64) -> (u64, u64) {
+pub fn size_range(collection_bytes: u64) -> (u64, u64) {
     (collection_bytes / GB, collection_bytes / GB + 1)
 }
 

@@ -1,35 +1,27 @@
-//! The API's errors. This module is the only place that maps an error to its HTTP status, exception type and message.
+//! DynamoDB's errors, with the HTTP status, exception type and message of each.
 
+/// Expands to the `__type` of a DynamoDB exception: its name with DynamoDB's namespace.
+#[macro_export]
 macro_rules! dynamodb {
     ($name:literal) => {
         concat!("com.amazonaws.dynamodb.v20120810#", $name)
     };
 }
 
-mod backups;
 mod catalog;
-mod dax;
-mod export;
-mod import;
 mod wire;
 mod wording;
 
-pub use backups::BackupError;
-pub use dax::DaxErrorContext;
-pub use export::ExportError;
-pub use import::ImportError;
-pub use wire::{ErrorResponse, Spelling};
 pub use wording::InvalidValue;
 
-use crate::scaling;
 use bytes::Bytes;
-use stator_catalog::ScalingResource;
-use stator_expression::ExpressionError;
-use stator_partition::{
-    Refusal, Throttled,
-    throttle::Limit,
+use stator_aws::{Error, ErrorResponse, arn::Owner};
+use stator_commands::{
+    Refusal,
+    capacity::{Limit, Throttled},
     transactions::{CancellationReason, CancellationReasons},
 };
+use stator_expression::ExpressionError;
 
 /// An API error. The variants correspond to DynamoDB's exceptions.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -49,10 +41,16 @@ pub enum ApiError {
     UnknownOperation,
     /// The condition expression was false. `item` is the current item in the item encoding, if the client requested it.
     #[error("the conditional request failed")]
-    ConditionFailed { item: Option<Bytes> },
+    ConditionFailed {
+        /// The current item, or `None` if it does not exist or was not requested.
+        item: Option<Bytes>,
+    },
     /// A PartiQL INSERT found an existing key. `item` is the current item, if the client requested it.
     #[error("an item with this key already exists")]
-    DuplicateItem { item: Option<Bytes> },
+    DuplicateItem {
+        /// The current item in the item encoding, or `None` if it was not requested.
+        item: Option<Bytes>,
+    },
     /// The write would exceed the size limit of an item collection.
     #[error("the item collection is full")]
     CollectionFull,
@@ -71,21 +69,12 @@ pub enum ApiError {
     /// `ResourceNotFoundException`, with its message.
     #[error("{0}")]
     ResourceNotFound(String),
-    /// `TableNotFoundException`, which backup operations return instead of `ResourceNotFoundException`.
-    #[error("{0}")]
-    TableNotFound(String),
-    /// An error of a backup, point-in-time recovery or restore operation.
-    #[error(transparent)]
-    Backup(BackupError),
     /// `GlobalTableNotFoundException`, returned by the legacy (2017) global tables operations.
     #[error("{0}")]
     GlobalTableNotFound(String),
-    /// An error of an export operation.
-    #[error(transparent)]
-    Export(ExportError),
-    /// An error of an import operation.
-    #[error(transparent)]
-    Import(ImportError),
+    /// An exception that a crate built on this one defines, such as those of backups.
+    #[error("{}", .0.message.as_deref().unwrap_or_default())]
+    Other(Box<ErrorResponse>),
     /// The resource has no policy, or its policy does not have the expected revision.
     #[error("no such resource-based policy")]
     PolicyNotFound,
@@ -95,33 +84,6 @@ pub enum ApiError {
     /// `LimitExceededException`, with its message.
     #[error("{0}")]
     LimitExceeded(String),
-    /// Application Auto Scaling has no such target or policy.
-    #[error("{0}")]
-    ObjectNotFound(String),
-    /// Application Auto Scaling's `TooManyTagsException`, with its message.
-    #[error("{0}")]
-    TooManyTags(String),
-    /// The `NextToken` of an Application Auto Scaling request is invalid.
-    #[error("the pagination token is invalid")]
-    InvalidNextToken,
-    /// The request has no credentials.
-    #[error("no authentication token")]
-    MissingAuthenticationToken,
-    /// Parts of the authentication are missing or malformed.
-    #[error("{0}")]
-    IncompleteSignature(String),
-    /// The access key or the session token is not known.
-    #[error("unknown access key")]
-    UnrecognizedClient,
-    /// The access key is unknown and too short to be a real one, so it is probably a dummy value.
-    #[error("the access key is a dummy value")]
-    DummyAccessKey,
-    /// The request has a session token, but its access key does not use one.
-    #[error("a session token was sent with an access key that has none")]
-    UnexpectedSessionToken,
-    /// The signature is wrong, or too old.
-    #[error("{0}")]
-    InvalidSignature(String),
     /// `AccessDeniedException`, with its message.
     #[error("{0}")]
     AccessDenied(String),
@@ -143,12 +105,10 @@ pub enum ApiError {
     /// The requested stream records are no longer retained.
     #[error("the stream records are no longer retained")]
     TrimmedDataAccess,
-    /// The request body exceeds the maximum request size.
-    #[error("the request is too large")]
-    RequestTooLarge,
-    /// The request body did not arrive in time. SDKs retry the request.
-    #[error("timed out waiting for the request body")]
-    RequestTimeout,
+    /// An authentication error, or an error in receiving the request. Create it with `From`, which gives the other
+    /// common errors their own variants.
+    #[error(transparent)]
+    Common(Error),
 }
 
 impl ApiError {
@@ -157,22 +117,23 @@ impl ApiError {
         ApiError::Validation(text.into())
     }
 
-    pub(crate) fn serialization(text: impl Into<String>) -> ApiError {
-        ApiError::Serialization(Some(text.into()))
+    /// Returns a `SerializationException` with this message.
+    pub fn serialization(text: impl Into<String>) -> ApiError {
+        Error::serialization(text).into()
     }
 
     /// Returns whether this is an authentication or authorization error.
     pub fn is_auth_error(&self) -> bool {
-        matches!(
-            self,
-            ApiError::MissingAuthenticationToken
-                | ApiError::IncompleteSignature(_)
-                | ApiError::UnrecognizedClient
-                | ApiError::DummyAccessKey
-                | ApiError::UnexpectedSessionToken
-                | ApiError::InvalidSignature(_)
-                | ApiError::AccessDenied(_)
-        )
+        matches!(self, ApiError::AccessDenied(_)) || matches!(self, ApiError::Common(error) if error.is_auth_error())
+    }
+
+    /// Returns the error response. `owner` supplies the region and account of ARNs. If it is `None`, fields that
+    /// contain ARNs are omitted.
+    pub fn into_response(self, owner: Option<&Owner>) -> ErrorResponse {
+        match self {
+            ApiError::ThroughputExceeded(throttled) => throughput_exceeded(&throttled, owner),
+            error => error.into(),
+        }
     }
 
     /// Returns the error of item operations for a missing table: "Requested resource not found".
@@ -190,19 +151,14 @@ impl ApiError {
         ApiError::ResourceNotFound(format!("Requested resource not found: ResourceArn: {resource_arn} not found"))
     }
 
-    /// Returns the error for a resource that is not registered as a scalable target with Application Auto Scaling.
-    pub(crate) fn no_such_target(resource: &ScalingResource) -> ApiError {
-        ApiError::ObjectNotFound(format!("No scalable target registered for {}", scaling::described(resource)))
-    }
-
     /// Returns the error for a server bug or an unknown outcome. SDKs retry the request.
     pub fn internal() -> ApiError {
-        ApiError::Internal(INTERNAL.into())
+        Error::internal().into()
     }
 
     /// Returns the error for a temporary failure that had no effect. SDKs retry the request.
     pub fn unavailable() -> ApiError {
-        ApiError::Unavailable(UNAVAILABLE.into())
+        Error::unavailable().into()
     }
 
     /// Returns whether a batch operation reports items that hit this error as unprocessed, for the client to retry,
@@ -216,6 +172,21 @@ impl ApiError {
                 | ApiError::Internal(_)
                 | ApiError::TransactionConflict
         )
+    }
+}
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> ApiError {
+        match error {
+            Error::Serialization(text) => ApiError::Serialization(text),
+            Error::Validation(text) => ApiError::Validation(text),
+            Error::AccessDenied(text) => ApiError::AccessDenied(text),
+            Error::Throttled(text) => ApiError::Throttled(text),
+            Error::Internal(text) => ApiError::Internal(text),
+            Error::Unavailable(text) => ApiError::Unavailable(text),
+            Error::UnknownOperation => ApiError::UnknownOperation,
+            error => ApiError::Common(error),
+        }
     }
 }
 
@@ -238,27 +209,27 @@ impl From<Refusal> for ApiError {
             Refusal::TransactionInProgress => ApiError::TransactionInProgress,
             Refusal::TransactionTooLarge => ApiError::validation(TRANSACTION_TOO_LARGE),
             // The transaction coordinator handles this refusal itself, so it should never reach a client.
-            Refusal::TooLargeForOne => ApiError::Internal(INTERNAL.into()),
+            Refusal::TooLargeForOne => ApiError::internal(),
             Refusal::Throttled(throttled) => ApiError::ThroughputExceeded(throttled),
             Refusal::Overloaded => ApiError::Throttled(
                 "The request was throttled because the partition has too much work waiting. Retry it later.".into(),
             ),
             Refusal::DiskFull(node) => ApiError::Throttled(format!(
-                "The disk of node {node} is nearly full. Reads and deletes still work. Other writes are rejected until disk space is freed"
+                "The disk of node {node} is nearly full. Reads and deletes still work. Other writes are rejected until \
+                 disk space is freed"
             )),
             Refusal::ChangeLogFull => ApiError::Throttled(INDEX_PROVISIONED.into()),
             Refusal::StreamFull => ApiError::Throttled(
-                "The table's stream has reached its disk quota. Writes are accepted again as records expire after 24 hours, or 24 hours after the stream is disabled"
+                "The table's stream has reached its disk quota. Writes are accepted again as records expire after 24 \
+                 hours, or 24 hours after the stream is disabled"
                     .into(),
             ),
-            Refusal::NoSuchShard => ApiError::ResourceNotFound(
-                "Requested resource not found: Shard does not exist".into(),
-            ),
-            Refusal::Trimmed => ApiError::TrimmedDataAccess,
-            Refusal::StaleEpoch { .. } | Refusal::NotLeader { .. } | Refusal::Unavailable(_) => {
-                ApiError::Unavailable(UNAVAILABLE.into())
+            Refusal::NoSuchShard => {
+                ApiError::ResourceNotFound("Requested resource not found: Shard does not exist".into())
             }
-            Refusal::TooOld | Refusal::DeadlinePassed => ApiError::Internal(INTERNAL.into()),
+            Refusal::Trimmed => ApiError::TrimmedDataAccess,
+            Refusal::StaleEpoch { .. } | Refusal::NotLeader { .. } | Refusal::Unavailable(_) => ApiError::unavailable(),
+            Refusal::TooOld | Refusal::DeadlinePassed => ApiError::internal(),
         }
     }
 }
@@ -267,48 +238,30 @@ impl From<Refusal> for ApiError {
 /// type).
 pub const WRONG_PROTOCOL_RESPONSE: (u16, &str) = (404, "<UnknownOperationException/>\n");
 
-macro_rules! coral {
-    ($name:literal) => {
-        concat!("com.amazon.coral.service#", $name)
-    };
-}
-
-const VALIDATION: &str = "com.amazon.coral.validate#ValidationException";
-const THROTTLING: &str = "com.amazon.coral.availability#ThrottlingException";
-const UNRECOGNIZED_CLIENT: &str = coral!("UnrecognizedClientException");
-const SERVICE_UNAVAILABLE: &str = "com.amazon.coral.availability#ServiceUnavailableException";
-const INTERNAL: &str = "Internal server error";
 const CONDITION_FAILED: &str = "The conditional request failed";
 const DUPLICATE: &str = "Duplicate primary key exists in table";
 const COLLECTION_FULL: &str = "Collection size exceeded.";
 const CONFLICT: &str = "Transaction is ongoing for the item";
-const THROTTLED: &str = "Throughput exceeds the current capacity of your table or index. DynamoDB is automatically scaling \
-                         your table or index so please try again shortly. If exceptions persist, check if you have a hot key: \
+const THROTTLED: &str = "Throughput exceeds the current capacity of your table or index. DynamoDB is automatically \
+                         scaling your table or index so please try again shortly. If exceptions persist, check if you \
+                         have a hot key: \
                          https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/bp-partition-key-design.html";
-const INDEX_THROTTLED: &str = "Throughput exceeds the current capacity for one or more global secondary indexes. DynamoDB is \
-                               automatically scaling your index so please try again shortly.";
-const PROVISIONED: &str = "The level of configured provisioned throughput for the table was exceeded. Consider increasing your \
-                           provisioning level with the UpdateTable API.";
-const INDEX_PROVISIONED: &str = "The level of configured provisioned throughput for one or more global secondary indexes of \
-                                 the table was exceeded. Consider increasing your provisioning level for the \
-                                 under-provisioned global secondary indexes with the UpdateTable API";
+const INDEX_THROTTLED: &str = "Throughput exceeds the current capacity for one or more global secondary indexes. \
+                               DynamoDB is automatically scaling your index so please try again shortly.";
+const PROVISIONED: &str = "The level of configured provisioned throughput for the table was exceeded. Consider \
+                           increasing your provisioning level with the UpdateTable API.";
+const INDEX_PROVISIONED: &str = "The level of configured provisioned throughput for one or more global secondary \
+                                 indexes of the table was exceeded. Consider increasing your provisioning level for \
+                                 the under-provisioned global secondary indexes with the UpdateTable API";
 const ON_DEMAND_MAXIMUM: &str = "Throughput exceeds the maximum OnDemandThroughput configured on table or index";
 const POLICY_NOT_FOUND: &str = "Resource-based policy not found for the provided ResourceArn";
 const TRANSACTION_TOO_LARGE: &str = "The transaction's aggregate item size cannot exceed 4 MB";
 const TRIMMED: &str = "The operation attempted to read past the oldest stream record in a shard.";
-const UNAVAILABLE: &str = "The service is currently unavailable or busy.";
-const REQUEST_TIMEOUT: &str = "The request's body did not arrive in time. Retry the request.";
 const IN_PROGRESS: &str = "Transaction from previous request is still in progress";
 const TOKEN_MISMATCH: &str = "Different payload was used with the same idempotency token";
-const MISSING_TOKEN: &str = "Request is missing Authentication Token";
-const INVALID_TOKEN: &str = "The security token included in the request is invalid.";
-/// The usual cause is a dummy key copied from a `stator dev` setup.
-const DUMMY_ACCESS_KEY: &str = "The security token included in the request is invalid. Made-up credentials are for `stator dev` only. Create an access key with `stator keys create --data DIR`";
-/// The usual cause is an AWS session token left in the environment, which is hard to notice without this hint.
-const UNEXPECTED_SESSION_TOKEN: &str = "The security token included in the request is invalid. The access key has no session token: unset AWS_SESSION_TOKEN";
 
 /// Returns the `Code` field of a transaction's cancellation reason.
-fn reason_code(reason: Option<&CancellationReason>) -> &'static str {
+pub fn reason_code(reason: Option<&CancellationReason>) -> &'static str {
     match reason {
         None => "None",
         Some(CancellationReason::ConditionFailed { .. }) => "ConditionalCheckFailed",
@@ -321,7 +274,8 @@ fn reason_code(reason: Option<&CancellationReason>) -> &'static str {
     }
 }
 
-fn reason_message(reason: &CancellationReason) -> &str {
+/// Returns the `Message` field of a transaction's cancellation reason.
+pub fn reason_message(reason: &CancellationReason) -> &str {
     match reason {
         CancellationReason::ConditionFailed { .. } => CONDITION_FAILED,
         CancellationReason::Duplicate { .. } => DUPLICATE,
@@ -336,17 +290,16 @@ fn reason_message(reason: &CancellationReason) -> &str {
 impl From<ApiError> for ErrorResponse {
     fn from(error: ApiError) -> ErrorResponse {
         match error {
-            ApiError::Serialization(message) => {
-                ErrorResponse { message, ..capitalized(coral!("SerializationException"), "") }
-            }
-            ApiError::Validation(text) => bad_request(VALIDATION, text),
-            ApiError::InvalidValue(invalid) => bad_request(VALIDATION, invalid.to_string()),
-            ApiError::UnknownOperation => without_message(400, coral!("UnknownOperationException")),
+            ApiError::Common(error) => error.into(),
+            ApiError::Serialization(message) => Error::Serialization(message).into(),
+            ApiError::Validation(text) => Error::Validation(text).into(),
+            ApiError::InvalidValue(invalid) => Error::Validation(invalid.to_string()).into(),
+            ApiError::UnknownOperation => Error::UnknownOperation.into(),
             ApiError::ConditionFailed { item } => {
-                ErrorResponse { item, ..bad_request(dynamodb!("ConditionalCheckFailedException"), CONDITION_FAILED) }
+                wire::with_item(bad_request(dynamodb!("ConditionalCheckFailedException"), CONDITION_FAILED), item)
             }
             ApiError::DuplicateItem { item } => {
-                ErrorResponse { item, ..bad_request(dynamodb!("DuplicateItemException"), DUPLICATE) }
+                wire::with_item(bad_request(dynamodb!("DuplicateItemException"), DUPLICATE), item)
             }
             ApiError::CollectionFull => {
                 bad_request(dynamodb!("ItemCollectionSizeLimitExceededException"), COLLECTION_FULL)
@@ -358,37 +311,18 @@ impl From<ApiError> for ErrorResponse {
                 capitalized(dynamodb!("IdempotentParameterMismatchException"), TOKEN_MISMATCH)
             }
             ApiError::ResourceNotFound(text) => bad_request(dynamodb!("ResourceNotFoundException"), text),
-            ApiError::Backup(error) => error.into(),
-            ApiError::TableNotFound(text) => bad_request(dynamodb!("TableNotFoundException"), text),
             ApiError::GlobalTableNotFound(text) => bad_request(dynamodb!("GlobalTableNotFoundException"), text),
-            ApiError::Export(error) => error.into(),
+            ApiError::Other(response) => *response,
             ApiError::PolicyNotFound => bad_request(dynamodb!("PolicyNotFoundException"), POLICY_NOT_FOUND),
-            ApiError::Import(error) => error.into(),
             ApiError::ResourceInUse(text) => bad_request(dynamodb!("ResourceInUseException"), text),
             ApiError::LimitExceeded(text) => bad_request(dynamodb!("LimitExceededException"), text),
-            ApiError::ObjectNotFound(text) => ErrorResponse::scaling("ObjectNotFoundException", text),
-            ApiError::TooManyTags(text) => ErrorResponse::scaling("TooManyTagsException", text),
-            ApiError::InvalidNextToken => {
-                ErrorResponse::scaling("InvalidNextTokenException", "The next token is not valid")
-            }
-            ApiError::MissingAuthenticationToken => {
-                bad_request(coral!("MissingAuthenticationTokenException"), MISSING_TOKEN)
-            }
-            ApiError::IncompleteSignature(text) => bad_request(coral!("IncompleteSignatureException"), text),
-            ApiError::UnrecognizedClient => bad_request(UNRECOGNIZED_CLIENT, INVALID_TOKEN),
-            ApiError::DummyAccessKey => bad_request(UNRECOGNIZED_CLIENT, DUMMY_ACCESS_KEY),
-            ApiError::UnexpectedSessionToken => bad_request(UNRECOGNIZED_CLIENT, UNEXPECTED_SESSION_TOKEN),
-            ApiError::InvalidSignature(text) => bad_request(coral!("InvalidSignatureException"), text),
-            ApiError::AccessDenied(text) => capitalized(coral!("AccessDeniedException"), text),
-            ApiError::Throttled(text) => bad_request(THROTTLING, text),
-            ApiError::ThroughputExceeded(throttled) => throughput_exceeded(throttled),
-            ApiError::Internal(text) => ErrorResponse::new(500, dynamodb!("InternalServerError"), text),
-            ApiError::Unavailable(text) => ErrorResponse::new(503, SERVICE_UNAVAILABLE, text),
+            ApiError::AccessDenied(text) => Error::AccessDenied(text).into(),
+            ApiError::Throttled(text) => Error::Throttled(text).into(),
+            ApiError::ThroughputExceeded(throttled) => throughput_exceeded(&throttled, None),
+            ApiError::Internal(text) => Error::Internal(text).into(),
+            ApiError::Unavailable(text) => Error::Unavailable(text).into(),
             ApiError::ExpiredIterator(text) => bad_request(dynamodb!("ExpiredIteratorException"), text),
             ApiError::TrimmedDataAccess => bad_request(dynamodb!("TrimmedDataAccessException"), TRIMMED),
-            ApiError::RequestTooLarge => without_message(413, coral!("RequestEntityTooLargeException")),
-            // Use status 503 instead of 408, because boto3 does not retry a 408 unless configured to (see `findings/`).
-            ApiError::RequestTimeout => ErrorResponse::new(503, coral!("RequestTimeoutException"), REQUEST_TIMEOUT),
         }
     }
 }
@@ -399,33 +333,31 @@ fn bad_request(type_name: &'static str, message: impl Into<String>) -> ErrorResp
 
 /// Like [`bad_request`], for exceptions whose message has the key `Message`.
 fn capitalized(type_name: &'static str, message: impl Into<String>) -> ErrorResponse {
-    ErrorResponse { spelling: Spelling::Upper, ..bad_request(type_name, message) }
-}
-
-fn without_message(status: u16, type_name: &'static str) -> ErrorResponse {
-    ErrorResponse { message: None, ..ErrorResponse::new(status, type_name, "") }
+    bad_request(type_name, message).capitalized()
 }
 
 fn transaction_canceled(reasons: CancellationReasons) -> ErrorResponse {
     let codes: Vec<&str> = reasons.iter().map(|reason| reason_code(reason.as_ref())).collect();
     let text =
         format!("Transaction cancelled, please refer cancellation reasons for specific reasons [{}]", codes.join(", "));
-    ErrorResponse {
-        spelling: Spelling::Upper,
-        reasons: Some(reasons),
-        ..ErrorResponse::new(400, dynamodb!("TransactionCanceledException"), text)
-    }
+    let mut response = capitalized(dynamodb!("TransactionCanceledException"), text);
+    wire::write_reasons(&reasons, response.leading_member("CancellationReasons"));
+    response
 }
 
-fn throughput_exceeded(throttled: Box<Throttled>) -> ErrorResponse {
+fn throughput_exceeded(throttled: &Throttled, owner: Option<&Owner>) -> ErrorResponse {
     let (type_name, text) = match (throttled.is_on_demand, throttled.limit, &throttled.index) {
         (false, _, None) => (dynamodb!("ProvisionedThroughputExceededException"), PROVISIONED),
         (false, _, Some(_)) => (dynamodb!("ProvisionedThroughputExceededException"), INDEX_PROVISIONED),
-        (true, Limit::OnDemandMaximum, _) => (THROTTLING, ON_DEMAND_MAXIMUM),
-        (true, Limit::Provisioned | Limit::Partition, None) => (THROTTLING, THROTTLED),
-        (true, Limit::Provisioned | Limit::Partition, Some(_)) => (THROTTLING, INDEX_THROTTLED),
+        (true, Limit::OnDemandMaximum, _) => (ErrorResponse::THROTTLING, ON_DEMAND_MAXIMUM),
+        (true, Limit::Provisioned | Limit::Partition, None) => (ErrorResponse::THROTTLING, THROTTLED),
+        (true, Limit::Provisioned | Limit::Partition, Some(_)) => (ErrorResponse::THROTTLING, INDEX_THROTTLED),
     };
-    ErrorResponse { throttled: Some(throttled), ..ErrorResponse::new(400, type_name, text) }
+    let mut response = bad_request(type_name, text);
+    if let Some(owner) = owner {
+        wire::add_throttling_reasons(&mut response, throttled, owner);
+    }
+    response
 }
 
 #[cfg(test)]
@@ -471,7 +403,6 @@ mod tests {
             ),
             (ApiError::UnknownOperation, 400, service("UnknownOperationException", "")),
             (ApiError::ResourceNotFound(text()), 400, dynamodb("ResourceNotFoundException", r#""message":"why""#)),
-            (ApiError::TableNotFound(text()), 400, dynamodb("TableNotFoundException", r#""message":"why""#)),
             (
                 ApiError::GlobalTableNotFound(text()),
                 400,
@@ -485,7 +416,7 @@ mod tests {
             (ApiError::ResourceInUse(text()), 400, dynamodb("ResourceInUseException", r#""message":"why""#)),
             (ApiError::LimitExceeded(text()), 400, dynamodb("LimitExceededException", r#""message":"why""#)),
             (
-                ApiError::MissingAuthenticationToken,
+                Error::MissingAuthenticationToken.into(),
                 400,
                 service(
                     "MissingAuthenticationTokenException",
@@ -493,12 +424,12 @@ mod tests {
                 ),
             ),
             (
-                ApiError::IncompleteSignature(text()),
+                Error::IncompleteSignature(text()).into(),
                 400,
                 service("IncompleteSignatureException", r#","message":"why""#),
             ),
             (
-                ApiError::UnrecognizedClient,
+                Error::UnrecognizedClient.into(),
                 400,
                 service(
                     "UnrecognizedClientException",
@@ -506,22 +437,29 @@ mod tests {
                 ),
             ),
             (
-                ApiError::DummyAccessKey,
+                Error::DummyAccessKey.into(),
                 400,
                 service(
                     "UnrecognizedClientException",
-                    r#","message":"The security token included in the request is invalid. Made-up credentials are for `stator dev` only. Create an access key with `stator keys create --data DIR`""#,
+                    concat!(
+                        r#","message":"The security token included in the request is invalid. "#,
+                        r#"Made-up credentials are for `stator dev` only. "#,
+                        r#"Create an access key with `stator keys create --data DIR`""#,
+                    ),
                 ),
             ),
             (
-                ApiError::UnexpectedSessionToken,
+                Error::UnexpectedSessionToken.into(),
                 400,
                 service(
                     "UnrecognizedClientException",
-                    r#","message":"The security token included in the request is invalid. The access key has no session token: unset AWS_SESSION_TOKEN""#,
+                    concat!(
+                        r#","message":"The security token included in the request is invalid. "#,
+                        r#"The access key has no session token: unset AWS_SESSION_TOKEN""#,
+                    ),
                 ),
             ),
-            (ApiError::InvalidSignature(text()), 400, service("InvalidSignatureException", r#","message":"why""#)),
+            (Error::InvalidSignature(text()).into(), 400, service("InvalidSignatureException", r#","message":"why""#)),
             (ApiError::AccessDenied(text()), 400, service("AccessDeniedException", r#","Message":"why""#)),
             (
                 ApiError::Throttled(text()),
@@ -539,16 +477,19 @@ mod tests {
                 400,
                 dynamodb("TrimmedDataAccessException", &format!(r#""message":"{TRIMMED}""#)),
             ),
-            (ApiError::RequestTooLarge, 413, service("RequestEntityTooLargeException", "")),
+            (Error::RequestTooLarge.into(), 413, service("RequestEntityTooLargeException", "")),
             (
-                ApiError::RequestTimeout,
+                Error::RequestTimeout.into(),
                 503,
-                service("RequestTimeoutException", &format!(r#","message":"{REQUEST_TIMEOUT}""#)),
+                service(
+                    "RequestTimeoutException",
+                    r#","message":"The request's body did not arrive in time. Retry the request.""#,
+                ),
             ),
         ] {
             let wire = ErrorResponse::from(error);
             let mut out = Vec::new();
-            wire.write_json(None, &mut out);
+            wire.write_json(&mut out);
             assert_eq!((wire.status, String::from_utf8_lossy(&out).into_owned()), (status, expected));
         }
     }

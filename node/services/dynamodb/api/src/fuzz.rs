@@ -1,38 +1,26 @@
 //! Entry points for fuzzers. They parse any operation and body against one fixed test table.
 
-use crate::error_table::ApiError;
-use crate::operation::backups::{BackupReference, CreateBackup, ListBackups, RestoreFromBackup, RestoreToPointInTime};
-use crate::operation::exports::{DescribeExport, ExportTable, ListExports};
-use crate::operation::imports::bulk::{BulkReference, ListBulkOperations, StartBulkPutItems};
-use crate::operation::imports::{DescribeImport, ImportTable, ListImports};
+use crate::ApiError;
 use crate::operation::streams::{DescribeStream, GetRecords, GetShardIterator, ListStreams};
 use crate::operation::{
-    BatchCommand, BatchExecuteStatement, BatchGetItem, BatchWriteItem, ChangeTags, ContinuousBackups, CreateTable,
-    DeleteItem, DeleteResourcePolicy, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeLimits,
-    DescribeReplicaAutoScaling, DescribeTable, DescribeTimeToLive, ExecuteStatement, ExecuteTransaction, Execution,
-    GetItem, GetResourcePolicy, ListContributorInsights, ListTables, ListTags, ManyItems, OneItem, Operation, PutItem,
-    PutResourcePolicy, Query, Scan, SearchVectors, Tables, TransactGetItems, TransactWriteItems, Transaction,
-    UpdateContributorInsights, UpdateItem, UpdateReplicaAutoScaling, UpdateTable, UpdateTimeToLive, dax,
-    legacy_global_tables::answer,
+    BatchCommand, BatchExecuteStatement, BatchGetItem, BatchWriteItem, DeleteItem, ExecuteStatement,
+    ExecuteTransaction, Execution, GetItem, ManyItems, OneItem, Operation, PutItem, Query, Scan, SearchVectors, Tables,
+    TransactGetItems, TransactWriteItems, Transaction, UpdateItem,
 };
-use crate::scaling::{
-    ChangeScalingTags, DeleteScalingPolicy, DeregisterScalableTarget, DescribeScalableTargets,
-    DescribeScalingActivities, DescribeScalingPolicies, ListScalingTags, PutScalingPolicy, RegisterScalableTarget,
-};
-use bytes::Bytes;
 use stator_catalog::{
     Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, LocalIndex,
     TableClass, TableDescription, TableStatus, Throughput, TokenRange, VectorSchema,
 };
-use stator_dax_protocol::{ItemRequest, Method, Request};
+use stator_commands::{
+    Command,
+    transactions::{TransactGet, TransactOne},
+};
 use stator_item::{IndexNumber, KeyType, TableId};
-use stator_partition::Command;
-use stator_partition::transactions::{TransactGet, TransactOne};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Parses a request and returns the partition commands that it produces. Control-plane operations are parsed too, but
-/// produce no commands.
+/// Parses a request and returns the partition commands that it produces. Stream operations produce none, and
+/// the operations of other crates fail with [`ApiError::UnknownOperation`].
 pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
     let tables: Tables = [table()].into_iter().map(|table| (table.name.clone(), Arc::new(table))).collect();
     match Operation::from_target(target)? {
@@ -83,77 +71,20 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
             let gets = TransactGetItems::parse(body)?.gets(&tables)?.into_iter().map(|get| get.get).collect();
             Ok(vec![Command::TransactGet(Box::new(TransactGet { gets, versions_only: false }))])
         }
-        Operation::CreateTable => CreateTable::parse(body).map(no_commands),
-        Operation::DeleteTable => DeleteTable::parse(body).map(no_commands),
-        Operation::DescribeEndpoints => DescribeEndpoints::parse(body).map(no_commands),
-        Operation::DescribeLimits => DescribeLimits::parse(body).map(no_commands),
-        Operation::DescribeTable => DescribeTable::parse(body).map(no_commands),
-        Operation::ListTables => ListTables::parse(body).map(no_commands),
-        Operation::DescribeTimeToLive => DescribeTimeToLive::parse(body).map(no_commands),
-        Operation::UpdateTimeToLive => UpdateTimeToLive::parse(body).map(no_commands),
-        Operation::UpdateContributorInsights => UpdateContributorInsights::parse(body).map(no_commands),
-        Operation::DescribeContributorInsights => DescribeContributorInsights::parse(body).map(no_commands),
-        Operation::ListContributorInsights => ListContributorInsights::parse(body).map(no_commands),
-        Operation::ListTagsOfResource => ListTags::parse(body).map(no_commands),
-        Operation::TagResource => ChangeTags::parse_tag(body).map(no_commands),
-        Operation::UntagResource => ChangeTags::parse_untag(body).map(no_commands),
-        Operation::UpdateTable => UpdateTable::parse(body).map(no_commands),
-        Operation::PutResourcePolicy => PutResourcePolicy::parse(body).map(no_commands),
-        Operation::GetResourcePolicy => GetResourcePolicy::parse(body).map(no_commands),
-        Operation::DeleteResourcePolicy => DeleteResourcePolicy::parse(body).map(no_commands),
         Operation::ListStreams => ListStreams::parse(body).map(no_commands),
         Operation::DescribeStream => DescribeStream::parse(body).map(no_commands),
         Operation::GetShardIterator => GetShardIterator::parse(body).map(no_commands),
         Operation::GetRecords => GetRecords::parse(body).map(no_commands),
-        Operation::DeleteScalingPolicy => DeleteScalingPolicy::parse(body).map(no_commands),
-        Operation::DeregisterScalableTarget => DeregisterScalableTarget::parse(body).map(no_commands),
-        Operation::DescribeScalableTargets => DescribeScalableTargets::parse(body).map(no_commands),
-        Operation::DescribeScalingActivities => DescribeScalingActivities::parse(body).map(no_commands),
-        Operation::DescribeScalingPolicies => DescribeScalingPolicies::parse(body).map(no_commands),
-        Operation::DescribeTableReplicaAutoScaling => DescribeReplicaAutoScaling::parse(body).map(no_commands),
-        Operation::ListTagsOfScalableTarget => ListScalingTags::parse(body).map(no_commands),
-        Operation::PutScalingPolicy => PutScalingPolicy::parse(body).map(no_commands),
-        Operation::RegisterScalableTarget => RegisterScalableTarget::parse(body).map(no_commands),
-        Operation::TagScalableTarget => ChangeScalingTags::parse_tag(body).map(no_commands),
-        Operation::UntagScalableTarget => ChangeScalingTags::parse_untag(body).map(no_commands),
-        Operation::UpdateTableReplicaAutoScaling => UpdateReplicaAutoScaling::parse(body).map(no_commands),
-        operation @ (Operation::CreateGlobalTable
-        | Operation::DescribeGlobalTable
-        | Operation::DescribeGlobalTableSettings
-        | Operation::ListGlobalTables
-        | Operation::UpdateGlobalTable
-        | Operation::UpdateGlobalTableSettings) => answer(operation, body, &mut Vec::new()).map(no_commands),
-        operation => parse_of_archive(operation, body).map(no_commands),
-    }
-}
-
-fn parse_of_archive(operation: Operation, body: &[u8]) -> Result<(), ApiError> {
-    match operation {
-        Operation::CreateBackup => CreateBackup::parse(body).map(drop),
-        Operation::DeleteBackup | Operation::DescribeBackup => BackupReference::parse(body).map(drop),
-        Operation::DescribeContinuousBackups => ContinuousBackups::parse_describe(body).map(drop),
-        Operation::DescribeExport => DescribeExport::parse(body).map(drop),
-        Operation::ExportTableToPointInTime => ExportTable::parse(body)?.check(&table()),
-        Operation::ListExports => ListExports::parse(body).map(drop),
-        Operation::ListBackups => ListBackups::parse(body).map(drop),
-        Operation::RestoreTableFromBackup => RestoreFromBackup::parse(body)?.overrides.spec(&table()).map(drop),
-        Operation::RestoreTableToPointInTime => RestoreToPointInTime::parse(body)?.overrides.spec(&table()).map(drop),
-        Operation::UpdateContinuousBackups => ContinuousBackups::parse_update(body).map(drop),
-        Operation::ImportTable => ImportTable::parse(body).map(drop),
-        Operation::DescribeImport => DescribeImport::parse(body).map(drop),
-        Operation::ListImports => ListImports::parse(body).map(drop),
-        Operation::StartBulkPutItems => StartBulkPutItems::parse(body).map(drop),
-        Operation::CancelBulkOperation | Operation::DescribeBulkOperation => BulkReference::parse(body).map(drop),
-        Operation::ListBulkOperations => ListBulkOperations::parse(body).map(drop),
         _ => Err(ApiError::UnknownOperation),
     }
 }
 
-fn batch(commands: Vec<BatchCommand>) -> Vec<Command> {
+/// Returns the commands of a batch without their routing information.
+pub fn batch(commands: Vec<BatchCommand>) -> Vec<Command> {
     commands.into_iter().map(|command| command.command).collect()
 }
 
-/// Discards a parsed control-plane request, which produces no partition commands.
+/// Discards a parsed stream request, which produces no partition commands.
 fn no_commands<T>(_input: T) -> Vec<Command> {
     Vec::new()
 }
@@ -162,52 +93,6 @@ fn one<T: OneItem>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiErro
     let input = T::parse(body)?;
     let table = tables.get(&input.table().name).ok_or_else(ApiError::no_such_table)?;
     Ok(vec![input.command(table)?.command])
-}
-
-/// Parses a DAX request and returns the partition commands that it produces. For fuzzing, the last decimal digit of an
-/// attribute list id gives the number of attribute names in that list.
-pub fn read_dax(method: Method, arguments: &[Bytes]) -> Result<Vec<Command>, ApiError> {
-    let request = dax::read(method, arguments)?;
-    let names = |id: &u64| (0..id % 10).map(|number| format!("a{number}")).collect();
-    let lists = request.attribute_lists().iter().map(|id| (*id, names(id))).collect();
-    let tables: Tables = [table()].into_iter().map(|table| (table.name.clone(), Arc::new(table))).collect();
-    let references = dax::References { tables, lists };
-    let (table, tables) = (&table(), &references.tables);
-    match &request {
-        Request::GetItem(input) => one_dax::<GetItem>(input, &references),
-        Request::PutItem(input) => one_dax::<PutItem>(input, &references),
-        Request::UpdateItem(input) => one_dax::<UpdateItem>(input, &references),
-        Request::DeleteItem(input) => one_dax::<DeleteItem>(input, &references),
-        Request::Query(input) => {
-            let paging = <Query as dax::DaxPages>::checked(input, &references)?.paging(table)?;
-            Ok(vec![paging.page(TokenRange::ALL)])
-        }
-        Request::Scan(input) => {
-            let paging = <Scan as dax::DaxPages>::checked(input, &references)?.paging(table)?;
-            Ok(vec![paging.page(TokenRange::ALL)])
-        }
-        Request::BatchGetItem(input, options) => {
-            dax::batch_get(input, options, &references)?.commands(tables).map(batch)
-        }
-        Request::BatchWriteItem(input, options) => {
-            dax::batch_write(input, options, &references)?.commands(tables).map(batch)
-        }
-        Request::TransactGetItems(input, options) => {
-            dax::transact_get(input, options, &references)?.gets(tables).map(|_| Vec::new())
-        }
-        Request::TransactWriteItems(input, options) => {
-            dax::transact_write(input, options, &references)?.writes(tables).map(|_| Vec::new())
-        }
-        Request::AuthorizeConnection(_)
-        | Request::DefineAttributeList(_)
-        | Request::DefineAttributeListId(_)
-        | Request::DefineKeySchema(_)
-        | Request::Endpoints => Ok(Vec::new()),
-    }
-}
-
-fn one_dax<T: dax::DaxItem>(input: &ItemRequest, references: &dax::References) -> Result<Vec<Command>, ApiError> {
-    Ok(vec![T::checked(input, references)?.command(&table())?.command])
 }
 
 fn many<T: ManyItems>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiError> {

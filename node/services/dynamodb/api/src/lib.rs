@@ -1,4 +1,6 @@
-//! DynamoDB's API as pure functions: request bytes -> validated input -> commands, and replies -> response bytes.
+//! DynamoDB's data plane as pure functions: request bytes -> validated input -> commands, and replies -> response
+//! bytes. It covers item operations, transactions, PartiQL and streams. Table operations are in
+//! `stator-dynamodb-control-api`, and backups in `stator-backup-api`.
 //!
 //! For any input, parsing terminates and does not panic. Errors have DynamoDB's wording and precedence: JSON syntax and
 //! types first, then the model's constraints, then the operation's semantics. The crate has no access to the network,
@@ -6,20 +8,15 @@
 //! passed in.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
-pub mod accelerator;
 pub mod arn;
 pub mod capacity;
-mod collection_metrics;
-pub mod date_time;
+pub mod collection_metrics;
 pub mod error_table;
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
-pub mod memory;
 pub mod operation;
-pub mod reader;
-mod render;
-pub mod scaling;
-pub mod sigv4;
 
-pub use error_table::{ApiError, ErrorResponse};
+pub use error_table::ApiError;
 pub use operation::Operation;

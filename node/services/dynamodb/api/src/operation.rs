@@ -3,102 +3,62 @@
 //! A request is first parsed without its table. With the table's description it is then turned into commands: for one
 //! item ([`OneItem`]), for pages ([`ManyItems`], [`Paging`]) or for a batch.
 
-mod attributes;
-pub mod backups;
+pub mod attributes;
 pub mod batch_execute_statement;
 pub mod batch_get_item;
 pub mod batch_write_item;
-mod bucket_members;
-pub mod continuous_backups;
-pub mod contributor_insights;
-pub mod create_table;
-pub mod dax;
 pub mod delete_item;
-pub mod delete_table;
-pub mod describe_endpoints;
-pub mod describe_limits;
-pub mod describe_table;
 pub mod execute_statement;
 pub mod execute_transaction;
-pub mod exports;
-mod expressions;
+pub mod expressions;
 pub mod get_item;
-mod global_indexes;
-mod global_tables;
-pub mod imports;
+pub mod key_json;
 mod legacy;
-pub mod legacy_global_tables;
-pub mod list_tables;
-mod model;
-mod page_members;
+pub mod model;
+pub mod page_members;
 mod paging;
 pub mod put_item;
 pub mod query;
 mod record;
-mod replica_auto_scaling;
-pub mod resource_policy;
 pub mod scan;
 pub mod search_vectors;
 mod start_key;
 mod statement;
 pub mod streams;
 mod table_action;
-pub mod table_json;
-mod table_keys;
-mod table_members;
-#[cfg(test)]
-mod table_tests;
-pub mod tags;
 #[cfg(test)]
 mod tests;
-pub mod time_to_live;
 pub mod transact_get_items;
 pub mod transact_write_items;
 mod transaction_items;
 pub mod update_item;
-pub mod update_table;
-mod vector_indexes;
-mod write;
+pub mod write;
 
 pub use batch_execute_statement::{BatchExecuteStatement, FoundTables};
 pub use batch_get_item::BatchGetItem;
 pub use batch_write_item::BatchWriteItem;
-pub use continuous_backups::ContinuousBackups;
-pub use contributor_insights::{DescribeContributorInsights, ListContributorInsights, UpdateContributorInsights};
-pub use create_table::CreateTable;
 pub use delete_item::DeleteItem;
-pub use delete_table::DeleteTable;
-pub use describe_endpoints::DescribeEndpoints;
-pub use describe_limits::DescribeLimits;
-pub use describe_table::DescribeTable;
 pub use execute_statement::{ExecuteStatement, Execution};
 pub use execute_transaction::{ExecuteTransaction, Transaction};
 pub use get_item::GetItem;
-pub use list_tables::ListTables;
 pub use model::{ReadConsistency, TableReference};
 pub use paging::Paging;
 pub use put_item::PutItem;
 pub use query::Query;
 pub use record::{RecordCondition, put_of_record};
-pub use replica_auto_scaling::{DescribeReplicaAutoScaling, UpdateReplicaAutoScaling};
-pub use resource_policy::{DeleteResourcePolicy, GetResourcePolicy, PolicyDocument, PolicyResource, PutResourcePolicy};
 pub use scan::Scan;
 pub use search_vectors::{SearchVectors, VectorSearch};
 pub use table_action::TableAction;
-pub use table_json::TableView;
-pub use tags::{ChangeTags, ListTags};
-pub use time_to_live::{DescribeTimeToLive, UpdateTimeToLive};
 pub use transact_get_items::TransactGetItems;
 pub use transact_write_items::TransactWriteItems;
 pub use update_item::UpdateItem;
-pub use update_table::UpdateTable;
 
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
-use crate::render::List;
+use stator_aws::render::List;
 use stator_catalog::{TableDescription, TableStatus};
+use stator_commands::{Command, Refusal, Reply};
 use stator_item::{TableId, Token};
-use stator_partition::{Command, Refusal, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -106,46 +66,11 @@ use std::sync::Arc;
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
 /// Prefix of the `X-Amz-Target` header of DynamoDB Streams requests.
 const STREAMS_TARGET_PREFIX: &str = "DynamoDBStreams_20120810.";
-/// Prefix of the `X-Amz-Target` header of Application Auto Scaling requests.
-const SCALING_PREFIX: &str = "AnyScaleFrontendService.";
-/// Application Auto Scaling operations by wire name. Its tag operations have different variant names, to avoid clashes
-/// with DynamoDB's.
-const SCALING: &[(&str, Operation)] = &[
-    ("DeleteScalingPolicy", Operation::DeleteScalingPolicy),
-    ("DeregisterScalableTarget", Operation::DeregisterScalableTarget),
-    ("DescribeScalableTargets", Operation::DescribeScalableTargets),
-    ("DescribeScalingActivities", Operation::DescribeScalingActivities),
-    ("DescribeScalingPolicies", Operation::DescribeScalingPolicies),
-    ("ListTagsForResource", Operation::ListTagsOfScalableTarget),
-    ("PutScalingPolicy", Operation::PutScalingPolicy),
-    ("RegisterScalableTarget", Operation::RegisterScalableTarget),
-    ("TagResource", Operation::TagScalableTarget),
-    ("UntagResource", Operation::UntagScalableTarget),
-];
 
-/// Returns whether an `X-Amz-Target` header addresses Application Auto Scaling (JSON 1.1), even with an unknown
-/// operation.
-pub fn targets_scaling(target: &[u8]) -> bool {
-    target.starts_with(SCALING_PREFIX.as_bytes())
-}
-
-/// Prefix of the `X-Amz-Target` header of CloudWatch Logs requests.
-const LOGS_PREFIX: &str = "Logs_20140328.";
-
-/// Returns the operation name from a CloudWatch Logs (JSON 1.1) `X-Amz-Target` header, even if the operation is
-/// unknown.
-pub fn logs_operation(target: &str) -> Option<&str> {
-    target.strip_prefix(LOGS_PREFIX)
-}
-
-/// Returns whether an `X-Amz-Target` header addresses the CloudWatch Logs API.
-pub fn targets_logs(target: &[u8]) -> bool {
-    target.starts_with(LOGS_PREFIX.as_bytes())
-}
-
+/// Defines an enum `Operation` with the given doc comment and variants, with `Operation::ALL` and `Operation::name`.
 macro_rules! operations {
-    ($($name:ident),+ $(,)?) => {
-        /// An API operation that this server supports.
+    ($(#[$doc:meta])+ $($name:ident),+ $(,)?) => {
+        $(#[$doc])+
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[allow(missing_docs, reason = "each variant is named after its AWS operation")]
         pub enum Operation {
@@ -167,6 +92,7 @@ macro_rules! operations {
 }
 
 operations! {
+    /// A supported operation of DynamoDB or DynamoDB Streams.
     BatchExecuteStatement,
     BatchGetItem,
     BatchWriteItem,
@@ -177,9 +103,7 @@ operations! {
     DeleteBackup,
     DeleteItem,
     DeleteResourcePolicy,
-    DeleteScalingPolicy,
     DeleteTable,
-    DeregisterScalableTarget,
     DescribeBackup,
     DescribeBulkOperation,
     DescribeContinuousBackups,
@@ -191,9 +115,6 @@ operations! {
     DescribeImport,
     DescribeLimits,
     DescribeStream,
-    DescribeScalableTargets,
-    DescribeScalingActivities,
-    DescribeScalingPolicies,
     DescribeTable,
     DescribeTableReplicaAutoScaling,
     DescribeTimeToLive,
@@ -214,23 +135,18 @@ operations! {
     ListStreams,
     ListTables,
     ListTagsOfResource,
-    ListTagsOfScalableTarget,
     PutItem,
     PutResourcePolicy,
-    PutScalingPolicy,
     Query,
-    RegisterScalableTarget,
     RestoreTableFromBackup,
     RestoreTableToPointInTime,
     Scan,
     SearchVectors,
     StartBulkPutItems,
     TagResource,
-    TagScalableTarget,
     TransactGetItems,
     TransactWriteItems,
     UntagResource,
-    UntagScalableTarget,
     UpdateContinuousBackups,
     UpdateContributorInsights,
     UpdateGlobalTable,
@@ -245,14 +161,8 @@ impl Operation {
     /// Returns the operation that an `X-Amz-Target` header names.
     pub fn from_target(target: &str) -> Result<Operation, ApiError> {
         let (prefix, name) = target.split_at_checked(target.find('.').map_or(0, |dot| dot + 1)).unwrap_or_default();
-        let found = if prefix == SCALING_PREFIX {
-            SCALING.iter().find(|(known, _)| *known == name).map(|(_, operation)| *operation)
-        } else {
-            let matches_target =
-                |operation: &Operation| operation.name() == name && operation.target_prefix() == prefix;
-            Operation::ALL.iter().copied().find(matches_target)
-        };
-        found.ok_or(ApiError::UnknownOperation)
+        let matches_target = |operation: &Operation| operation.name() == name && operation.target_prefix() == prefix;
+        Operation::ALL.iter().copied().find(matches_target).ok_or(ApiError::UnknownOperation)
     }
 
     fn target_prefix(self) -> &'static str {
@@ -261,7 +171,6 @@ impl Operation {
             | Operation::GetRecords
             | Operation::GetShardIterator
             | Operation::ListStreams => STREAMS_TARGET_PREFIX,
-            scaling if scaling.is_scaling() => SCALING_PREFIX,
             _ => TARGET_PREFIX,
         }
     }
@@ -287,11 +196,6 @@ impl Operation {
                 | Operation::UpdateItem
         );
         !is_on_items && self != Operation::DescribeEndpoints && self.target_prefix() == TARGET_PREFIX
-    }
-
-    /// Returns whether this operation belongs to Application Auto Scaling.
-    fn is_scaling(self) -> bool {
-        SCALING.iter().any(|(_, operation)| *operation == self)
     }
 }
 
@@ -326,7 +230,7 @@ pub trait OneItem: Sized {
     fn parse(body: &[u8]) -> Result<Self, ApiError>;
 
     /// Returns the table that the request names. The caller must check an ARN against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     fn table(&self) -> &TableReference;
 
     /// Returns the required read consistency. Writes return `Strong`.
@@ -350,7 +254,7 @@ pub trait ManyItems: Sized {
     fn parse(body: &[u8]) -> Result<Self, ApiError>;
 
     /// Returns the table that the request names. The caller must check an ARN against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     fn table(&self) -> &TableReference;
 
     /// Returns the name of the index to read, or `None` if the request reads the table itself.
@@ -372,7 +276,7 @@ fn check_serving(table: &TableDescription) -> Result<(), ApiError> {
 }
 
 /// Returns the error for a partition reply whose type does not match the command.
-fn unexpected_reply() -> ApiError {
+pub fn unexpected_reply() -> ApiError {
     ApiError::internal()
 }
 
@@ -399,11 +303,10 @@ mod target_tests {
     #[test]
     fn only_operations_on_tables_and_their_settings_count_as_control_plane() {
         let settings = ["Table", "Resource", "Backup", "Insights", "Export", "Import", "Bulk", "Limits", "TimeToLive"];
-        for operation in Operation::ALL.iter().filter(|operation| !operation.is_scaling()) {
+        for operation in Operation::ALL {
             let names_one = settings.iter().any(|part| operation.name().contains(part));
             assert_eq!(operation.is_control(), names_one, "{}", operation.name());
         }
-        assert!(SCALING.iter().all(|(_, operation)| !operation.is_control()));
     }
 
     #[test]
@@ -418,19 +321,10 @@ mod target_tests {
             "DynamoDB_20111205.PutItem",
             "DynamoDB_20120810.GetRecords",
             "DynamoDBStreams_20120810.PutItem",
+            "DynamoDB_20120810.PutScalingPolicy",
+            "AnyScaleFrontendService.TagResource",
         ] {
             assert_eq!(Operation::from_target(unknown), Err(ApiError::UnknownOperation), "{unknown}");
-        }
-        for (target, expected) in [
-            ("DynamoDB_20120810.TagResource", Ok(Operation::TagResource)),
-            ("AnyScaleFrontendService.TagResource", Ok(Operation::TagScalableTarget)),
-            ("AnyScaleFrontendService.PutScalingPolicy", Ok(Operation::PutScalingPolicy)),
-            ("DynamoDB_20120810.PutScalingPolicy", Err(ApiError::UnknownOperation)),
-            ("DynamoDB_20120810.TagScalableTarget", Err(ApiError::UnknownOperation)),
-            ("AnyScaleFrontendService.TagScalableTarget", Err(ApiError::UnknownOperation)),
-            ("AnyScaleFrontendService.PutItem", Err(ApiError::UnknownOperation)),
-        ] {
-            assert_eq!(Operation::from_target(target), expected, "{target}");
         }
     }
 }

@@ -4,11 +4,12 @@
 
 use proptest::prelude::*;
 use serde_json::{Map, Value as Json, json};
-use stator_dynamodb_api::{fuzz::parse_any, memory};
+use stator_aws::memory;
+use stator_commands::codec::{decode_command, encode_command};
+use stator_dynamodb_api::fuzz::parse_any;
 use stator_expression::{Condition, Kind, Placeholders, Update};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_item::{Item, Value};
-use stator_partition::codec::{decode_command, encode_command};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -149,7 +150,9 @@ proptest! {
     }
 
     #[test]
-    fn memory_estimate_of_any_request_body_is_at_least_the_body_length(text in "([\\[\\]{}\":,#u\\\\a]|Expression|Attribute){0,40}") {
+    fn memory_estimate_of_any_request_body_is_at_least_the_body_length(
+        text in "([\\[\\]{}\":,#u\\\\a]|Expression|Attribute){0,40}",
+    ) {
         prop_assert!(memory::of_json(text.as_bytes()) >= text.len());
     }
 }

@@ -12,7 +12,10 @@ const NAMES: KeyNames<'static> = KeyNames { hash: &["artist"], range: &["track"]
 const STATEMENTS: [(&str, &str, usize); 4] = [
     (
         "select",
-        r#"SELECT artist, title, label.name FROM "music" WHERE artist = ? AND track BETWEEN ? AND 9 AND size(title) > 3 ORDER BY track DESC"#,
+        concat!(
+            r#"SELECT artist, title, label.name FROM "music" WHERE artist = ? AND track BETWEEN ? AND 9 AND "#,
+            r#"size(title) > 3 ORDER BY track DESC"#,
+        ),
         2,
     ),
     (
@@ -22,7 +25,10 @@ const STATEMENTS: [(&str, &str, usize); 4] = [
     ),
     (
         "update",
-        r#"UPDATE "music" SET plays = plays + 1 SET tags = set_add(tags, <<'c'>>) REMOVE old WHERE artist = ? AND track = ? AND plays < 100 RETURNING ALL NEW *"#,
+        concat!(
+            r#"UPDATE "music" SET plays = plays + 1 SET tags = set_add(tags, <<'c'>>) REMOVE old WHERE artist = ? "#,
+            r#"AND track = ? AND plays < 100 RETURNING ALL NEW *"#,
+        ),
         2,
     ),
     ("delete", r#"DELETE FROM "music" WHERE artist = ? AND track = ?"#, 2),
@@ -35,7 +41,7 @@ fn main() {
     let times: u32 = arguments.get(1).and_then(|times| times.parse().ok()).unwrap_or(2_000);
     let parameters = [Value::String("artist 1".into()), Value::Number(Number::from_u64(1))];
     for (name, text, count) in STATEMENTS {
-        if arguments.first().is_some_and(|wanted| wanted != name) {
+        if arguments.first().is_some_and(|selected| selected != name) {
             continue;
         }
         let parameters = parameters.get(..count).unwrap_or_default();

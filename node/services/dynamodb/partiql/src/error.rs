@@ -8,11 +8,25 @@ pub enum PartiqlError {
     /// A syntax error, with the 1-based line and column of the offending token. The message omits the position, as
     /// DynamoDB's does.
     #[error("Statement wasn't well formed, can't be processed: {problem}")]
-    Malformed { problem: Problem, line: usize, column: usize },
+    Malformed {
+        /// The kind of syntax error.
+        problem: Problem,
+        /// The token's line, counted from 1.
+        line: usize,
+        /// The token's column, counted from 1.
+        column: usize,
+    },
     /// A function call in the SELECT list, which is invalid because there are no aggregates. Holds the position and
     /// length of the function name.
     #[error("Unexpected path component at {line}:{column}:{length}")]
-    FunctionAsColumn { line: usize, column: usize, length: usize },
+    FunctionAsColumn {
+        /// The name's line, counted from 1.
+        line: usize,
+        /// The name's column, counted from 1.
+        column: usize,
+        /// The length of the name.
+        length: usize,
+    },
     /// The number of `?` placeholders differs from the number of parameters.
     #[error("Number of parameters in request and statement don't match.")]
     ParametersCount,
@@ -30,7 +44,8 @@ pub enum PartiqlError {
     SetEmpty(&'static str),
     /// The members of a set are not all strings, all numbers or all binaries.
     #[error(
-        "One or more parameter values were invalid: All members of a set must be strings, numbers or binaries of one type"
+        "One or more parameter values were invalid: All members of a set must be strings, numbers or binaries of one \
+         type"
     )]
     SetMixed,
     /// A set literal contains the same member twice.
@@ -38,7 +53,8 @@ pub enum PartiqlError {
     SetDuplicates,
     /// Values or function calls are nested too deeply.
     #[error(
-        "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit"
+        "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported \
+         limit"
     )]
     NestedTooDeep,
     /// An attribute name is invalid, at any nesting level.

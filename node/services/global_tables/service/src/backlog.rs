@@ -2,8 +2,8 @@
 
 use futures::{StreamExt, stream};
 use stator_cluster::{Consistency, Deadline, Node};
+use stator_commands::regions::{RegionFeedStatus, ShowRegionFeeds};
 use stator_item::RegionId;
-use stator_partition::regions::{RegionFeedStatus, ShowRegionFeeds};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of partitions that are queried concurrently.

@@ -137,12 +137,12 @@ impl Conflicts {
 
     fn answer(&self, query: &ConflictQuery) -> NodeConflicts {
         let (latest, after) = (self.latest.lock(), query.after.get(&self.node));
-        let is_wanted = |(number, conflict): &&(u64, Conflict)| Some(number) > after && conflict.table == query.table;
-        let mut wanted: Vec<_> = latest.conflicts.iter().filter(is_wanted).cloned().collect();
+        let is_match = |(number, conflict): &&(u64, Conflict)| Some(number) > after && conflict.table == query.table;
+        let mut matching: Vec<_> = latest.conflicts.iter().filter(is_match).cloned().collect();
         if !query.with_items {
-            wanted.iter_mut().for_each(|(_, conflict)| conflict.lost_item = None);
+            matching.iter_mut().for_each(|(_, conflict)| conflict.lost_item = None);
         }
-        NodeConflicts(wanted)
+        NodeConflicts(matching)
     }
 }
 

@@ -1,14 +1,18 @@
-//! Global tables across clusters: the messages between linked regions, and their handlers.
+//! Global tables across clusters: replication, the messages between linked regions, and their handlers.
 //!
 //! A linked region may use only this service. Any message may be duplicated, delayed or reordered. This is safe because
 //! items and a table's replica metadata are both merged by version.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod admin;
 pub mod anti_entropy;
 mod backlog;
 mod conflicts;
+mod consumer;
+mod controllers;
 mod handshake;
+mod jobs;
 mod keys;
 mod links;
 mod merge;
@@ -23,6 +27,8 @@ mod split_tables;
 
 pub use backlog::{Backlog, backlogs};
 pub use conflicts::{ClusterConflicts, Conflict, ConflictQuery};
+pub use controllers::anti_entropy::AntiEntropySettings;
+pub use jobs::{JobSettings, are_replicas_changing, start_jobs};
 pub use links::{HandshakeResult, Links};
 pub use messages::{Answer, Message, SharedTable};
 pub use policies::{Access, Principal, ReplicaAccess, copy_policy};

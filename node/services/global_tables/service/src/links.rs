@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::{CaChange, Catalog, Change, LinkedRegion, REGION_CONTACTS_MAX, RegionChange, TrustedAuthorities};
 use stator_cluster::{Deadline, Node};
+use stator_commands::regions::CLOCK_SKEW_MS_MAX;
 use stator_environment::{Network, RegionAddress, RegionError, Service};
 use stator_item::RegionId;
-use stator_partition::regions::CLOCK_SKEW_MS_MAX;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -51,7 +51,10 @@ impl HandshakeResult {
         (skew > Duration::from_millis(CLOCK_SKEW_MS_MAX) + self.round_trip / 2).then(|| {
             let side = if self.clock_ahead_ms < 0 { "behind" } else { "ahead of" };
             let seconds = skew.as_secs_f64();
-            format!("the region's clock is {seconds:.1} s {side} this node's, so an older write can win over a newer one. Synchronize both clocks")
+            format!(
+                "the region's clock is {seconds:.1} s {side} this node's, so an older write can win over a newer \
+                one. Synchronize both clocks"
+            )
         })
     }
 }

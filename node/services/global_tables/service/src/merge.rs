@@ -4,12 +4,12 @@ use crate::{conflicts::Conflict, messages::Answer, service::RegionService};
 use futures::future::join_all;
 use stator_catalog::{GlobalTable, ReplicaStatus, TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline};
-use stator_item::{RegionId, TableId, Token};
-use stator_mutants::Mutant;
-use stator_partition::{
+use stator_commands::{
     Refusal,
     regions::{ItemVersion, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply, Watermark},
 };
+use stator_item::{RegionId, TableId, Token};
+use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Timeout for the local partitions to merge the items replicated from another region. The sending region's timeout is

@@ -7,8 +7,8 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{AccessKey, GlobalTable, LinkedRegion, TableDescription, TokenRange};
+use stator_commands::regions::ItemVersion;
 use stator_format::first_version;
-use stator_partition::regions::ItemVersion;
 
 /// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -19,7 +19,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 /// per region id.
 pub const REPLICATION_CONSUMER: &str = "regions";
 /// Advice for a replica that is missing in its region. The preceding sentence must name that region.
-pub(crate) const MISSING_REPLICA_ADVICE: &str = "That region was probably rolled back to an older disk. If it has a table of the same name, save the items that you need and delete that table. Then delete the replica and create it again with `aws dynamodb update-table --replica-updates`. See docs/global-tables.md#a-replica-does-not-accept-writes";
+pub(crate) const MISSING_REPLICA_ADVICE: &str = "That region was probably rolled back to an older disk. If it has a \
+    table of the same name, save the items that you need and delete that table. Then delete the replica and create \
+    it again with `aws dynamodb update-table --replica-updates`. See \
+    docs/global-tables.md#a-replica-does-not-accept-writes";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum duration of a failure before it is reported. Elections and restarts in the other region cause shorter
@@ -178,7 +181,8 @@ fn warning(catalog: &Catalog, key: ReplicaKey, error: &str) -> Option<String> {
 
 fn creating_warning_text(table: &str, region: &str, error: &str) -> String {
     format!(
-        "the new replica of table {table} in region {region} is not receiving items: {error}. If the table has a policy and that region runs an older release, upgrade it. Otherwise run `stator status` there"
+        "the new replica of table {table} in region {region} is not receiving items: {error}. If the table has a \
+         policy and that region runs an older release, upgrade it. Otherwise run `stator status` there"
     )
 }
 

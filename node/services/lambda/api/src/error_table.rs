@@ -1,10 +1,12 @@
 //! The errors of the Lambda API. This is the only place that assigns each error its HTTP status, exception type and
 //! message.
 
-use serde_json::json;
-use stator_catalog::{CatalogRefusal, FunctionRefusal};
-use stator_dynamodb_api::{ApiError, arn::Owner};
-use stator_partition::Refusal;
+use crate::{Operation, function_arn, generated::errors};
+use stator_aws::{Error, ErrorResponse, arn::Owner, model::Exception, render};
+use stator_catalog::CatalogRefusal;
+use stator_commands::Refusal;
+use stator_dynamodb_api::ApiError;
+use stator_lambda_state::{FunctionRefusal, Functions};
 
 /// The `Reason` field of a `TooManyRequestsException`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,12 +56,17 @@ pub enum LambdaError {
     /// The HTTP method and path match no operation.
     #[error("no such operation")]
     UnknownOperation,
-    /// The request body of `operation` exceeds the limit of `bytes_max` bytes.
-    #[error("the request exceeds the limit of {bytes_max} bytes")]
-    EntityTooLarge { bytes_max: usize, operation: &'static str },
-    /// The payload of an invocation has `bytes` bytes, which exceeds the limit of `bytes_max`.
+    /// The request body exceeds the limit of this operation.
+    #[error("the request exceeds the limit of {} bytes", .0.body_bytes_max())]
+    EntityTooLarge(Operation),
+    /// The payload of an invocation exceeds the limit.
     #[error("the payload of {bytes} bytes is too large")]
-    PayloadTooLarge { bytes: usize, bytes_max: usize },
+    PayloadTooLarge {
+        /// The size of the payload.
+        bytes: usize,
+        /// The limit for the type of invocation.
+        bytes_max: usize,
+    },
     /// The request was throttled.
     #[error("too many requests")]
     TooManyRequests(ThrottleReason),
@@ -87,6 +94,17 @@ impl LambdaError {
         LambdaError::InvalidParameterValue(text.into())
     }
 
+    /// Creates the `ValidationException` for a limit that the model's validation does not check.
+    pub(crate) fn constraint(value: impl std::fmt::Display, path: &str, limit: &str) -> LambdaError {
+        let violation = format!("Value '{value}' at '{path}' failed to satisfy constraint: Member must have {limit}");
+        Error::Validation(format!("1 validation error detected: {violation}")).into()
+    }
+
+    /// Creates the error for a parameter or value that Stator does not support.
+    pub(crate) fn unsupported(parameter: &str) -> LambdaError {
+        LambdaError::invalid(format!("The parameter {parameter} is not supported yet"))
+    }
+
     /// Creates the generic error for an internal failure or an unknown outcome. AWS SDKs retry the request.
     pub fn internal() -> LambdaError {
         LambdaError::Service("An error occurred and the request cannot be processed.".to_owned())
@@ -106,8 +124,10 @@ impl LambdaError {
 
 impl From<CatalogRefusal> for LambdaError {
     fn from(refusal: CatalogRefusal) -> LambdaError {
+        if let Some(refusal) = refusal.get::<Functions>() {
+            return LambdaError::Refused(refusal.clone());
+        }
         match refusal {
-            CatalogRefusal::Function(refusal) => LambdaError::Refused(refusal),
             CatalogRefusal::NoSuchMapping(_) => LambdaError::no_such_mapping(),
             CatalogRefusal::MappingBusy(_) => {
                 LambdaError::ResourceInUse("Cannot update the event source mapping because it is in use.".to_owned())
@@ -115,8 +135,8 @@ impl From<CatalogRefusal> for LambdaError {
             // This message is generic. CreateEventSourceMapping builds a more specific one that names the event source
             // and the function.
             CatalogRefusal::MappingExists(id) => LambdaError::ResourceConflict(format!(
-                "The event source arn and function provided mapping already exists. Please update or delete the existing \
-                 mapping with UUID {id}"
+                "The event source arn and function provided mapping already exists. Please update or delete the \
+                 existing mapping with UUID {id}"
             )),
             other => LambdaError::Shared(other.into()),
         }
@@ -129,180 +149,111 @@ impl From<Refusal> for LambdaError {
     }
 }
 
-/// The HTTP response for a Lambda API error.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LambdaErrorResponse {
-    /// The HTTP status code.
-    pub status: u16,
-    /// The exception name, sent in the `x-amzn-ErrorType` header.
-    pub type_name: String,
-    /// The error message for the client.
-    pub message: String,
-    /// The response's `Reason` field, set only for throttling errors.
-    pub reason: Option<&'static str>,
+impl From<Error> for LambdaError {
+    fn from(error: Error) -> LambdaError {
+        LambdaError::Shared(error.into())
+    }
 }
 
-impl LambdaErrorResponse {
-    fn new(status: u16, type_name: &str, message: impl Into<String>) -> LambdaErrorResponse {
-        LambdaErrorResponse { status, type_name: type_name.to_owned(), message: message.into(), reason: None }
-    }
-
-    /// Builds the response for `error`. `owner` supplies the region and account for ARNs in the message.
-    pub fn from_error(error: LambdaError, owner: &Owner) -> LambdaErrorResponse {
-        match error {
+impl LambdaError {
+    /// Returns the error response. `owner` supplies the region and account for ARNs in the message.
+    pub fn into_response(self, owner: &Owner) -> ErrorResponse {
+        match self {
             LambdaError::Shared(error) => shared_error_response(error),
             LambdaError::Refused(refusal) => refusal_response(refusal, owner),
-            LambdaError::InvalidParameterValue(text) => {
-                LambdaErrorResponse::new(400, "InvalidParameterValueException", text)
+            LambdaError::InvalidParameterValue(text) => errors::INVALID_PARAMETER_VALUE.response(text),
+            LambdaError::InvalidRequestContent(text) => errors::INVALID_REQUEST_CONTENT.response(text),
+            LambdaError::ResourceNotFound(text) => errors::RESOURCE_NOT_FOUND.response(text),
+            LambdaError::ResourceConflict(text) => errors::RESOURCE_CONFLICT.response(text),
+            LambdaError::ResourceInUse(text) => errors::RESOURCE_IN_USE.response(text),
+            LambdaError::UnknownOperation => {
+                let text = "Unable to determine service/operation name to be authorized";
+                ErrorResponse::new(403, "AccessDeniedException", text).capitalized()
             }
-            LambdaError::InvalidRequestContent(text) => {
-                LambdaErrorResponse::new(400, "InvalidRequestContentException", text)
-            }
-            LambdaError::ResourceNotFound(text) => LambdaErrorResponse::new(404, "ResourceNotFoundException", text),
-            LambdaError::ResourceConflict(text) => LambdaErrorResponse::new(409, "ResourceConflictException", text),
-            LambdaError::ResourceInUse(text) => LambdaErrorResponse::new(400, "ResourceInUseException", text),
-            LambdaError::UnknownOperation => LambdaErrorResponse::new(
-                403,
-                "AccessDeniedException",
-                "Unable to determine service/operation name to be authorized",
-            ),
-            LambdaError::EntityTooLarge { bytes_max, operation } => LambdaErrorResponse::new(
-                413,
-                "RequestEntityTooLargeException",
-                format!("Request must be smaller than {bytes_max} bytes for the {operation} operation"),
-            ),
-            LambdaError::PayloadTooLarge { bytes, bytes_max } => LambdaErrorResponse::new(
-                413,
-                "RequestTooLargeException",
-                format!("{bytes} byte payload is too large for the Invoke operation (limit {bytes_max} bytes)"),
-            ),
-            LambdaError::TooManyRequests(reason) => LambdaErrorResponse {
-                reason: Some(reason.name()),
-                ..LambdaErrorResponse::new(429, "TooManyRequestsException", "Rate Exceeded.")
-            },
-            LambdaError::RecursiveInvocation(text) => {
-                LambdaErrorResponse::new(400, "RecursiveInvocationException", text)
-            }
-            LambdaError::InvalidRuntime(text) => LambdaErrorResponse::new(502, "InvalidRuntimeException", text),
-            LambdaError::InvalidZipFile(text) => LambdaErrorResponse::new(502, "InvalidZipFileException", text),
-            LambdaError::Service(text) | LambdaError::Stopping(text) => {
-                LambdaErrorResponse::new(500, "ServiceException", text)
-            }
+            LambdaError::EntityTooLarge(operation) => entity_too_large(operation),
+            LambdaError::PayloadTooLarge { bytes, bytes_max } => errors::REQUEST_TOO_LARGE.response(format!(
+                "{bytes} byte payload is too large for the Invoke operation (limit {bytes_max} bytes)"
+            )),
+            LambdaError::TooManyRequests(reason) => too_many_requests(reason),
+            LambdaError::RecursiveInvocation(text) => errors::RECURSIVE_INVOCATION.response(text),
+            LambdaError::InvalidRuntime(text) => errors::INVALID_RUNTIME.response(text),
+            LambdaError::InvalidZipFile(text) => errors::INVALID_ZIP_FILE.response(text),
+            LambdaError::Service(text) | LambdaError::Stopping(text) => errors::SERVICE.response(text),
         }
-    }
-
-    /// Returns the `Type` field of the error response: `User` for a client error, `Service` for a server error.
-    pub fn fault_type(&self) -> &'static str {
-        if self.status < 500 { "User" } else { "Service" }
-    }
-
-    /// Returns the JSON body. Depending on the exception, Lambda's API model names the message field `message` or
-    /// `Message`. Exceptions outside the model have no `Type` field.
-    pub fn body(&self) -> Vec<u8> {
-        let message = json!(self.message);
-        let (blame, name) = match self.type_name.as_str() {
-            "CodeStorageExceededException"
-            | "InvalidParameterValueException"
-            | "InvalidRequestContentException"
-            | "PolicyLengthExceededException"
-            | "PreconditionFailedException"
-            | "RequestTooLargeException"
-            | "ResourceConflictException"
-            | "TooManyRequestsException" => (true, "message"),
-            "InvalidRuntimeException"
-            | "InvalidZipFileException"
-            | "RecursiveInvocationException"
-            | "ResourceInUseException"
-            | "ResourceNotFoundException"
-            | "ServiceException" => (true, "Message"),
-            "AccessDeniedException" => (false, "Message"),
-            _ => (false, "message"),
-        };
-        let reason = self.reason.map(|reason| format!(r#""Reason":"{reason}","#)).unwrap_or_default();
-        let blame = if blame { format!(r#""Type":"{}","#, self.fault_type()) } else { String::new() };
-        format!(r#"{{{reason}{blame}"{name}":{message}}}"#).into_bytes()
     }
 }
 
-fn refusal_response(refusal: FunctionRefusal, owner: &Owner) -> LambdaErrorResponse {
+fn entity_too_large(operation: Operation) -> ErrorResponse {
+    let name = match operation {
+        Operation::CreateFunction | Operation::UpdateFunctionCode | Operation::InvokeAsync => operation.name(),
+        Operation::Invoke => "InvokeFunction",
+        _ => "requested",
+    };
+    let text = format!("Request must be smaller than {} bytes for the {name} operation", operation.body_bytes_max());
+    ErrorResponse::new(413, "RequestEntityTooLargeException", text)
+}
+
+fn too_many_requests(reason: ThrottleReason) -> ErrorResponse {
+    let mut throttled = errors::TOO_MANY_REQUESTS.response("Rate Exceeded.");
+    render::string(reason.name(), throttled.leading_member("Reason"));
+    throttled
+}
+
+fn refusal_response(refusal: FunctionRefusal, owner: &Owner) -> ErrorResponse {
     let text = refusal.to_string();
+    let arn = |function: &str, qualifier: &str| function_arn(owner, function, Some(qualifier));
     match refusal {
-        FunctionRefusal::NoSuchFunction { name, qualifier } => LambdaErrorResponse::new(
-            404,
-            "ResourceNotFoundException",
-            format!("Function not found: {}", owner.function_arn(&name, qualifier.as_deref())),
-        ),
+        FunctionRefusal::NoSuchFunction { name, qualifier } => errors::RESOURCE_NOT_FOUND
+            .response(format!("Function not found: {}", function_arn(owner, &name, qualifier.as_deref()))),
         FunctionRefusal::FunctionExists(name) => {
-            LambdaErrorResponse::new(409, "ResourceConflictException", format!("Function already exist: {name}"))
+            errors::RESOURCE_CONFLICT.response(format!("Function already exist: {name}"))
         }
-        FunctionRefusal::NoSuchAlias { function, alias } => LambdaErrorResponse::new(
-            404,
-            "ResourceNotFoundException",
-            format!("Cannot find alias arn: {}", owner.function_arn(&function, Some(&alias))),
-        ),
-        FunctionRefusal::AliasExists { function, alias } => LambdaErrorResponse::new(
-            409,
-            "ResourceConflictException",
-            format!("Alias already exists: {}", owner.function_arn(&function, Some(&alias))),
-        ),
-        FunctionRefusal::NotFound(text) => LambdaErrorResponse::new(404, "ResourceNotFoundException", text),
-        FunctionRefusal::NoEventInvokeConfig { function, qualifier } => LambdaErrorResponse::new(
-            404,
-            "ResourceNotFoundException",
-            format!(
-                "The function {} doesn't have an EventInvokeConfig",
-                owner.function_arn(&function, Some(&qualifier))
-            ),
-        ),
-        FunctionRefusal::Conflict(text) => LambdaErrorResponse::new(409, "ResourceConflictException", text),
-        FunctionRefusal::Invalid(text) => LambdaErrorResponse::new(400, "InvalidParameterValueException", text),
-        FunctionRefusal::RevisionMismatch => LambdaErrorResponse::new(
-            412,
-            "PreconditionFailedException",
+        FunctionRefusal::NoSuchAlias { function, alias } => {
+            errors::RESOURCE_NOT_FOUND.response(format!("Cannot find alias arn: {}", arn(&function, &alias)))
+        }
+        FunctionRefusal::AliasExists { function, alias } => {
+            errors::RESOURCE_CONFLICT.response(format!("Alias already exists: {}", arn(&function, &alias)))
+        }
+        FunctionRefusal::NotFound(text) => errors::RESOURCE_NOT_FOUND.response(text),
+        FunctionRefusal::NoEventInvokeConfig { function, qualifier } => errors::RESOURCE_NOT_FOUND
+            .response(format!("The function {} doesn't have an EventInvokeConfig", arn(&function, &qualifier))),
+        FunctionRefusal::Conflict(text) => errors::RESOURCE_CONFLICT.response(text),
+        FunctionRefusal::Invalid(text) => errors::INVALID_PARAMETER_VALUE.response(text),
+        FunctionRefusal::RevisionMismatch => errors::PRECONDITION_FAILED.response(
             "The Revision Id provided does not match the latest Revision Id. Call the GetFunction/GetAlias API to \
              retrieve the latest Revision Id",
         ),
         FunctionRefusal::CodeStorageFull { .. } => {
-            LambdaErrorResponse::new(400, "CodeStorageExceededException", "Code storage limit exceeded.")
+            errors::CODE_STORAGE_EXCEEDED.response("Code storage limit exceeded.")
         }
-        FunctionRefusal::ConfigurationsFull { .. } => {
-            LambdaErrorResponse::new(400, "CodeStorageExceededException", text)
+        FunctionRefusal::ConfigurationsFull { .. } => errors::CODE_STORAGE_EXCEEDED.response(text),
+        FunctionRefusal::PolicyFull { .. } => {
+            errors::POLICY_LENGTH_EXCEEDED.response("The final policy size is bigger than the limit.")
         }
-        FunctionRefusal::PolicyFull { .. } => LambdaErrorResponse::new(
-            400,
-            "PolicyLengthExceededException",
-            "The final policy size is bigger than the limit.",
-        ),
         // Status 500 makes the client retry, which succeeds because the retry uploads the code again.
-        FunctionRefusal::UploadTooOld => LambdaErrorResponse::new(500, "ServiceException", text),
+        FunctionRefusal::UploadTooOld => errors::SERVICE.response(text),
     }
 }
 
 /// Builds the response for an error that is shared with the DynamoDB API, using Lambda's status code.
-fn shared_error_response(error: ApiError) -> LambdaErrorResponse {
+fn shared_error_response(error: ApiError) -> ErrorResponse {
     let refuses_caller = error.is_auth_error();
-    match error {
-        ApiError::Throttled(_) | ApiError::ThroughputExceeded(_) => {
-            return LambdaErrorResponse::from_error(
-                LambdaError::TooManyRequests(ThrottleReason::Caller),
-                &Owner { region: String::new(), account_id: String::new() },
-            );
-        }
-        ApiError::Internal(text) | ApiError::Unavailable(text) => {
-            return LambdaErrorResponse::new(500, "ServiceException", text);
-        }
+    let shared = match error {
+        ApiError::Throttled(_) | ApiError::ThroughputExceeded(_) => return too_many_requests(ThrottleReason::Caller),
+        ApiError::Internal(text) | ApiError::Unavailable(text) => return errors::SERVICE.response(text),
         ApiError::Serialization(None) => {
-            return LambdaErrorResponse::new(
-                400,
-                "InvalidRequestContentException",
-                "Could not parse request body into json",
-            );
+            return errors::INVALID_REQUEST_CONTENT.response("Could not parse request body into json");
         }
-        _ => {}
+        other => ErrorResponse::from(other),
+    };
+    let (name, status) = (shared.short_name(), if refuses_caller { 403 } else { shared.status });
+    let text = shared.message.unwrap_or_default();
+    // Exceptions that both APIs have take their members from Lambda's model.
+    match [errors::RESOURCE_IN_USE, errors::RESOURCE_NOT_FOUND].into_iter().find(|known| known.name == name) {
+        Some(known) => Exception { status, ..known }.response(text),
+        None if name == "AccessDeniedException" => ErrorResponse::new(status, name, text).capitalized(),
+        None => ErrorResponse::new(status, name, text),
     }
-    let response = stator_dynamodb_api::ErrorResponse::from(error);
-    let status = if refuses_caller { 403 } else { response.status };
-    LambdaErrorResponse::new(status, response.short_name(), response.message.clone().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -337,14 +288,14 @@ mod tests {
                 lower("Function already exist: f"),
             ),
             (
-                ApiError::UnrecognizedClient.into(),
+                Error::UnrecognizedClient.into(),
                 403,
                 "UnrecognizedClientException",
                 plain("The security token included in the request is invalid."),
             ),
             (ApiError::validation("why").into(), 400, "ValidationException", plain("why")),
             (
-                LambdaError::EntityTooLarge { bytes_max: 69_905_067, operation: "CreateFunction" },
+                LambdaError::EntityTooLarge(Operation::CreateFunction),
                 413,
                 "RequestEntityTooLargeException",
                 plain("Request must be smaller than 69905067 bytes for the CreateFunction operation"),
@@ -353,13 +304,16 @@ mod tests {
                 LambdaError::TooManyRequests(ThrottleReason::Reserved),
                 429,
                 "TooManyRequestsException",
-                r#"{"Reason":"ReservedFunctionConcurrentInvocationLimitExceeded","Type":"User","message":"Rate Exceeded."}"#
-                    .to_owned(),
+                concat!(
+                    r#"{"Type":"User","Reason":"ReservedFunctionConcurrentInvocationLimitExceeded","#,
+                    r#""message":"Rate Exceeded."}"#
+                )
+                .to_owned(),
             ),
         ] {
-            let response = LambdaErrorResponse::from_error(error, &owner);
-            assert_eq!((response.status, response.type_name.as_str()), (status, type_name));
-            assert_eq!(String::from_utf8_lossy(&response.body()), body);
+            let response = LambdaError::into_response(error, &owner);
+            assert_eq!((response.status, response.type_name), (status, type_name));
+            assert_eq!(String::from_utf8_lossy(&response.rest_json()), body);
         }
     }
 }

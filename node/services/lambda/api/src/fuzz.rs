@@ -1,12 +1,12 @@
 //! The fuzzing entry point, which parses an arbitrary Lambda API request.
 
-use crate::{
-    error_table::LambdaError,
-    operation::*,
-    request::HttpRequest,
-    route::{self, Operation},
+use crate::{FunctionReference, LambdaError, generated::*, operation::*};
+use stator_aws::{
+    arn::Owner,
+    model::Input,
+    rest::{self, HttpRequest},
 };
-use stator_dynamodb_api::arn::Owner;
+use stator_catalog::Catalog;
 
 /// Routes a request and parses it with the parser of its operation. Header names must be in lower case.
 pub fn parse_any(
@@ -14,52 +14,46 @@ pub fn parse_any(
     headers: &Vec<(String, String)>,
     body: &[u8],
 ) -> Result<(), LambdaError> {
-    let owner = Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
-    let routed = route::route(method, path).ok_or(LambdaError::UnknownOperation)?;
-    let query = route::query(query);
-    let request = HttpRequest::new(&routed, &query, headers, body);
+    let (owner, catalog) = (&Owner::new("us-east-1", "000000000000"), &Catalog::default());
+    let routed = Operation::route(method, path).ok_or(LambdaError::UnknownOperation)?;
+    let request = &HttpRequest { path: &routed.members, query: &rest::query(query), header: headers, body };
+    let whole = |name: String| FunctionReference::whole(&name).map(drop);
     match routed.operation {
-        Operation::CreateFunction => CreateFunction::parse(&request, &owner).map(drop),
-        Operation::GetFunction
-        | Operation::GetFunctionConfiguration
-        | Operation::DeleteFunction
-        | Operation::GetFunctionCodeSigningConfig
-        | Operation::GetPolicy
-        | Operation::GetRuntimeManagementConfig => FunctionRequest::parse(&request).map(drop),
-        Operation::GetFunctionConcurrency
-        | Operation::DeleteFunctionConcurrency
-        | Operation::GetFunctionRecursionConfig => FunctionRequest::parse_unqualified(&request).map(drop),
-        Operation::ListFunctions => ListFunctions::parse(&request).map(drop),
-        Operation::UpdateFunctionCode => UpdateFunctionCode::parse(&request).map(drop),
-        Operation::UpdateFunctionConfiguration => UpdateFunctionConfiguration::parse(&request, &owner).map(drop),
-        Operation::Invoke => Invoke::parse(&request).map(drop),
-        Operation::InvokeAsync => Invoke::parse_async(&request).map(drop),
-        Operation::PublishVersion => PublishVersion::parse(&request).map(drop),
-        Operation::ListVersionsByFunction => ListVersionsByFunction::parse(&request).map(drop),
-        Operation::CreateAlias => CreateAlias::parse(&request).map(drop),
-        Operation::GetAlias | Operation::DeleteAlias => AliasReference::parse(&request).map(drop),
-        Operation::UpdateAlias => UpdateAlias::parse(&request).map(drop),
-        Operation::ListAliases => ListAliases::parse(&request).map(drop),
-        Operation::PutFunctionConcurrency => PutFunctionConcurrency::parse(&request).map(drop),
-        Operation::AddPermission => AddPermission::parse(&request, &owner).map(drop),
-        Operation::RemovePermission => RemovePermission::parse(&request).map(drop),
-        Operation::TagResource => ChangeTags::parse_tag(&request).map(drop),
-        Operation::UntagResource => ChangeTags::parse_untag(&request).map(drop),
-        Operation::ListTags => ListTags::parse(&request).map(drop),
-        Operation::GetAccountSettings => Ok(()),
-        Operation::PutFunctionEventInvokeConfig => ConfigureEvents::parse_put(&request, &owner).map(drop),
-        Operation::UpdateFunctionEventInvokeConfig => ConfigureEvents::parse_update(&request, &owner).map(drop),
-        Operation::GetFunctionEventInvokeConfig | Operation::DeleteFunctionEventInvokeConfig => {
-            EventsReference::parse(&request).map(drop)
+        Operation::CreateFunction => CreateFunction::new(Input::from_http(request)?, owner).map(drop),
+        Operation::UpdateFunctionCode => UpdateFunctionCode::new(Input::from_http(request)?).map(drop),
+        Operation::UpdateFunctionConfiguration => update_configuration(Input::from_http(request)?, owner).map(drop),
+        Operation::DeleteFunction => delete_function(read_function(request)?).map(drop),
+        Operation::ListFunctions => Ok(ListFunctionsRequest::from_http(request).map(drop)?),
+        Operation::Invoke => Invoke::parse(request).map(drop),
+        Operation::InvokeAsync => Invoke::parse_async(request).map(drop),
+        Operation::PublishVersion => publish_version(Input::from_http(request)?, None).map(drop),
+        Operation::ListVersionsByFunction => whole(ListVersionsByFunctionRequest::from_http(request)?.function_name),
+        Operation::CreateAlias => create_alias(&Input::from_http(request)?).map(drop),
+        Operation::UpdateAlias => update_alias(&Input::from_http(request)?).map(drop),
+        Operation::GetAlias | Operation::DeleteAlias => delete_alias(Input::from_http(request)?).map(drop),
+        Operation::ListAliases => whole(ListAliasesRequest::from_http(request)?.function_name),
+        Operation::AddPermission => add_permission(Input::from_http(request)?, owner).map(drop),
+        Operation::RemovePermission => remove_permission(Input::from_http(request)?).map(drop),
+        Operation::TagResource => tag_resource(Input::from_http(request)?).map(drop),
+        Operation::UntagResource => untag_resource(Input::from_http(request)?).map(drop),
+        Operation::ListTags => tagged_function(&ListTagsRequest::from_http(request)?.resource).map(drop),
+        Operation::PutFunctionEventInvokeConfig => configure_events(Input::from_http(request)?, true, owner).map(drop),
+        Operation::UpdateFunctionEventInvokeConfig => {
+            configure_events(Input::from_http(request)?, false, owner).map(drop)
         }
-        Operation::ListFunctionEventInvokeConfigs => ListFunctionEventInvokeConfigs::parse(&request).map(drop),
-        Operation::PutFunctionRecursionConfig => PutFunctionRecursionConfig::parse(&request).map(drop),
-        Operation::CreateEventSourceMapping => CreateEventSourceMapping::parse(&request, &owner).map(drop),
-        Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => {
-            MappingReference::parse(&request).map(drop)
+        Operation::ListFunctionEventInvokeConfigs => {
+            whole(ListFunctionEventInvokeConfigsRequest::from_http(request)?.function_name)
         }
-        Operation::ListEventSourceMappings => ListEventSourceMappings::parse(&request).map(drop),
-        Operation::UpdateEventSourceMapping => UpdateEventSourceMapping::parse(&request, &owner).map(drop),
-        Operation::PutRuntimeManagementConfig => PutRuntimeManagementConfig::parse(&request).map(drop),
+        Operation::PutFunctionConcurrency => put_concurrency(Input::from_http(request)?).map(drop),
+        Operation::PutFunctionRecursionConfig => put_recursion_config(Input::from_http(request)?).map(drop),
+        Operation::PutRuntimeManagementConfig => check_runtime_management(Input::from_http(request)?).map(drop),
+        Operation::CreateEventSourceMapping => {
+            create_mapping(&Input::from_http(request)?, catalog, owner, 0, 0).map(drop)
+        }
+        Operation::UpdateEventSourceMapping => update_mapping(Input::from_http(request)?, catalog, owner).map(drop),
+        Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => read_mapping_id(request).map(drop),
+        Operation::ListEventSourceMappings => list_mappings(Input::from_http(request)?, catalog, owner).map(drop),
+        // The other operations have no members except a function name and a qualifier.
+        _ => read_function(request).map(drop),
     }
 }

@@ -6,21 +6,21 @@
 //! no functions and does not use the network, the clock or other nodes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 pub mod error_table;
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+pub mod generated;
 pub mod lineage;
 mod names;
 pub mod operation;
 pub mod package;
-mod patterns;
-pub mod request;
-mod route;
+mod request;
 mod session;
 
-pub use error_table::{LambdaError, LambdaErrorResponse, ThrottleReason};
-pub use names::FunctionReference;
-pub use operation::Reply;
-pub use request::HttpRequest;
-pub use route::{CODE_BODY_BYTES_MAX, Operation, RouteMatch, query, route};
+pub use error_table::{LambdaError, ThrottleReason};
+pub use generated::Operation;
+pub use names::{FunctionReference, function_arn};
+pub use request::{CODE_BODY_BYTES_MAX, is_lambda_path};
 pub use session::{Session, SessionKey};

@@ -43,7 +43,8 @@ mod tests {
     #[test]
     fn hop_count_is_read_from_and_written_to_the_trace_header() {
         assert_eq!(hops("Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1"), 0);
-        let aws = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=3995c3f42cd8ad8;Sampled=1;Lineage=25:a87bd80c:0|68fd508a:5|c512fbe3:2";
+        let aws = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=3995c3f42cd8ad8;Sampled=1;\
+                   Lineage=25:a87bd80c:0|68fd508a:5|c512fbe3:2";
         assert_eq!(hops(aws), 5);
         let called = with_hops(aws, "orders", 6);
         assert_eq!(

@@ -1,11 +1,11 @@
-//! Parses function references: a name, a partial ARN or a full ARN, optionally followed by a version or alias.
+//! Function references and ARNs, and the functions that replace some of the API model's patterns (see `api.toml`).
 
-use crate::{
-    error_table::LambdaError,
-    patterns::{is_account, is_qualifier, is_region, is_word},
+use crate::error_table::LambdaError;
+use stator_aws::{
+    Error,
+    arn::{Arn, Owner},
 };
-use stator_catalog::LATEST;
-use stator_dynamodb_api::{ApiError, arn::Owner};
+use stator_lambda_state::LATEST;
 
 /// Maximum length of a function name.
 const NAME_CHARACTERS_MAX: usize = 64;
@@ -55,17 +55,17 @@ impl FunctionReference {
         })
     }
 
-    /// Builds a reference from a pattern-checked function name and the request's separate `Qualifier` parameter.
-    pub(crate) fn with_qualifier(text: &str, qualifier: Option<&str>) -> Result<FunctionReference, LambdaError> {
+    /// Builds a reference from the `FunctionName` and `Qualifier` of a request that has been validated.
+    pub fn with_qualifier(text: &str, qualifier: Option<&str>) -> Result<FunctionReference, LambdaError> {
         let mut reference = FunctionReference::parse(text).ok_or_else(LambdaError::internal)?;
         if reference.name.len() > NAME_CHARACTERS_MAX {
-            return Err(LambdaError::Shared(ApiError::validation(format!(
-                "1 validation error detected: Value '{text}' at 'functionName' failed to satisfy constraint: Member must \
-                 have length less than or equal to {NAME_CHARACTERS_MAX}"
-            ))));
+            return Err(LambdaError::constraint(
+                text,
+                "functionName",
+                &format!("length less than or equal to {NAME_CHARACTERS_MAX}"),
+            ));
         }
         let Some(qualifier) = qualifier.filter(|qualifier| !qualifier.is_empty()) else { return Ok(reference) };
-        debug_assert!(is_qualifier(qualifier), "the qualifier should already have been checked against its pattern");
         if reference.qualifier.as_deref().is_some_and(|derived| derived != qualifier) {
             return Err(LambdaError::invalid(
                 "The derived qualifier from the function name does not match the specified qualifier.",
@@ -73,6 +73,21 @@ impl FunctionReference {
         }
         reference.qualifier = Some(qualifier.to_owned());
         Ok(reference)
+    }
+
+    /// Builds a reference from the validated `FunctionName` of a request that applies to the whole function.
+    pub fn whole(text: &str) -> Result<FunctionReference, LambdaError> {
+        FunctionReference::with_qualifier(text, None)?.unqualified()
+    }
+
+    /// Returns the ARN of the function, version or alias in the region and account of `owner`.
+    pub fn arn(&self, owner: &Owner) -> String {
+        function_arn(owner, &self.name, self.qualifier.as_deref())
+    }
+
+    /// Returns the version or alias, or `$LATEST` if the reference has neither.
+    pub fn qualifier_or_latest(&self) -> &str {
+        self.qualifier.as_deref().unwrap_or(LATEST)
     }
 
     /// Rejects a reference to a function in another region or account.
@@ -84,16 +99,15 @@ impl FunctionReference {
             )));
         }
         if self.account_id.as_ref().is_some_and(|account_id| *account_id != owner.account_id) {
-            return Err(LambdaError::Shared(ApiError::AccessDenied(format!(
-                "The caller is not authorized to access function {}: it belongs to another account",
-                self.name
-            ))));
+            let name = &self.name;
+            let text = format!("The caller is not authorized to access function {name}: it belongs to another account");
+            return Err(Error::AccessDenied(text).into());
         }
         Ok(())
     }
 
     /// Rejects any qualifier except `$LATEST`, which it removes. For operations that apply to the whole function.
-    pub(crate) fn unqualified(self) -> Result<FunctionReference, LambdaError> {
+    pub fn unqualified(self) -> Result<FunctionReference, LambdaError> {
         match &self.qualifier {
             Some(qualifier) if qualifier != LATEST => Err(LambdaError::invalid(format!(
                 "This operation does not support function version or alias qualifiers: {qualifier}"
@@ -103,10 +117,76 @@ impl FunctionReference {
     }
 }
 
+/// Returns a function's ARN, such as `arn:aws:lambda:us-east-1:000000000000:function:name`, followed by `:qualifier` if
+/// one is given.
+pub fn function_arn(owner: &Owner, function: &str, qualifier: Option<&str>) -> String {
+    match qualifier {
+        Some(qualifier) => owner.arn("lambda", format_args!("function:{function}:{qualifier}")),
+        None => owner.arn("lambda", format_args!("function:{function}")),
+    }
+}
+
+pub(crate) fn is_function(text: &str) -> bool {
+    FunctionReference::parse(text).is_some()
+}
+
+pub(crate) fn is_arn(text: &str) -> bool {
+    Arn::parse(text).is_some_and(|arn| arn.partition.starts_with("aws") && is_word(arn.service))
+}
+
+pub(crate) fn is_variable_name(text: &str) -> bool {
+    text.len() >= 2
+        && text.as_bytes().first().is_some_and(u8::is_ascii_alphabetic)
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// Returns whether `text` matches `[a-zA-Z0-9-_]+`.
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
+pub(crate) fn is_account(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns whether `text` has the form of a region name, such as `us-east-1`.
+fn is_region(text: &str) -> bool {
+    let text = text.strip_prefix("eusc-").unwrap_or(text);
+    let parts: Vec<&str> = text.split('-').collect();
+    let is_lower = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_lowercase());
+    let (country, special, direction, number) = match parts[..] {
+        [country, direction, number] => (country, "gov", direction, number),
+        [country, special, direction, number] => (country, special, direction, number),
+        _ => return false,
+    };
+    let is_special = special == "gov" || special.strip_prefix("iso").is_some_and(|rest| rest.len() <= 1);
+    country.len() == 2
+        && is_lower(country)
+        && is_special
+        && is_lower(direction)
+        && matches!(number.as_bytes(), [b'0'..=b'9'])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use stator_dynamodb_api::ApiError;
+
+    #[test]
+    fn pattern_functions_accept_valid_and_reject_invalid_strings() {
+        for (matches, good, bad) in [
+            (is_variable_name as fn(&str) -> bool, "AB_1", "A"),
+            (is_variable_name, "Ab", "1B"),
+            (is_region, "us-east-1", "us-east-12"),
+            (is_region, "us-gov-west-1", "foo"),
+            (is_region, "us-isob-east-1", "us-x-east-1"),
+            (is_arn, "arn:aws:dynamodb:home:123456789012:table/t", "arn:aws"),
+        ] {
+            assert!(matches(good), "{good}");
+            assert!(!matches(bad), "{bad}");
+        }
+    }
 
     #[test]
     fn function_reference_parses_names_partial_arns_and_full_arns() {

@@ -1,9 +1,15 @@
-//! The Lambda API operations, one module for each family. Each operation parses its request, builds the catalog change
-//! and renders the response body.
+//! The Lambda API operations, one module for each family. They apply the rules that the API model cannot express, and
+//! convert requests to catalog changes and catalog state to responses.
+
+/// Builds a `$to` from the listed members of `$from`. The model repeats them in a create and an update request.
+macro_rules! copy_members {
+    ($from:ident => $to:ident: $($member:ident)*) => {
+        $to { $($member: Clone::clone(&$from.$member),)* ..Default::default() }
+    };
+}
 
 mod aliases;
 mod code;
-mod concurrency;
 mod configuration;
 mod destination;
 mod events;
@@ -17,77 +23,79 @@ mod tags;
 mod tests;
 mod versions;
 
-pub use aliases::{AliasReference, CreateAlias, ListAliases, UpdateAlias, alias_json};
+pub use aliases::{create_alias, delete_alias, get_alias, list_aliases, update_alias};
 pub use code::{CodeKey, UpdateFunctionCode};
-pub use concurrency::{PutFunctionConcurrency, concurrency_json};
-pub use configuration::{UpdateFunctionConfiguration, VersionView};
+pub use configuration::update_configuration;
 pub use destination::Destination;
-pub use events::{ConfigureEvents, EventsReference, ListFunctionEventInvokeConfigs, event_invoke_json};
-pub use functions::{CreateFunction, FunctionRequest, ListFunctions, get_function_json};
+pub use events::{configure_events, delete_event_config, get_event_config, list_event_configs};
+pub use functions::{CreateFunction, delete_function, get_function, list_functions};
 pub use invoke::{EVENT_PAYLOAD_BYTES_MAX, InvocationType, Invoke, PAYLOAD_BYTES_MAX};
 pub use mappings::{
-    CreateEventSourceMapping, ListEventSourceMappings, MappingReference, UpdateEventSourceMapping, mapping_json,
-    mapping_reply,
+    create_mapping, create_mapping_error, describe_mapping, list_mappings, read_mapping_id, update_mapping,
 };
-pub use permissions::{AddPermission, RemovePermission, policy_json};
+pub use permissions::{add_permission, get_policy, remove_permission};
 pub use settings::{
-    PutFunctionRecursionConfig, PutRuntimeManagementConfig, account_settings_json, recursion_json,
-    runtime_management_json,
+    check_runtime_management, delete_concurrency, get_account_settings, get_concurrency, get_recursion_config,
+    get_runtime_management, put_concurrency, put_recursion_config,
 };
-pub use tags::{ChangeTags, ListTags};
-pub use versions::{ListVersionsByFunction, PublishVersion};
+pub use tags::{tag_resource, tagged_function, untag_resource};
+pub use versions::{VersionView, list_versions, publish_version};
 
-use crate::{
-    error_table::LambdaError,
-    names::FunctionReference,
-    patterns,
-    request::{HttpRequest, QueryMembers, QueryType},
-};
-use serde_json::{Value, json};
-use stator_dynamodb_api::reader::{Member, Members, Shape};
+use crate::{FunctionReference, LambdaError, generated::GetFunctionRequest};
+use stator_aws::{model::Input, pagination, rest::HttpRequest};
 use stator_item::Uuid;
+use stator_lambda_state::{FunctionChange, FunctionChangeKind, LATEST};
 
-/// A successful HTTP response with a JSON body or no body.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Reply {
-    /// The HTTP status code.
-    pub status: u16,
-    /// The serialized JSON, or empty for no content.
-    pub body: Vec<u8>,
-}
-
-impl Reply {
-    /// Creates a response with a JSON body.
-    pub fn json(status: u16, body: &Value) -> Reply {
-        Reply { status, body: body.to_string().into_bytes() }
-    }
-
-    /// Creates a `204 No Content` response.
-    pub fn no_content() -> Reply {
-        Reply { status: 204, body: Vec::new() }
-    }
-}
-
-const FUNCTION: Member = Member::required("FunctionName", &patterns::FUNCTION);
-const QUALIFIER: Member = Member::optional("Qualifier", &patterns::QUALIFIER);
-const REVISION: Member = Member::optional("RevisionId", &Shape::TEXT);
-const MARKER: Member = Member::optional("Marker", &Shape::TEXT);
-static PAGE_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(10_000) };
-const MAX_ITEMS: Member = Member::optional("MaxItems", &PAGE_ITEMS);
-const IN_QUERY_QUALIFIER: QueryMembers = &[("Qualifier", QueryType::Text)];
-const IN_QUERY_PAGE: QueryMembers = &[("Marker", QueryType::Text), ("MaxItems", QueryType::Number)];
 /// Maximum number of entries in one page of a list, even if `MaxItems` is higher. Lambda has the same limit.
 const PAGE_ITEMS_MAX: usize = 50;
 
-/// Reads the function reference from the `FunctionName` and `Qualifier` fields of a request.
-fn function(members: Members<'_>) -> Result<FunctionReference, LambdaError> {
-    FunctionReference::with_qualifier(members.text("FunctionName").unwrap_or_default(), members.text("Qualifier"))
+/// A validated request to change a function.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ChangeRequest {
+    /// The function to change. The caller must check its region and account.
+    pub function: FunctionReference,
+    kind: FunctionChangeKind,
+    expected_revision: Option<u128>,
 }
 
-/// Parses the request's `RevisionId` into its stored form. A malformed id becomes 0, so it matches no revision.
-fn revision(members: Members<'_>) -> Option<u128> {
-    let text = members.text("RevisionId").filter(|text| !text.is_empty())?;
-    Some(parse_revision(text).unwrap_or_default())
+impl ChangeRequest {
+    fn new(function: FunctionReference, kind: FunctionChangeKind) -> ChangeRequest {
+        ChangeRequest { function, kind, expected_revision: None }
+    }
+
+    /// Makes the change conditional on the request's `RevisionId`. A malformed id becomes 0, so it matches no revision.
+    fn if_revision(self, revision_id: Option<&str>) -> ChangeRequest {
+        let given = revision_id.filter(|text| !text.is_empty());
+        ChangeRequest { expected_revision: given.map(|text| parse_revision(text).unwrap_or_default()), ..self }
+    }
+
+    /// Returns the runtime that the change sets, if any. The caller must check that it is available.
+    pub fn runtime(&self) -> Option<&str> {
+        let FunctionChangeKind::UpdateConfiguration(update) = &self.kind else { return None };
+        update.runtime.as_deref()
+    }
+
+    /// Returns the ARNs of the destinations that the change sets. The caller must check that they exist.
+    pub fn destinations(&self) -> Vec<&str> {
+        let arns = match &self.kind {
+            FunctionChangeKind::UpdateConfiguration(update) => vec![&update.dead_letter],
+            FunctionChangeKind::PutEventInvokeConfig { update, .. } => vec![&update.on_success, &update.on_failure],
+            _ => Vec::new(),
+        };
+        arns.into_iter().flatten().map(String::as_str).filter(|arn| !arn.is_empty()).collect()
+    }
+
+    /// Returns the catalog change. `revision` is the new, random `RevisionId`.
+    pub fn into_change(self, revision: u128) -> FunctionChange {
+        let ChangeRequest { function, kind, expected_revision } = self;
+        FunctionChange { function: function.name, kind, revision, expected_revision }
+    }
+}
+
+/// Reads a request that has only a function name and an optional qualifier.
+pub fn read_function(request: &HttpRequest<'_>) -> Result<FunctionReference, LambdaError> {
+    let input = GetFunctionRequest::from_http(request)?;
+    FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref())
 }
 
 fn parse_revision(text: &str) -> Option<u128> {
@@ -102,67 +110,29 @@ fn revision_text(revision: u128) -> String {
 }
 
 /// Parses the `FunctionVersion` of an alias. Returns `None` for `$LATEST`.
-fn version(text: &str) -> Result<Option<u64>, LambdaError> {
-    if text == stator_catalog::LATEST {
-        return Ok(None);
-    }
+fn version(text: &str) -> Option<u64> {
     // A number that overflows is mapped to `u64::MAX`, a version that does not exist either.
-    Ok(Some(text.parse().unwrap_or(u64::MAX)))
+    (text != LATEST).then(|| text.parse().unwrap_or(u64::MAX))
 }
 
 /// Formats a version as its number, or as `$LATEST` for `None`.
 fn version_text(version: Option<u64>) -> String {
-    version.map_or_else(|| stator_catalog::LATEST.to_owned(), |number| number.to_string())
+    version.map_or_else(|| LATEST.to_owned(), |number| number.to_string())
 }
 
-/// The pagination parameters of a list request (`Marker` and `MaxItems`).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Paging {
+/// Converts an `integer` member, which validation has limited to 32 bits.
+fn to_u32(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// Returns the list and the `NextMarker` of one page of `all`, which must be sorted by name. A marker is the last name
+/// of the previous page.
+fn page<T>(
+    all: impl Iterator<Item = (String, T)>,
     marker: Option<String>,
-    items_max: usize,
-}
-
-impl Paging {
-    fn read(members: Members<'_>) -> Paging {
-        let requested = members.unsigned("MaxItems").and_then(|items| usize::try_from(items).ok());
-        Paging {
-            marker: members.text("Marker").filter(|marker| !marker.is_empty()).map(str::to_owned),
-            items_max: requested.unwrap_or(PAGE_ITEMS_MAX).min(PAGE_ITEMS_MAX),
-        }
-    }
-
-    /// Builds the response body for one page of `all`, which must be sorted by name. The marker is the last name of the
-    /// previous page.
-    fn page(&self, member: &str, all: impl Iterator<Item = (String, Value)>) -> Value {
-        let mut page: Vec<Value> = Vec::new();
-        let mut last = None;
-        let mut more = false;
-        for (name, value) in all.filter(|(name, _)| self.marker.as_ref().is_none_or(|marker| name > marker)) {
-            if page.len() == self.items_max {
-                more = true;
-                break;
-            }
-            page.push(value);
-            last = Some(name);
-        }
-        let mut body = json!({ member: page });
-        if let (true, Some(last), Some(members)) = (more, last, body.as_object_mut()) {
-            members.insert("NextMarker".to_owned(), last.into());
-        }
-        body
-    }
-}
-
-/// Pads a number with zeros, so that the strings sort in numeric order.
-fn sortable(number: u64) -> String {
-    format!("{number:020}")
-}
-
-/// Reads the function reference of a request that has no body.
-fn read_function(
-    request: &HttpRequest<'_>,
-    in_query: QueryMembers,
-    input: &'static stator_dynamodb_api::reader::Structure,
-) -> Result<FunctionReference, LambdaError> {
-    function(request.read_head(in_query, input)?.members())
+    max_items: Option<u64>,
+) -> (Option<Vec<T>>, Option<String>) {
+    let rest = all.filter(|(name, _)| marker.as_ref().is_none_or(|marker| name > marker));
+    let (page, next) = pagination::page(rest, pagination::limit(max_items, PAGE_ITEMS_MAX), |(name, _)| name.clone());
+    (Some(page.into_iter().map(|(_, item)| item).collect()), next)
 }

@@ -1,101 +1,66 @@
-//! An HTTP request to the Lambda API. Collects the request's fields from its path, query string and body.
+//! Recognizes Lambda requests and limits their size, before their body is read.
 
-use crate::{error_table::LambdaError, route::RouteMatch};
-use stator_dynamodb_api::reader::{self, Structure};
-use stator_item::json::Json;
-use std::borrow::Cow;
+use crate::Operation;
 
-/// The parts of a request that an operation reads.
-#[derive(Clone, Copy, Debug)]
-pub struct HttpRequest<'a> {
-    /// The path parameters, as pairs of request field name and value.
-    pub path: &'a [(&'static str, String)],
-    /// The percent-decoded query parameters, in request order.
-    pub query: &'a [(String, String)],
-    /// The request headers, looked up by lower-case name.
-    pub header: &'a dyn Header,
-    /// The raw request body.
-    pub body: &'a [u8],
-}
+/// Maximum size in bytes of a request body that carries code: 50 MB in base64, plus a small allowance. Lambda's error
+/// message states the same number.
+pub const CODE_BODY_BYTES_MAX: usize = 69_905_067;
+/// Maximum size in bytes of a request body that carries neither code nor a payload.
+const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// A source of request headers.
-pub trait Header: std::fmt::Debug + Sync {
-    /// Returns the first value of the header `name`, if it is valid text. `name` must be in lower case.
-    fn text(&self, name: &str) -> Option<&str>;
-}
-
-impl Header for Vec<(String, String)> {
-    fn text(&self, name: &str) -> Option<&str> {
-        self.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
-    }
-}
-
-/// The request fields that an operation reads from the query string, each with its name and type.
-pub(crate) type QueryMembers = &'static [(&'static str, QueryType)];
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum QueryType {
-    Text,
-    Number,
-}
-
-impl<'a> HttpRequest<'a> {
-    /// Creates a request that takes its path parameters from `routed`.
-    pub fn new(
-        routed: &'a RouteMatch,
-        query: &'a [(String, String)],
-        header: &'a dyn Header,
-        body: &'a [u8],
-    ) -> HttpRequest<'a> {
-        HttpRequest { path: &routed.members, query, header, body }
-    }
-
-    /// Reads the request fields from the path, query string and JSON body, and validates them against the operation's
-    /// `input` shape.
-    pub(crate) fn read(
-        &self,
-        query_members: QueryMembers,
-        input: &'static Structure,
-    ) -> Result<reader::Request<'a>, LambdaError> {
-        self.read_body(query_members, self.body, input)
-    }
-
-    /// Like [`read`](Self::read), but ignores the body. For operations without a JSON body.
-    pub(crate) fn read_head(
-        &self,
-        query_members: QueryMembers,
-        input: &'static Structure,
-    ) -> Result<reader::Request<'a>, LambdaError> {
-        self.read_body(query_members, &[], input)
-    }
-
-    fn read_body(
-        &self,
-        query_members: QueryMembers,
-        body: &'a [u8],
-        input: &'static Structure,
-    ) -> Result<reader::Request<'a>, LambdaError> {
-        let mut located: Vec<(&str, Json<'a>)> = Vec::new();
-        for (name, value) in self.path {
-            located.push((name, Json::String(Cow::Borrowed(value))));
+impl Operation {
+    /// Returns the maximum size of the request body in bytes. Operations that carry code or a payload have higher
+    /// limits.
+    pub fn body_bytes_max(self) -> usize {
+        match self {
+            Operation::CreateFunction | Operation::UpdateFunctionCode => CODE_BODY_BYTES_MAX,
+            Operation::Invoke | Operation::InvokeAsync => crate::operation::PAYLOAD_BYTES_MAX + (1 << 10),
+            _ => BODY_BYTES_MAX,
         }
-        for (name, query_type) in query_members {
-            let Some(value) = self.query(name) else { continue };
-            let json = match query_type {
-                QueryType::Text => Json::String(Cow::Borrowed(value)),
-                // Keep an unparsable number as a string, so that validation reports a type error.
-                QueryType::Number => match value.parse::<i64>() {
-                    Ok(number) => Json::Number(number.into()),
-                    Err(_) => Json::String(Cow::Borrowed(value)),
-                },
-            };
-            located.push((name, json));
-        }
-        Ok(reader::read_located(located, body, input)?)
     }
+}
 
-    /// Returns the value of the first query parameter called `name`.
-    pub(crate) fn query(&self, name: &str) -> Option<&'a str> {
-        self.query.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+/// Returns whether a path belongs to the Lambda API. Lambda paths start with an API version date, as in
+/// `/2015-03-31/functions`.
+pub fn is_lambda_path(path: &str) -> bool {
+    let mut bytes = path.bytes();
+    "/20dd-dd-dd/".bytes().all(|expected| {
+        bytes.next().is_some_and(|byte| if expected == b'd' { byte.is_ascii_digit() } else { byte == expected })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn route_returns_the_operation_and_path_parameters() {
+        let routed = |method, path| Operation::route(method, path).map(|routed| (routed.operation, routed.members));
+        let function = |name: &str| vec![("FunctionName", name.to_owned())];
+        for path in ["/2015-03-31/functions", "/2015-03-31/functions/"] {
+            assert_eq!(routed("POST", path), Some((Operation::CreateFunction, vec![])));
+            assert_eq!(routed("GET", path), Some((Operation::ListFunctions, vec![])));
+        }
+        assert_eq!(
+            routed("GET", "/2015-03-31/functions/arn%3Aaws%3Alambda%3Aus-east-1%3A000000000000%3Afunction%3Af"),
+            Some((Operation::GetFunction, function("arn:aws:lambda:us-east-1:000000000000:function:f")))
+        );
+        assert_eq!(routed("POST", "/2015-03-31/functions/f/invocations"), Some((Operation::Invoke, function("f"))));
+        let alias = Some((Operation::GetAlias, vec![("FunctionName", "f".to_owned()), ("Name", "live".to_owned())]));
+        assert_eq!(routed("GET", "/2015-03-31/functions/f/aliases/live"), alias);
+        let tags = routed("GET", "/2017-03-31/tags/arn:aws:lambda:us-east-1:000000000000:function:f");
+        assert_eq!(tags.map(|(operation, _)| operation), Some(Operation::ListTags));
+        for (method, path) in [
+            ("PATCH", "/2015-03-31/functions"),
+            ("GET", "/2015-03-31/functionsx"),
+            ("GET", "/2015-03-31/functions/f/aliases/live/more"),
+            ("GET", "/2015-03-31/functions//configuration"),
+            ("GET", "/2015-03-31/functions/%zz"),
+            ("GET", "/2015-03-31/functions/%ff"),
+            ("GET", ""),
+            ("GET", "/"),
+        ] {
+            assert_eq!(routed(method, path), None, "{method} {path}");
+        }
     }
 }

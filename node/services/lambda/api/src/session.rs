@@ -5,7 +5,8 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use stator_catalog::{Catalog, ClusterKeys, FunctionId, TrustedAuthorities};
+use stator_catalog::{Catalog, ClusterKeys, TrustedAuthorities};
+use stator_lambda_state::FunctionId;
 use std::fmt;
 
 /// The prefix of a function's access key id: AWS's prefix for temporary keys, plus `F` for function.

@@ -103,7 +103,8 @@ pub enum RunError {
     Credentials(#[from] CredentialsError),
     /// The settings require a complete sandbox, but this machine cannot provide one. Holds the missing sandbox layers.
     #[error(
-        "this node cannot run functions because its machine lacks these sandbox layers: {0}. To run functions without them, start the node with --functions-sandbox best-effort"
+        "this node cannot run functions because its machine lacks these sandbox layers: {0}. To run functions \
+         without them, start the node with --functions-sandbox best-effort"
     )]
     Sandbox(String),
     /// An instance could not be started, for example because the operating system denied a resource.

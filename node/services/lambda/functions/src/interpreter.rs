@@ -45,7 +45,8 @@ impl RuntimeFamily {
 pub fn missing_runtime(runtime: &str) -> Option<&'static str> {
     let missing = cfg!(not(feature = "wasm")) && RuntimeFamily::of(runtime) == Some(RuntimeFamily::Wasm);
     missing.then_some(
-        "this binary was built without WebAssembly support; build it with `make release` or `cargo build --features wasm`",
+        "this binary was built without WebAssembly support; build it with `make release` or `cargo build \
+         --features wasm`",
     )
 }
 
@@ -98,7 +99,9 @@ impl Interpreters {
             match probe(candidate, arguments).await {
                 Ok(probe_output) => {
                     let interpreter = Arc::new(probe_output.into_interpreter(&settings.data));
-                    tracing::info!(runtime, program = %interpreter.program.display(), "found an interpreter for functions");
+                    tracing::info!(
+                        runtime, program = %interpreter.program.display(), "found an interpreter for functions"
+                    );
                     self.found.lock().insert(runtime.to_owned(), interpreter.clone());
                     return Ok(interpreter);
                 }
@@ -133,7 +136,8 @@ print(json.dumps({"program": sys.executable, "folders": folders,
 const NODE_PROBE: &str = r#"
 const path = require('path');
 const prefix = path.dirname(path.dirname(process.execPath));
-const modules = [...(process.env.NODE_PATH || '').split(':'), path.join(prefix, 'lib/node_modules'), '/usr/share/nodejs'];
+const modules = [...(process.env.NODE_PATH || '').split(':'),
+  path.join(prefix, 'lib/node_modules'), '/usr/share/nodejs'];
 const module_path = modules.filter((folder) => folder && require('fs').existsSync(folder));
 const folders = [path.dirname(process.execPath), path.join(prefix, 'lib'), ...module_path];
 console.log(JSON.stringify({ program: process.execPath, folders, module_path }));

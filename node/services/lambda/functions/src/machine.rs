@@ -54,7 +54,8 @@ impl Machine {
         if cgroups == Cgroups::None {
             // Only warn: cgroups limit memory and CPU but do not protect data, and per-process limits can replace them.
             tracing::warn!(
-                "this node cannot create cgroups, so the memory of functions is limited per process instead of per instance"
+                "this node cannot create cgroups, so the memory of functions is limited per process instead of \
+                 per instance"
             );
         }
         let missing = layers.missing();
@@ -93,7 +94,8 @@ fn warn_about_missing_layers(layers: Layers, missing: Option<&str>, can_run: boo
         tracing::warn!("functions can read every file that the server's user can read, and can connect to any address");
     } else if !layers.namespaces {
         tracing::warn!(
-            "functions can connect to any address on Linux older than 6.7, and can kill the server on Linux older than 6.12"
+            "functions can connect to any address on Linux older than 6.7, and can kill the server on Linux \
+             older than 6.12"
         );
     }
 }
@@ -131,7 +133,8 @@ pub(crate) fn check_secrets(secrets: &[PathBuf]) {
     for secret in secrets.iter().filter(|secret| folders.iter().any(|folder| secret.starts_with(folder))) {
         tracing::warn!(
             file = %secret.display(),
-            "a secret file is in a folder that functions can read; move it elsewhere. It is hidden from functions only if namespaces are available, and only until the file is replaced"
+            "a secret file is in a folder that functions can read; move it elsewhere. It is hidden from functions \
+             only if namespaces are available, and only until the file is replaced"
         );
     }
 }

@@ -92,7 +92,8 @@ pub(crate) struct Report<'a> {
 impl Report<'_> {
     pub fn line(&self) -> String {
         let mut line = format!(
-            "REPORT RequestId: {}\tDuration: {:.2} ms\tBilled Duration: {} ms\tMemory Size: {} MB\tMax Memory Used: {} MB\t",
+            "REPORT RequestId: {}\tDuration: {:.2} ms\tBilled Duration: {} ms\tMemory Size: {} MB\tMax Memory \
+             Used: {} MB\t",
             self.request_id,
             milliseconds(self.duration),
             self.billed.as_millis(),

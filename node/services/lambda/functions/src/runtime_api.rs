@@ -330,7 +330,8 @@ mod tests {
         let body = base64::engine::general_purpose::STANDARD.encode(init);
         let streamed = format!(
             "POST {PREFIX}invocation/b/response HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\ntrailer: x\r\n\r\n\
-             4\r\nhalf\r\n0\r\nLambda-Runtime-Function-Error-Type: Own\r\nLambda-Runtime-Function-Error-Body: {body}\r\n\r\n"
+             4\r\nhalf\r\n0\r\nLambda-Runtime-Function-Error-Type: Own\r\nLambda-Runtime-Function-Error-Body: \
+             {body}\r\n\r\n"
         );
         assert_eq!(fixture.send(streamed.as_bytes()).await.0, 202);
         assert_eq!(answered.await, Ok(EventResult::Error(Bytes::from_static(init.as_bytes()))));

@@ -167,11 +167,13 @@ while true; do
     call GET invocation/next ""
     event=$body
     case $event in
-        '"twice"') call POST "invocation/$id/response" '"first"'; call POST "invocation/$id/response" '"second"'; echo "second: $status" ;;
-        '"stranger"') call POST "invocation/nobody/response" '1'; call POST "invocation/$id/response" "$status" ;;
+        '"twice"') call POST "invocation/$id/response" '"first"'
+            call POST "invocation/$id/response" '"second"'; echo "second: $status" ;;
+        '"wrong-id"') call POST "invocation/nobody/response" '1'; call POST "invocation/$id/response" "$status" ;;
         '"error"') call POST "invocation/$id/error" '{"errorType":"Own.Kind","errorMessage":"own words"}' ;;
         '"text"') call POST "invocation/$id/response" 'no json {' ;;
-        *) echo "event of ${#event} bytes"; call POST "invocation/$id/response" "{\"handler\":\"$_HANDLER\",\"event\":$event}" ;;
+        *) echo "event of ${#event} bytes"
+            call POST "invocation/$id/response" "{\"handler\":\"$_HANDLER\",\"event\":$event}" ;;
     esac
 done
 "#;
@@ -181,7 +183,7 @@ async fn custom_runtime_can_use_the_runtime_api() {
     let fixture = Fixture::new();
     let deployment = fixture.deploy("provided.al2023", "whatever", &[("bootstrap", SHELL_BOOTSTRAP, true)]);
     assert_eq!(fixture.answer(&deployment, r#"{"a":1}"#).await, json!({"handler": "whatever", "event": {"a": 1}}));
-    assert_eq!(fixture.answer(&deployment, r#""stranger""#).await, json!(400), "a wrong request id must be rejected");
+    assert_eq!(fixture.answer(&deployment, r#""wrong-id""#).await, json!(400), "a wrong request id must be rejected");
     assert_eq!(fixture.answer(&deployment, r#""twice""#).await, json!("first"));
     let (kind, message) = error_of(&fixture.invoke(&deployment, r#""error""#).await);
     assert_eq!((kind.as_str(), message.as_str()), ("Own.Kind", "own words"));
@@ -225,11 +227,14 @@ async fn javascript_promise_callback_and_es_module_handlers_work() {
         return;
     }
     let fixture = Fixture::new();
-    let promise = "exports.handler = async (event, context) => { console.log('event', event); return { n: event.n + 1, name: context.functionName }; };";
-    let callback = "exports.handler = (event, context, callback) => { setTimeout(() => callback(null, { n: event.n + 1, name: context.functionName }), 1); };";
-    let module = "import { basename } from 'path'; export const handler = async (event, context) => ({ n: event.n + 1, name: basename('/x/' + context.functionName) });";
+    let asynchronous = "exports.handler = async (event, context) => { console.log('event', event); return { n: \
+                        event.n + 1, name: context.functionName }; };";
+    let callback = "exports.handler = (event, context, callback) => { setTimeout(() => callback(null, { n: event.n + \
+        1, name: context.functionName }), 1); };";
+    let module = "import { basename } from 'path'; export const handler = async (event, context) => ({ n: event.n + \
+        1, name: basename('/x/' + context.functionName) });";
     let nothing = "exports.handler = (event) => {};";
-    for (file, code) in [("index.js", promise), ("index.cjs", callback), ("index.mjs", module)] {
+    for (file, code) in [("index.js", asynchronous), ("index.cjs", callback), ("index.mjs", module)] {
         let deployment = fixture.deploy("nodejs20.x", "index.handler", &[(file, code, false)]);
         for n in 1..3 {
             let answer = fixture.answer(&deployment, &json!({"n": n}).to_string()).await;
@@ -266,7 +271,8 @@ async fn javascript_errors_match_lambda_error_format() {
         ),
         ("exports.handler = async () => 10n;", "Runtime.MarshalError", "Unable to stringify response body: "),
         (
-            "exports.handler = async () => { Promise.reject(new Error('lost')); await new Promise((go) => setTimeout(go, 10000)); };",
+            "exports.handler = async () => { Promise.reject(new Error('lost')); await new Promise((go) => \
+             setTimeout(go, 10000)); };",
             "Runtime.UnhandledPromiseRejection",
             "Error: lost",
         ),
@@ -286,7 +292,8 @@ async fn javascript_errors_match_lambda_error_format() {
 async fn aws_python_runtime_client_runs_unmodified() {
     let Some(python) = std::env::var_os("STATOR_AWSLAMBDARIC_PYTHON") else {
         eprintln!(
-            "skipped: aws_python_runtime_client_runs_unmodified: set STATOR_AWSLAMBDARIC_PYTHON to a Python with awslambdaric"
+            "skipped: aws_python_runtime_client_runs_unmodified: set STATOR_AWSLAMBDARIC_PYTHON to a Python with \
+             awslambdaric"
         );
         return;
     };

@@ -30,7 +30,8 @@ async fn all_exited(marker: &str) -> bool {
 #[tokio::test]
 async fn hanging_handler_times_out_and_its_instance_is_replaced() {
     let fixture = Fixture::new();
-    let code = "import time\ndef handler(event, context):\n    print('begun', flush=True)\n    time.sleep(event)\n    return 'done'\n";
+    let code = "import time\ndef handler(event, context):\n    print('begun', flush=True)\n    \
+        time.sleep(event)\n    return 'done'\n";
     let mut deployment = deploy_marked(&fixture, "marker_hangs", code);
     deployment.timeout = Duration::from_secs(3);
     assert_eq!(fixture.answer(&deployment, "0").await, json!("done"));
@@ -343,7 +344,8 @@ def handler(event, context):
 #[tokio::test]
 async fn large_output_is_logged_in_order_and_its_tail_is_truncated() {
     let fixture = Fixture::new();
-    let code = "def handler(event, context):\n    for n in range(event):\n        print('line', n, 'x' * 50)\n    return 'done'\n";
+    let code = "def handler(event, context):\n    for n in range(event):\n        print('line', n, 'x' * 50)\n    \
+        return 'done'\n";
     let deployment = fixture.python(code);
     let invoked = fixture.invoke(&deployment, "50000").await;
     assert_eq!(fixture::response_of(&invoked), json!("done"));

@@ -3,13 +3,13 @@
 use crate::{
     queue::{EventQueue, queue_name},
     settings::Settings,
-    system_items::{number, text},
 };
 use stator_catalog::SystemTable;
 use stator_cluster::{
     Consistency, Deadline,
     progress::{PendingWork, WorkId, WorkKind},
 };
+use stator_system_tables::{number, text};
 use std::time::Duration;
 
 /// Returns one entry for each non-empty event queue that this node leads. A queue makes progress only when its first

@@ -1,8 +1,9 @@
 //! Limits concurrent function executions. Each node enforces its share of the cluster-wide limits, rounded up.
 
 use parking_lot::Mutex;
-use stator_catalog::{CONCURRENCY_MAX, Catalog, Function, FunctionId};
+use stator_catalog::Catalog;
 use stator_lambda_api::ThrottleReason;
+use stator_lambda_state::{CONCURRENCY_MAX, Function, FunctionId, LambdaCatalog};
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Default)]
@@ -65,9 +66,10 @@ impl Drop for Execution {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_catalog::{
-        Change, ClusterIdentity, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec,
-        LoggingConfig, NodeInfo, Secret, Stamp, UploadedCode,
+    use stator_catalog::{Change, ClusterIdentity, NodeInfo, Secret, Stamp};
+    use stator_lambda_state::{
+        FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
+        UploadedCode,
     };
 
     /// Builds the catalog of a cluster with `nodes` nodes and two functions: `f` has a reserved concurrency of
@@ -89,12 +91,7 @@ mod tests {
         let mut changes = vec![Change::InitCluster { identity, node: node(1) }];
         changes.extend((2..=nodes).map(|number| Change::AddNode { node: node(number), token: None }));
         let change = |name: &str, kind| {
-            Change::Function(Box::new(FunctionChange {
-                function: name.into(),
-                kind,
-                revision: 0,
-                expected_revision: None,
-            }))
+            Change::from(FunctionChange { function: name.into(), kind, revision: 0, expected_revision: None })
         };
         for name in ["f", "g"] {
             let configuration = FunctionConfiguration {

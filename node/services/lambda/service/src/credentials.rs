@@ -1,10 +1,10 @@
 //! Issues credentials for functions. They are derived from a cluster key, so they need not be stored.
 
-use stator_catalog::FunctionId;
 use stator_cluster::Tables;
 use stator_environment::{BoxFuture, Environment};
 use stator_functions::{CredentialIssuer, CredentialsError, SessionCredentials};
 use stator_lambda_api::SessionKey;
+use stator_lambda_state::{FunctionId, LambdaCatalog};
 use std::{sync::Arc, time::Duration};
 
 /// Lifetime of a function's credentials. Instances are stopped before their credentials expire.

@@ -11,20 +11,21 @@ use crate::{
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
-use stator_catalog::{Catalog, Function, LATEST, TableDescription};
+use stator_aws::{arn::Owner, date_time};
+use stator_catalog::{Catalog, TableDescription};
 use stator_changelog::{ChangedBy, HOPS_MAX};
 use stator_cluster::{Consistency, Deadline};
-use stator_dynamodb_api::{arn::Owner, date_time};
-use stator_functions::Outcome;
-use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
-use stator_lambda_api::{
-    LambdaError, lineage,
-    operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
-};
-use stator_partition::{
+use stator_commands::{
     Refusal,
     items::{Put, WriteOptions},
 };
+use stator_functions::Outcome;
+use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
+use stator_lambda_api::{
+    LambdaError, function_arn, lineage,
+    operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
+};
+use stator_lambda_state::{Function, LATEST};
 use stator_policy::{Caller, Policy, Request};
 
 /// Maximum size of the `record` attribute in a destination table. Leaves space for the item's key and other attributes.
@@ -143,7 +144,7 @@ impl Destinations<'_> {
             "timestamp": format!("{}Z", date_time::milliseconds(self.functions.environment.clock.wall_ms())),
             "requestContext": {
                 "requestId": queued.event.request_id,
-                "functionArn": self.owner.function_arn(&function.name, Some(qualifier)),
+                "functionArn": function_arn(&self.owner, &function.name, Some(qualifier)),
                 "condition": outcome.condition(),
                 "approximateInvokeCount": queued.failures + u64::from(call.is_some()),
             },
@@ -276,7 +277,7 @@ pub fn denies_put_item(catalog: &Catalog, table: &TableDescription, function: &s
     let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
     // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
     let (Ok(policy), Some(identity)) = (Policy::parse(&stored.document), catalog.identity()) else { return true };
-    let owner = Owner::from(identity);
+    let owner = Owner::new(&identity.region, &identity.account_id);
     let (caller, resource) = (Caller::session(&owner.account_id, role, function), owner.table_arn(&table.name));
     // The node itself performs the write, so the request has no source address and counts as secure.
     let action = "dynamodb:PutItem";
@@ -326,7 +327,7 @@ fn split(payload: &Bytes, bytes_max: usize) -> Vec<Value> {
 
 /// Returns the ARN of a function version's dead-letter target.
 fn dead_letter(function: &Function, qualifier: Option<&str>) -> Option<String> {
-    use stator_catalog::ResolvedQualifier;
+    use stator_lambda_state::ResolvedQualifier;
     let version = match function.resolve_qualifier(qualifier.unwrap_or(LATEST))? {
         ResolvedQualifier::Latest(version) | ResolvedQualifier::Version(_, version) => version,
         ResolvedQualifier::Alias(alias) => function.version(alias.version)?,

@@ -8,11 +8,11 @@ use crate::{
     slots::Slots,
 };
 use parking_lot::Mutex;
-use stator_catalog::{EventInvokeConfig, Function, LATEST};
 use stator_cluster::Deadline;
+use stator_commands::items::Position;
 use stator_functions::Outcome;
 use stator_lambda_api::LambdaError;
-use stator_partition::items::Position;
+use stator_lambda_state::{EventInvokeConfig, Function, LATEST};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Default maximum age of an asynchronous event in seconds (Lambda: six hours).
@@ -132,7 +132,7 @@ impl Dispatcher {
             self.functions.metrics.events_in_flight.inc();
             let (functions, finished) = (self.functions.clone(), self.finished.clone());
             let work = async move {
-                functions.process_event(queued).await;
+                EventProcessor { functions: &functions }.process(queued).await;
                 finished.lock().push(id);
                 functions.metrics.events_in_flight.dec();
                 functions.wake.notify_one();
@@ -180,7 +180,9 @@ impl Functions {
                 return;
             }
         }
-        tracing::warn!(request = %request_id, "cannot delete the payload of an event that was not accepted; it stays on disk");
+        tracing::warn!(
+            request = %request_id, "cannot delete the payload of an event that was not accepted; it stays on disk"
+        );
     }
 
     /// Polls the event queues and dispatches due events for as long as the node runs.
@@ -200,21 +202,28 @@ impl Functions {
             dispatcher.poll().await;
         }
     }
+}
 
+/// Processes queued events: calls their functions and records the outcomes.
+struct EventProcessor<'a> {
+    functions: &'a Functions,
+}
+
+impl EventProcessor<'_> {
     /// Makes one attempt to process an event, then removes it from the queue or postpones it. If the queue update keeps
     /// failing, the event stays in the queue and is picked up again.
-    async fn process_event(&self, mut queued: QueueEntry) {
+    async fn process(&self, mut queued: QueueEntry) {
         let mut update = self.attempt(&mut queued).await.unwrap_or_else(|error| {
             tracing::debug!(function = %queued.function, %error, "postponing an event after a temporary error");
-            let wait = self.settings.backoff(queued.throttles);
-            QueueUpdate::Postpone(Box::new(queued.after_throttle(self.environment.clock.wall_ms(), wait)))
+            let wait = self.functions.settings.backoff(queued.throttles);
+            QueueUpdate::Postpone(Box::new(queued.after_throttle(self.functions.environment.clock.wall_ms(), wait)))
         });
         for failures in 0..STORE_ATTEMPTS {
             let Err(error) = self.update_queue(&queued, &mut update).await else { return };
             tracing::warn!(function = %queued.function, request = %queued.event.request_id, %error,
                 "cannot store the outcome of an event; it may run again");
-            self.environment.sleep(self.settings.backoff(failures)).await;
-            if !self.queue.leads(queued.queue) {
+            self.functions.environment.sleep(self.functions.settings.backoff(failures)).await;
+            if !self.functions.queue.leads(queued.queue) {
                 return;
             }
         }
@@ -223,12 +232,12 @@ impl Functions {
     /// Calls the function, or sends a queued message to its destination. A returned error is temporary and does not
     /// count as a function failure.
     async fn attempt(&self, queued: &mut QueueEntry) -> Result<QueueUpdate, LambdaError> {
-        if !self.queue.load_payload(queued, self.deadline(STEP_TIMEOUT)).await? {
+        if !self.functions.queue.load_payload(queued, self.functions.deadline(STEP_TIMEOUT)).await? {
             tracing::debug!(request = %queued.event.request_id, "removing a copy of a finished event");
             return Ok(QueueUpdate::Finish(Vec::new()));
         }
         let queued = &*queued;
-        let destinations = Destinations { functions: self, owner: self.owner()? };
+        let destinations = Destinations { functions: self.functions, owner: self.functions.owner()? };
         if queued.delivery.is_some() {
             destinations.deliver(queued).await?;
             return Ok(QueueUpdate::Finish(Vec::new()));
@@ -238,8 +247,10 @@ impl Functions {
             return Ok(QueueUpdate::Finish(Vec::new()));
         };
         let Some(outcome) = self.try_event(queued, &function).await? else {
-            let wait = self.settings.retry_delays[usize::from(queued.failures > 0)];
-            return Ok(QueueUpdate::Postpone(Box::new(queued.after_failure(self.environment.clock.wall_ms(), wait))));
+            let wait = self.functions.settings.retry_delays[usize::from(queued.failures > 0)];
+            return Ok(QueueUpdate::Postpone(Box::new(
+                queued.after_failure(self.functions.environment.clock.wall_ms(), wait),
+            )));
         };
         Ok(QueueUpdate::Finish(
             destinations.notify(FinishedEvent { queued, function: &function, outcome: &outcome }).await,
@@ -250,7 +261,7 @@ impl Functions {
     /// been deleted.
     async fn function_of(&self, queued: &QueueEntry) -> Result<Option<Arc<Function>>, LambdaError> {
         let Some(reference) = reference(&queued.function, queued.qualifier.as_deref()) else { return Ok(None) };
-        let function = match self.resolve(&reference, self.deadline(STEP_TIMEOUT)).await {
+        let function = match self.functions.resolve(&reference, self.functions.deadline(STEP_TIMEOUT)).await {
             Ok(function) => function,
             Err(LambdaError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
@@ -270,12 +281,12 @@ impl Functions {
         function: &Arc<Function>,
     ) -> Result<Option<FinalOutcome>, LambdaError> {
         let settings = event_settings(function, queued.qualifier.as_deref());
-        let age_ms = self.age.now_ms().saturating_sub(queued.accepted_ms);
+        let age_ms = self.functions.age.now_ms().saturating_sub(queued.accepted_ms);
         if age_ms > u64::from(settings.age_s_max.unwrap_or(AGE_S_MAX)) * 1_000 {
             return Ok(Some(FinalOutcome::TooOld));
         }
         let is_last = queued.failures >= u64::from(settings.retries_max.unwrap_or(RETRIES_MAX));
-        match self.run(function.clone(), queued.qualifier.clone(), queued.event.clone()).await {
+        match self.functions.run(function.clone(), queued.qualifier.clone(), queued.event.clone()).await {
             Ok(call) if matches!(call.result.outcome, Outcome::Succeeded { .. }) => {
                 Ok(Some(FinalOutcome::Succeeded(call)))
             }
@@ -288,16 +299,16 @@ impl Functions {
     /// Applies the result of an attempt to the queue. Safe to retry after an error, because stored messages are removed
     /// from `update`.
     async fn update_queue(&self, queued: &QueueEntry, update: &mut QueueUpdate) -> Result<(), LambdaError> {
-        let deadline = self.deadline(STEP_TIMEOUT);
+        let deadline = self.functions.deadline(STEP_TIMEOUT);
         match update {
-            QueueUpdate::Postpone(later) => self.queue.postpone(queued, later, deadline).await?,
+            QueueUpdate::Postpone(later) => self.functions.queue.postpone(queued, later, deadline).await?,
             QueueUpdate::Finish(messages) => {
                 while let Some(mut message) = messages.last().cloned() {
-                    message.event.request_id = self.new_request_id();
-                    self.enqueue(message, deadline).await?;
+                    message.event.request_id = self.functions.new_request_id();
+                    self.functions.enqueue(message, deadline).await?;
                     messages.pop();
                 }
-                self.queue.finish(queued, deadline).await?;
+                self.functions.queue.finish(queued, deadline).await?;
             }
         }
         Ok(())

@@ -10,12 +10,12 @@ use crate::{
 };
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
-use stator_catalog::{Function, FunctionId, LATEST};
+use stator_aws::arn::Owner;
 use stator_cluster::{Deadline, PartitionClient, Tables};
-use stator_dynamodb_api::arn::Owner;
 use stator_environment::{AgeClock, BoxFuture, Environment, Task};
 use stator_functions::{Deployment, Invocation, InvocationResult, RunError, Runner};
-use stator_lambda_api::{FunctionReference, LambdaError};
+use stator_lambda_api::{FunctionReference, LambdaError, function_arn};
+use stator_lambda_state::{Function, FunctionId, LATEST, LambdaCatalog};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -160,7 +160,7 @@ impl Functions {
     pub(crate) fn owner(&self) -> Result<Owner, LambdaError> {
         let catalog = self.tables.catalog();
         let identity = catalog.identity().ok_or_else(LambdaError::internal)?;
-        Ok(Owner::from(identity))
+        Ok(Owner::new(&identity.region, &identity.account_id))
     }
 
     pub(crate) fn deadline(&self, time: Duration) -> Deadline {
@@ -204,13 +204,13 @@ impl Functions {
                 .collect();
             for (name, (id, revision)) in &before {
                 match now.get(name) {
-                    Some((id_now, _)) if id_now != id => self.runner.retire(&owner.function_arn(name, None)),
+                    Some((id_now, _)) if id_now != id => self.runner.retire(&function_arn(&owner, name, None)),
                     None => {
-                        self.runner.retire(&owner.function_arn(name, None));
+                        self.runner.retire(&function_arn(&owner, name, None));
                         forget_deleted(&self, name);
                     }
                     Some((_, revision_now)) if revision_now != revision => {
-                        self.runner.retire(&owner.function_arn(name, Some(LATEST)));
+                        self.runner.retire(&function_arn(&owner, name, Some(LATEST)));
                     }
                     Some(_) => {}
                 }

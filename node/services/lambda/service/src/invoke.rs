@@ -3,14 +3,15 @@
 use crate::functions::{Functions, LambdaResponse, RequestContext, forget_deleted};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use stator_catalog::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier, TrustedAuthorities};
+use stator_aws::arn::Owner;
+use stator_catalog::TrustedAuthorities;
 use stator_changelog::HOPS_MAX;
-use stator_dynamodb_api::arn::Owner;
 use stator_functions::{CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
 use stator_lambda_api::{
-    FunctionReference, LambdaError, ThrottleReason, lineage,
+    FunctionReference, LambdaError, ThrottleReason, function_arn, lineage,
     operation::{InvocationType, Invoke},
 };
+use stator_lambda_state::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
@@ -22,7 +23,8 @@ const NETWORK_TAG: (&str, &str) = ("stator:network", "open");
 /// The payload that the function gets if the request has none.
 const NO_PAYLOAD: &[u8] = b"{}";
 
-const RECURSIVE_LOOP_MESSAGE: &str = "Lambda detected your function being invoked in a recursive loop with other AWS resources and stopped your \
+const RECURSIVE_LOOP_MESSAGE: &str = "Lambda detected your function being invoked in a recursive loop with other AWS \
+    resources and stopped your \
     function's invocation.";
 
 /// An event payload with the request metadata that the function receives.
@@ -181,7 +183,7 @@ fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersio
     let version_name = number.map_or_else(|| LATEST.to_owned(), |number| number.to_string());
     let open_network = function.tags.get(NETWORK_TAG.0).is_some_and(|value| value == NETWORK_TAG.1);
     Deployment {
-        arn: owner.function_arn(&function.name, Some(&version_name)),
+        arn: function_arn(owner, &function.name, Some(&version_name)),
         name: function.name.clone(),
         function_id: function.id.0,
         version: version_name,

@@ -1,8 +1,19 @@
 //! The interface through which triggers call functions.
 
+use crate::{
+    functions::{Functions, forget_deleted},
+    invoke::Event,
+};
 use bytes::Bytes;
 use stator_cluster::{Deadline, progress::PendingWork};
 use stator_environment::BoxFuture;
+use stator_functions::Outcome;
+use stator_lambda_api::{FunctionReference, LambdaError, lineage};
+use stator_lambda_state::FunctionRefusal;
+use std::time::Duration;
+
+/// Timeout for looking up a function before a trigger calls it.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Calls functions for triggers. Implemented by the function service and by the simulation.
 pub trait Invoker: Send + Sync + 'static {
@@ -48,4 +59,54 @@ pub enum InvokeError {
     DeadlinePassed,
     #[error("the node is shutting down")]
     Stopping,
+}
+
+impl Functions {
+    /// Calls a function for a trigger. Dropping the future aborts the call, so that it cannot overlap with a call by
+    /// the partition's next leader.
+    async fn call(&self, arn: &str, payload: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
+        let reference = FunctionReference::parse(arn).ok_or(InvokeError::NoSuchFunction)?;
+        let function = self.resolve(&reference, self.deadline(LOOKUP_TIMEOUT)).await.map_err(to_invoke_error)?;
+        let previous_hops = hops.saturating_sub(1);
+        let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, previous_hops));
+        let event = Event { request_id, payload, trace_id, client_context: None };
+        let result = self.run_inline(&function, reference.qualifier.as_deref(), event).await;
+        forget_deleted(self, &function.name);
+        Ok(match result.map_err(to_invoke_error)?.result.outcome {
+            Outcome::Succeeded { payload } => InvokeOutcome::Succeeded(payload),
+            Outcome::Failed { payload, .. } => InvokeOutcome::Failed { error: payload },
+        })
+    }
+}
+
+fn to_invoke_error(error: LambdaError) -> InvokeError {
+    match error {
+        LambdaError::TooManyRequests(_) => InvokeError::Throttled,
+        LambdaError::RecursiveInvocation(_) => InvokeError::RecursiveLoop,
+        LambdaError::Refused(FunctionRefusal::NoSuchFunction { .. }) => InvokeError::NoSuchFunction,
+        LambdaError::Stopping(_) => InvokeError::Stopping,
+        other => InvokeError::Unavailable(other.to_string()),
+    }
+}
+
+impl Invoker for Functions {
+    fn invoke<'a>(
+        &'a self,
+        function: &'a str,
+        payload: Bytes,
+        hops: u8,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>> {
+        Box::pin(async move {
+            let left = deadline.0.saturating_sub(self.environment.clock.elapsed());
+            match self.environment.timeout(left, self.call(function, payload, hops)).await {
+                Some(outcome) => outcome,
+                None => Err(InvokeError::DeadlinePassed),
+            }
+        })
+    }
+
+    fn pending_events(&self, deadline: Deadline) -> BoxFuture<'_, Vec<PendingWork>> {
+        Box::pin(crate::backlog::pending_events(&self.queue, &self.settings, deadline))
+    }
 }

@@ -1,4 +1,5 @@
 //! Invokes functions: resolves names to versions, limits concurrency, stores code, and queues asynchronous events.
+//! The `consumer` invokes functions with stream records.
 //!
 //! Guarantees: an accepted event is stored in a system table. Some node processes it until the function succeeds, the
 //! retries are exhausted or the event expires, and then delivers the outcome to its destinations. Events are therefore
@@ -8,30 +9,33 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod admin;
 mod backlog;
 mod catalog_lease;
 mod code;
 mod concurrency;
+mod consumer;
 mod control;
+mod controller;
 mod credentials;
 mod destinations;
 mod events;
 mod functions;
+pub mod handler;
 mod invoke;
 mod invoker;
-mod logs;
-mod mappings;
+mod jobs;
 mod metrics;
 mod queue;
 mod settings;
 mod slots;
-mod system_items;
 
 pub use code::{CODE_PATH, StoredCode};
+pub use consumer::function_name;
 pub use credentials::FunctionCredentials;
 pub use destinations::denies_put_item;
 pub use functions::{FunctionRunner, Functions, FunctionsDeps, LambdaResponse, RequestContext};
 pub use invoke::log_group;
 pub use invoker::{InvokeError, InvokeOutcome, Invoker};
-pub use logs::{EventPage, FoundEvent, Logs};
+pub use jobs::{JobSettings, start_jobs};
 pub use settings::Settings;

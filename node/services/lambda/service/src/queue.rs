@@ -6,18 +6,17 @@
 //! Chunks are written before the item, and deleted only when the event is finished or could not be accepted. An item
 //! with missing chunks is therefore a leftover that need not run.
 
-use crate::{
-    invoke::Event,
-    system_items::{SystemItems, number, text},
-};
+use crate::{control::change_error, invoke::Event};
 use bytes::{Bytes, BytesMut};
-use stator_catalog::{Function, FunctionId, SystemTable};
+use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline};
+use stator_commands::{Refusal, items::Position};
 use stator_environment::Environment;
 use stator_expression::RangeCondition;
 use stator_item::{Item, Number, TableId, Value};
 use stator_lambda_api::LambdaError;
-use stator_partition::{Refusal, items::Position};
+use stator_lambda_state::{Function, FunctionId};
+use stator_system_tables::{SystemItems, number, text};
 use std::time::Duration;
 
 /// Number of event queues, which spread the work across nodes. Must not change, because stored events are found by
@@ -133,7 +132,7 @@ pub(crate) struct EventQueue {
 impl EventQueue {
     /// Stores an event in a queue. The event is durable when this returns.
     pub async fn accept(&self, mut queued: QueueEntry, deadline: Deadline) -> Result<(), LambdaError> {
-        let table = self.items.table(SystemTable::FunctionEvents, deadline).await?;
+        let table = self.items.table(SystemTable::FunctionEvents, deadline).await.map_err(change_error)?;
         queued.queue = self.choose(&queued);
         let payload = queued.event.payload.clone();
         queued.chunks = chunk_count(payload.len());

@@ -20,17 +20,13 @@ pub struct Settings {
     /// Interval between sweeps for code that no function version refers to. Default: 10 minutes.
     pub code_sweep_interval: Duration,
     /// The time for which unreferenced code is kept after its upload. Must be well above the time in which a new
-    /// version may refer to the upload ([`UPLOAD_AGE_MS_MAX`](stator_catalog::UPLOAD_AGE_MS_MAX)). Default: 1 hour.
+    /// version may refer to the upload ([`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX)). Default: 1
+    /// hour.
     pub unused_code_retention: Duration,
     /// Timeout for a control plane request. Default: 5 s.
     pub control_timeout: Duration,
     /// Timeout for a request that uploads or downloads code. Default: 60 s.
     pub upload_timeout: Duration,
-    /// Retention in days of the log groups that are created automatically for functions. `None` means forever.
-    /// Default: 14.
-    pub log_retention_days: Option<u32>,
-    /// Maximum bytes of log lines waiting to be stored. Default: 32 MiB.
-    pub log_bytes_max: usize,
     /// Whether clients reach this node over HTTPS. Default: `false`.
     pub is_tls: bool,
     /// Whether the resource policies of destination tables are enforced. Default: `true`.
@@ -62,8 +58,6 @@ impl Default for Settings {
             unused_code_retention: Duration::from_secs(3_600),
             control_timeout: Duration::from_secs(5),
             upload_timeout: Duration::from_secs(60),
-            log_retention_days: Some(14),
-            log_bytes_max: 32 << 20,
             is_tls: false,
             policies_are_enforced: true,
         }

@@ -1,1 +1,45 @@
+//! Lambda's sections of the catalog: functions and event source mappings, and the changes to them.
+//!
+//! This crate is pure and deterministic. It knows neither Lambda's wire protocol nor how functions run.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
+
+mod function;
+mod function_changes;
+mod mapping;
+mod mapping_changes;
+mod sections;
+#[cfg(test)]
+mod tests;
+
+pub use function::*;
+pub use mapping::*;
+
+use stator_catalog::{Catalog, section};
+
+/// Enables this process to decode Lambda's sections of the catalog.
+pub fn register() {
+    section::register::<Functions>();
+    section::register::<Mappings>();
+    section::register::<sections::LatestDescriptions>();
+}
+
+/// Accessors for Lambda's sections of the catalog.
+pub trait LambdaCatalog {
+    /// Returns all Lambda functions.
+    fn functions(&self) -> &Functions;
+
+    /// Returns all event source mappings.
+    fn mappings(&self) -> &Mappings;
+}
+
+impl LambdaCatalog for Catalog {
+    fn functions(&self) -> &Functions {
+        self.section()
+    }
+
+    fn mappings(&self) -> &Mappings {
+        self.section()
+    }
+}

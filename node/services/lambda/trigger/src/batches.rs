@@ -3,10 +3,13 @@
 //! A record is *done* once the function has processed it or it has been discarded, and a checkpoint covers only such
 //! records. All records of an item go to one *lane*, which runs one batch at a time. Buffering is bounded (`is_full`).
 
+mod action;
 mod lane;
 #[cfg(test)]
 mod tests;
 mod windows;
+
+pub use action::Action;
 
 use crate::{
     discard::{Condition, Discard},
@@ -16,10 +19,11 @@ use crate::{
 };
 use bytes::Bytes;
 use lane::{Chunk, Job, Lane, Phase, Queued, WindowEnd, Work};
-use stator_catalog::{MappingSettings, STREAM_RETENTION_MS};
+use stator_catalog::STREAM_RETENTION_MS;
 use stator_changelog::{HOPS_MAX, SequenceNumber, ShardId};
+use stator_commands::triggers::{RETRIES_MAX, Retry, TriggerPosition, TriggerWindow};
+use stator_lambda_state::MappingSettings;
 use stator_mutants::{Mutant, is};
-use stator_partition::triggers::{RETRIES_MAX, Retry, TriggerPosition, TriggerWindow};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Reading pauses once this many bytes of records are buffered. The last read may exceed the limit.
@@ -42,16 +46,6 @@ pub struct Now {
     pub last_change: SequenceNumber,
     /// A random number, used for the jitter of retry delays.
     pub random: u64,
-}
-
-/// An action that the caller of [`Batches::poll`] must perform.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Action {
-    /// Invoke the function and pass the result to [`Batches::call_finished`]. `hops` is the length of the chain of
-    /// recursive invocations, including this one.
-    Call { lane: usize, event: Bytes, records: usize, hops: u8 },
-    /// Report discarded records to the on-failure destination, if any, and then call [`Batches::report_finished`].
-    Report { lane: usize, discard: Discard },
 }
 
 /// The state machine that batches, retries and checkpoints one shard's records for an event source mapping.

@@ -1,16 +1,15 @@
 //! Builds the JSON events with which a trigger invokes its function.
 
 use bytes::Bytes;
+use stator_aws::{arn::Owner, date_time};
 use stator_catalog::{StreamLabel, StreamView};
 use stator_changelog::{SequenceNumber, ShardId};
+use stator_commands::streams::StreamRecord;
 use stator_dynamodb_api::{
     ApiError,
-    arn::Owner,
-    date_time,
     operation::streams::{RecordSource, label_text, write_record},
 };
 use stator_item::{TableId, json::write_string};
-use stator_partition::streams::StreamRecord;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum size of an event's records and state: Lambda's 6 MB quota for a synchronous payload, minus space for the

@@ -44,7 +44,12 @@ pub enum StateMode {
 pub enum BatchOutcome {
     /// The first `up_to` records of the batch succeeded. `state` is the new state of the tumbling window, if there is
     /// one.
-    Done { up_to: usize, state: Option<Bytes> },
+    Done {
+        /// The number of leading records that succeeded.
+        up_to: usize,
+        /// The window's state in JSON, for the next invocation.
+        state: Option<Bytes>,
+    },
     /// The whole batch failed, because the response is invalid.
     Failed,
 }

@@ -167,7 +167,8 @@ mod tests {
             position in (0..3_u64, "[ab]", 0..3_u64),
             event in (0..3_u64, "[ab]", 0..3_u64),
         ) {
-            let [position, event] = [position, event].map(|(at_ms, stream, number)| GroupCursor { at_ms, stream, number });
+            let [position, event] =
+                [position, event].map(|(at_ms, stream, number)| GroupCursor { at_ms, stream, number });
             let at = Cursor { at_ms: event.at_ms, number: event.number };
             prop_assert_eq!(at >= position.in_stream(&event.stream), event >= position);
         }

@@ -1,11 +1,11 @@
 //! The errors of the Logs API. This is the only place that maps them to an HTTP status, an exception type and a
 //! message.
 
-use crate::pattern::PatternError;
-use serde_json::json;
+use crate::{generated::errors, pattern::PatternError};
+use stator_aws::{Error, ErrorResponse};
 use stator_catalog::CatalogRefusal;
+use stator_commands::Refusal;
 use stator_dynamodb_api::ApiError;
-use stator_partition::Refusal;
 
 /// An error response of the Logs API. The variants correspond to the API's exceptions.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -79,54 +79,38 @@ impl From<CatalogRefusal> for LogsError {
     }
 }
 
-/// A Logs API error in the form in which it is sent to the client.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LogsWireError {
-    /// The HTTP status code.
-    pub status: u16,
-    /// The exception's name, sent as `__type`.
-    pub type_name: &'static str,
-    /// The error message. It is omitted from the body if empty.
-    pub message: String,
-}
-
-impl From<LogsError> for LogsWireError {
-    fn from(error: LogsError) -> LogsWireError {
-        let wire = |status, type_name, message: String| LogsWireError { status, type_name, message };
-        match error {
-            LogsError::InvalidParameter(text) => wire(400, "InvalidParameterException", text),
-            // The Logs API uses this type for constraint violations, which other services report as
-            // `ValidationException`.
-            LogsError::Shared(ApiError::Validation(text)) => wire(400, "InvalidParameterException", text),
-            LogsError::Shared(ApiError::Throttled(_) | ApiError::ThroughputExceeded(_)) => {
-                wire(400, "ThrottlingException", "Rate exceeded".to_owned())
-            }
-            LogsError::Shared(error) if error == ApiError::internal() || error == ApiError::unavailable() => {
-                wire(500, "ServiceUnavailableException", "The service cannot complete the request.".to_owned())
-            }
-            LogsError::Shared(ApiError::Internal(text) | ApiError::Unavailable(text)) => {
-                wire(500, "ServiceUnavailableException", text)
-            }
-            LogsError::Shared(error) => {
-                let shared = stator_dynamodb_api::ErrorResponse::from(error);
-                wire(shared.status, shared.short_name(), shared.message.clone().unwrap_or_default())
-            }
-            LogsError::ResourceNotFound(text) => wire(400, "ResourceNotFoundException", text),
-            LogsError::ResourceAlreadyExists(text) => wire(400, "ResourceAlreadyExistsException", text),
-            LogsError::LimitExceeded(text) => wire(400, "LimitExceededException", text),
-            LogsError::UnknownOperation => wire(400, "UnknownOperationException", String::new()),
-        }
+impl From<Error> for LogsError {
+    fn from(error: Error) -> LogsError {
+        LogsError::Shared(error.into())
     }
 }
 
-impl LogsWireError {
-    /// Returns the JSON body of the error response.
-    pub fn body(&self) -> Vec<u8> {
-        let body = match self.message.as_str() {
-            "" => json!({ "__type": self.type_name }),
-            message => json!({ "__type": self.type_name, "message": message }),
-        };
-        body.to_string().into_bytes()
+impl From<LogsError> for ErrorResponse {
+    fn from(error: LogsError) -> ErrorResponse {
+        match error {
+            LogsError::InvalidParameter(text) => errors::INVALID_PARAMETER.response(text),
+            // The Logs API uses this type for constraint violations, which other services report as
+            // `ValidationException`.
+            LogsError::Shared(ApiError::Validation(text)) => errors::INVALID_PARAMETER.response(text),
+            LogsError::Shared(ApiError::Throttled(_) | ApiError::ThroughputExceeded(_)) => {
+                ErrorResponse::new(400, "ThrottlingException", "Rate exceeded")
+            }
+            LogsError::Shared(error) if error == ApiError::internal() || error == ApiError::unavailable() => {
+                errors::SERVICE_UNAVAILABLE.response("The service cannot complete the request.")
+            }
+            LogsError::Shared(ApiError::Internal(text) | ApiError::Unavailable(text)) => {
+                errors::SERVICE_UNAVAILABLE.response(text)
+            }
+            LogsError::Shared(error) => {
+                let shared = ErrorResponse::from(error);
+                let bare = ErrorResponse::without_message(shared.status, shared.short_name());
+                ErrorResponse { message: shared.message, ..bare }
+            }
+            LogsError::ResourceNotFound(text) => errors::RESOURCE_NOT_FOUND.response(text),
+            LogsError::ResourceAlreadyExists(text) => errors::RESOURCE_ALREADY_EXISTS.response(text),
+            LogsError::LimitExceeded(text) => errors::LIMIT_EXCEEDED.response(text),
+            LogsError::UnknownOperation => ErrorResponse::without_message(400, "UnknownOperationException"),
+        }
     }
 }
 
@@ -141,14 +125,14 @@ mod tests {
             (LogsError::group_exists(), 400, "ResourceAlreadyExistsException"),
             (LogsError::UnknownOperation, 400, "UnknownOperationException"),
             (ApiError::validation("why").into(), 400, "InvalidParameterException"),
-            (ApiError::UnrecognizedClient.into(), 400, "UnrecognizedClientException"),
+            (Error::UnrecognizedClient.into(), 400, "UnrecognizedClientException"),
             (ApiError::Serialization(None).into(), 400, "SerializationException"),
             (Refusal::Overloaded.into(), 400, "ThrottlingException"),
             (Refusal::DeadlinePassed.into(), 500, "ServiceUnavailableException"),
         ] {
-            let wire = LogsWireError::from(error);
+            let wire = ErrorResponse::from(error);
             assert_eq!((wire.status, wire.type_name), (status, type_name));
-            let body: serde_json::Value = serde_json::from_slice(&wire.body()).expect("JSON");
+            let body: serde_json::Value = serde_json::from_slice(&wire.json()).expect("JSON");
             assert_eq!(body["__type"], type_name);
         }
     }

@@ -7,19 +7,24 @@
 //! Source: Amazon CloudWatch Logs API Reference and User Guide ("Filter pattern syntax").
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
 
 mod batch;
 mod cursor;
 pub mod error_table;
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+pub mod generated;
 mod names;
 pub mod operation;
 mod pattern;
 
 pub use batch::{BATCH_OVERHEAD, BatchError, decode_batch, encode_batch};
 pub use cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken};
-pub use error_table::{LogsError, LogsWireError};
-pub use operation::Operation;
+pub use error_table::LogsError;
+pub use generated::Operation;
+pub use names::group_name_of;
+pub use operation::{operation_of, targets_logs};
 pub use pattern::{FilterPattern, PatternError};
 
 /// A log group.

@@ -17,12 +17,12 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::anti_entropy::{PassChange, Resolution, UndecidedItem};
 use stator_cluster::Consistency;
-use stator_dynamodb_api::Operation;
-use stator_item::KeyPart;
-use stator_partition::{
+use stator_commands::{
     global_indexes::Backfill,
     regions::{MoveRegionFeed, ShowRegionFeeds},
 };
+use stator_dynamodb_api::Operation;
+use stator_item::KeyPart;
 use std::time::Duration;
 use tokio::time::sleep;
 

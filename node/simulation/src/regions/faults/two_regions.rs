@@ -92,8 +92,8 @@ fn check_metrics(cluster: &Cluster, pass: &Pass) -> Result<(), String> {
 
 pub(crate) fn startup_pass(seed: u64) -> ScenarioResult {
     let mut settings = with_partitions(1);
-    settings.controllers.anti_entropy.interval = Duration::from_secs(3_600);
-    settings.controllers.anti_entropy.pass_at_startup = true;
+    settings.global_tables.anti_entropy.interval = Duration::from_secs(3_600);
+    settings.global_tables.anti_entropy.pass_at_startup = true;
     run_two_regions(seed, CLUSTER_FORMAT, &settings, async |regions| {
         let cluster = &regions.clusters[0];
         let before = await_pass(cluster, 1).await?.number;
@@ -110,7 +110,7 @@ pub(crate) fn startup_pass(seed: u64) -> ScenarioResult {
 
 pub(crate) fn tombstones_in_old_format(seed: u64) -> ScenarioResult {
     let mut settings = with_partitions(1);
-    settings.consumers.tombstones_poll_interval = Duration::from_secs(1);
+    settings.global_tables.tombstones_poll_interval = Duration::from_secs(1);
     run_two_regions(seed, ANTI_ENTROPY_FORMAT - 1, &settings, async |regions| {
         regions.cut(0, 1);
         regions.put(1, "before-1", number(1)).await?;

@@ -16,6 +16,7 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
+use stator_backup_state::BackupCatalog;
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::Item;
@@ -67,7 +68,8 @@ impl ArchiveFixture<'_> {
     async fn start_import(&self, source: Json) -> (String, Json) {
         let name = self.target();
         let table = json!({
-            "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys(&["pk"]), "AttributeDefinitions": attributes(&[("pk", "S")]),
+            "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys(&["pk"]),
+            "AttributeDefinitions": attributes(&[("pk", "S")]),
         });
         let started = request_ok(
             self.ctx,
@@ -81,7 +83,7 @@ impl ArchiveFixture<'_> {
     /// Waits until an import has saved a checkpoint that covers at least `objects` objects.
     async fn await_import_checkpoint(&self, objects: usize) -> StepResult {
         let has_checkpoint = |fixture: &ArchiveFixture<'_>| {
-            fixture.catalog().imports.in_progress().any(|import| import.progress.objects.len() >= objects)
+            fixture.catalog().imports().in_progress().any(|import| import.progress.objects.len() >= objects)
         };
         self.wait_until("a checkpoint", has_checkpoint).await
     }
@@ -97,7 +99,10 @@ impl ArchiveFixture<'_> {
     async fn start_export(&self, bucket: &str, options: Json) -> Json {
         let table = request_ok(self.ctx, Api::DescribeTable, json!({"TableName": ScenarioContext::TABLE})).await;
         let export = with(options, json!({"TableArn": table["Table"]["TableArn"], "S3Bucket": bucket}));
-        json!({"ExportArn": request_ok(self.ctx, Api::ExportTableToPointInTime, export).await["ExportDescription"]["ExportArn"]})
+        json!({
+            "ExportArn": request_ok(self.ctx, Api::ExportTableToPointInTime,
+            export).await["ExportDescription"]["ExportArn"],
+        })
     }
 
     async fn check_export(&self, export: Json, expected: &Items) -> StepResult {
@@ -106,7 +111,8 @@ impl ArchiveFixture<'_> {
         // Check the export's contents by importing it.
         let data = ended["ExportManifest"].as_str().unwrap_or_default().replace("manifest-summary.json", "data/");
         let source = json!({
-            "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": data},
+            "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP",
+            "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": data},
         });
         let (name, import) = self.start_import(source).await;
         self.await_job_end((Api::DescribeImport, import), json!({"ImportStatus": "COMPLETED"})).await?;
@@ -117,7 +123,8 @@ impl ArchiveFixture<'_> {
         let puts = json!({
             "TableName": ScenarioContext::TABLE, "MaxWriteRequestUnits": 1_024, "ClientToken": self.client_token(),
             "InputS3Configuration": {"S3Bucket": BUCKET, "S3KeyPrefix": "in/", "InputFormat": "DYNAMODB_JSON"},
-            "OutputS3Configuration": {"S3Bucket": output, "S3KeyPrefix": "out", "OutputType": ["ERROR", "CONDITION_CHECK_FAILURE"]},
+            "OutputS3Configuration": {"S3Bucket": output, "S3KeyPrefix": "out",
+            "OutputType": ["ERROR", "CONDITION_CHECK_FAILURE"]},
         });
         let started = request_ok(self.ctx, Api::StartBulkPutItems, puts).await;
         json!({"BulkOperationArn": started["BulkOperationDescription"]["BulkOperationArn"]})
@@ -154,7 +161,9 @@ pub(crate) fn crash_during_import(seed: u64) -> ScenarioResult {
             let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
             fixture.await_import_checkpoint(objects).await?;
             fixture.crash_controller(Duration::from_millis(seed * 97 % 500)).await?;
-            let counts = json!({"FailureCode": "ItemValidationError", "ImportedItemCount": OBJECTS * RECORDS, "ErrorCount": OBJECTS});
+            let counts = json!({
+                "FailureCode": "ItemValidationError", "ImportedItemCount": OBJECTS * RECORDS, "ErrorCount": OBJECTS,
+            });
             fixture.await_job_end((Api::DescribeImport, import), counts).await?;
             fixture.check_contents(&name, &[&expected]).await?;
         }

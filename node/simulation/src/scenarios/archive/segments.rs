@@ -20,9 +20,9 @@ use stator_catalog::{
     archive::{ArchiveChange, Chain, ChainChange},
 };
 use stator_cluster::Consistency;
+use stator_commands::archive::{LogProgress, ReadChanges};
 use stator_dynamodb_api::Operation as Api;
 use stator_item::{PartitionId, Token};
-use stator_partition::archive::{LogProgress, ReadChanges};
 use stator_workloads::backup_wire::BackupCall;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;

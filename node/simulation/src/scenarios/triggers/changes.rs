@@ -12,14 +12,15 @@ use crate::{
     },
 };
 use serde_json::json;
-use stator_catalog::{
-    Change, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
-    MappingId, MappingSettings, ProcessingResult, ResourcePolicyChange, StartingPosition::TrimHorizon, UploadedCode,
-};
+use stator_catalog::{Change, MappingId, ResourcePolicyChange, StartingPosition::TrimHorizon};
 use stator_cluster::Consistency;
+use stator_commands::triggers::{TriggerChange, TriggerPosition};
 use stator_dynamodb_api::Operation;
 use stator_item::Token;
-use stator_partition::triggers::{TriggerChange, TriggerPosition};
+use stator_lambda_state::{
+    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
+    LoggingConfig, MappingSettings, ProcessingResult, UploadedCode,
+};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -153,7 +154,7 @@ pub(in crate::scenarios) fn trigger_behind(seed: u64) -> ScenarioResult {
     /// More records than a single stream read returns.
     const RECORDS: i64 = 1_100;
     let mut settings = with_partitions(1);
-    (settings.consumers.streams_poll_interval, settings.consumers.shard_rollover_age) = (SECOND, 10 * SECOND);
+    (settings.dynamodb.streams_poll_interval, settings.dynamodb.shard_rollover_age) = (SECOND, 10 * SECOND);
     run_scenario_on(&SINGLE_NODE, seed, settings, async |ctx| {
         let mut result = ScenarioResult::default();
         create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
@@ -205,7 +206,7 @@ fn function(name: &str, now_ms: u64) -> Change {
     let spec = Box::new(FunctionSpec { name: name.into(), configuration, is_arm: false, tags: [].into() });
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: now_ms };
     let kind = FunctionChangeKind::Create { spec, code, publish: false, code_bytes_max: None };
-    Change::Function(Box::new(FunctionChange { function: name.into(), kind, revision: 1, expected_revision: None }))
+    Change::from(FunctionChange { function: name.into(), kind, revision: 1, expected_revision: None })
 }
 
 /// Creates the function `name` and sets a stream policy that denies all access for the duration `time`.
@@ -231,7 +232,7 @@ pub(super) fn mapping_result(ctx: &ScenarioContext, id: MappingId) -> Option<Pro
 
 pub(in crate::scenarios) fn denied_trigger(seed: u64) -> ScenarioResult {
     let (mut settings, is_enforced) = (with_partitions(1), !seed.is_multiple_of(3));
-    settings.consumers.policies_are_enforced = is_enforced;
+    settings.lambda.policies_are_enforced = is_enforced;
     run_scenario_on(&SINGLE_NODE, seed, settings, async |ctx| {
         let mut result = ScenarioResult::default();
         create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;

@@ -10,8 +10,9 @@ use crate::{
         context::{ScenarioContext, run_scenario},
     },
 };
-use stator_catalog::{MappingSettings, StartingPosition::TrimHorizon};
+use stator_catalog::StartingPosition::TrimHorizon;
 use stator_item::NodeId;
+use stator_lambda_state::MappingSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -2,11 +2,7 @@
 //! and 6.
 
 use super::*;
-use crate::{
-    ResourcePolicyChange,
-    export::{Export, ExportRefusal, ExportRequest, Incremental},
-    loading::NewTable,
-};
+use crate::{ResourcePolicyChange, loading::NewTable};
 use stator_item::NodeId;
 
 const HOUR_MS: u64 = DAY_MS / 24;
@@ -205,29 +201,6 @@ fn future_write_timestamp_is_reported_as_clock_skew_unless_already_recorded() {
     assert!(!is_new(&fixture, ahead_ms, 5) && is_new(&fixture, ahead_ms, now_ms));
     fixture.add_skew(now_ms, ahead_ms);
     assert!(!is_new(&fixture, ahead_ms, now_ms) && is_new(&fixture, ahead_ms + 1, now_ms));
-}
-
-#[test]
-fn export_of_a_time_inside_a_clock_skew_period_is_rejected() {
-    let mut fixture = upgraded();
-    fixture.set_recovery_days(Some(35));
-    let (base, id) = (fixture.now_ms, JobId { created_ms: fixture.now_ms + 100, number: 0 });
-    fixture.open_latest_chain();
-    fixture.add_skew(base + 10, base + 20);
-    fixture.clock(ClockChange::CloseSkews { table: fixture.table, now_ms: base + 30 });
-    let refusal = |from: Option<u64>, time: Option<u64>| {
-        let incremental = from.map(|ms| Incremental { from_ms: base + ms, view: Default::default() });
-        let time_ms = time.map(|ms| base + ms);
-        let request = ExportRequest { table: "music".into(), time_ms, incremental, ..ExportRequest::default() };
-        Export::new(&fixture.catalog, id, request, base + 25).err()
-    };
-    let skewed = Some(ExportRefusal::ClockSkew { from_ms: base + 10, until_ms: base + 30 }.into());
-    for (from, time) in [(None, Some(15)), (Some(15), Some(40)), (Some(5), Some(15))] {
-        assert_eq!(refusal(from, time), skewed);
-    }
-    for (from, time) in [(None, None), (None, Some(10)), (Some(5), Some(40))] {
-        assert_eq!(refusal(from, time), None);
-    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn members(catalog: &mut Catalog, text: &str) -> Vec<Member> {
     let member = |word: &str| {
         catalog.last_ids.replica.0 += 1;
         let replica = catalog.last_ids.replica;
-        catalog.lost_replicas.extend(word.ends_with('!').then_some(replica));
+        catalog.placement.lost_replicas.extend(word.ends_with('!').then_some(replica));
         let role = if word.contains('v') { Role::Voter } else { Role::Learner };
         Member { replica, node: NodeId(word[..1].parse().expect("a member starts with a node id")), role }
     };
@@ -31,22 +31,22 @@ fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView
     }
     for (id, text) in [(PartitionId::CATALOG, of_catalog), (GROUP, of_group)] {
         let members = members(&mut catalog, text);
-        catalog.partitions.entry(id).and_modify(|partition| Arc::make_mut(partition).members = members);
+        catalog.placement.partitions.entry(id).and_modify(|partition| Arc::make_mut(partition).members = members);
     }
     catalog.derive();
     let those = |letters: &str| {
         (1..).zip(nodes.chars()).filter(|(_, letter)| letters.contains(*letter)).map(|(id, _)| NodeId(id)).collect()
     };
-    catalog.leaving = those("l");
+    catalog.membership.leaving = those("l");
     (catalog, ClusterView { alive: those("+lG"), presumed_lost: those("gG"), ..ClusterView::default() })
 }
 
 /// Plans a membership change that keeps the Raft group's first `kept` members and adds voters on the nodes in `add`.
 fn plan(catalog: &mut Catalog, kept: usize, add: &[u64]) -> Vec<Member> {
-    let keep = catalog.partitions[&GROUP].members[..kept].to_vec();
+    let keep = catalog.placement.partitions[&GROUP].members[..kept].to_vec();
     let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
     done(catalog, Change::PlanMembers(MembershipProposal { partition: GROUP, epoch: 1, keep, add }));
-    catalog.plans[&GROUP].members.clone()
+    catalog.placement.plans[&GROUP].members.clone()
 }
 
 /// Formats the membership that placement proposes for a partition, marking new members with `+`.
@@ -149,7 +149,7 @@ fn decommission_requires_a_majority_both_with_and_without_the_node() {
 #[test]
 fn decommissioned_node_is_not_removed_while_a_pending_membership_change_includes_it() {
     let (mut catalog, _) = given("+++", "1v", "1v");
-    let former = catalog.partitions[&GROUP].members.clone();
+    let former = catalog.placement.partitions[&GROUP].members.clone();
     plan(&mut catalog, 1, &[2, 3]);
     assert!(matches!(refused(&mut catalog, decommission(3, [1, 3])), CatalogRefusal::NoMajorityLeft { .. }));
     for node in [2, 3] {
@@ -183,7 +183,7 @@ fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
     let alone = CatalogRefusal::OnlyVoter { node: FIRST_NODE, partition: GROUP };
     assert_eq!(refused(&mut given("++", "1v 2v", "1v 2l").0, Change::RemoveNode { id: FIRST_NODE }), alone);
     done(&mut catalog, Change::RemoveNode { id: NodeId(4) });
-    let [voter, learner] = catalog.partitions[&GROUP].members[..] else { panic!("expected two members") };
+    let [voter, learner] = catalog.placement.partitions[&GROUP].members[..] else { panic!("expected two members") };
     let propose = |epoch, keep: &[Member], add: &[u64]| {
         let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
         Change::PlanMembers(MembershipProposal { partition: GROUP, epoch, keep: keep.to_vec(), add })
@@ -198,7 +198,7 @@ fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
 #[test]
 fn replica_lookup_by_node_finds_current_and_planned_raft_members_but_not_lost_ones() {
     let (mut catalog, view) = given("+++++", "1v", "1v 2v 3v!");
-    let former = catalog.partitions[&GROUP].members.clone();
+    let former = catalog.placement.partitions[&GROUP].members.clone();
     assert_eq!(catalog.member_on(GROUP, NodeId(3)), None);
     let planned = plan(&mut catalog, 1, &[3, 4]);
     assert_eq!(proposed(&catalog, &view, GROUP), None, "a group must have at most one membership plan at a time");

@@ -54,11 +54,11 @@ pub(super) fn follow(
 ) -> Outcome {
     let Ok(Some(step)) = next_step(catalog, id, at) else { return Outcome::Unchanged };
     let Some(before) = catalog.tables.get(&id).cloned() else { return Outcome::Unchanged };
-    catalog.adopted_settings.insert(id, step.adopted);
+    catalog.replication.adopted_settings.insert(id, step.adopted);
     if step.overrides == ReplicaSettings::default() {
-        catalog.applied_overrides.remove(&id);
+        catalog.replication.applied_overrides.remove(&id);
     } else {
-        catalog.applied_overrides.insert(id, step.overrides);
+        catalog.replication.applied_overrides.insert(id, step.overrides);
     }
     for (dimension, target) in step.targets {
         scaling::adopt_shared_target(catalog, dimension, target, at);
@@ -83,19 +83,19 @@ pub(super) fn follow(
 /// Computes the next step of applying table settings that were changed in other regions. Returns `None` if the table is
 /// up to date or must wait for an operation in progress, and an error if a setting cannot be applied to this table.
 pub(crate) fn next_step(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<Step>, CatalogRefusal> {
-    let (Some(table), Some(global)) = (catalog.tables.get(&id), catalog.global_tables.get(&id)) else {
+    let (Some(table), Some(global)) = (catalog.tables.get(&id), catalog.replication.global_tables.get(&id)) else {
         return Ok(None);
     };
     if table.status != TableStatus::Active || is_leaving(catalog, id) {
         return Ok(None);
     }
     let own = catalog.regions().own().and_then(|own| global.settings.replica(own));
-    let applied = catalog.applied_overrides.get(&id).cloned().unwrap_or_default();
+    let applied = catalog.replication.applied_overrides.get(&id).cloned().unwrap_or_default();
     let pending = pending_settings(catalog, table, &global.settings, own, &applied);
     if pending.is_empty() {
         return Ok(None);
     }
-    let before = catalog.adopted_settings.get(&id).cloned().unwrap_or_default();
+    let before = catalog.replication.adopted_settings.get(&id).cloned().unwrap_or_default();
     let mut step = Step {
         table: TableDescription::clone(table),
         adopted: before.clone(),
@@ -141,7 +141,8 @@ fn pending_settings<'s>(
     let is_separate = catalog.format >= SEPARATE_OVERRIDES_FORMAT;
     let mut pending = Vec::new();
     for (name, setting) in settings.0.iter().filter(|(name, _)| !matches!(name, SettingName::Replica(_))) {
-        let adopted = catalog.adopted_settings.get(&table.id).and_then(|adopted| adopted.get(name)).copied();
+        let adopted =
+            catalog.replication.adopted_settings.get(&table.id).and_then(|adopted| adopted.get(name)).copied();
         let version = match own {
             Some((own_version, _)) if !is_separate => own_version.max(setting.version),
             _ => setting.version,

@@ -25,7 +25,7 @@ pub(super) fn merge(
     theirs: &TableDescription,
     at: &Stamp,
 ) -> Outcome {
-    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.global_tables.get(&table)) else {
+    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.replication.global_tables.get(&table)) else {
         return Outcome::Unchanged;
     };
     let previous_description = catalog.tables.get(&table).cloned();
@@ -59,8 +59,8 @@ pub(super) fn merge(
             *replica = replica.with_status(ReplicaStatus::Deleting { is_local_request: true });
         }
     }
-    let is_changed = catalog.global_tables.get(&table).is_none_or(|before| **before != global);
-    catalog.global_tables.insert(table, Arc::new(global));
+    let is_changed = catalog.replication.global_tables.get(&table).is_none_or(|before| **before != global);
+    catalog.replication.global_tables.insert(table, Arc::new(global));
     done_if(is_changed || catalog.tables.get(&table) != previous_description.as_ref())
 }
 
@@ -68,9 +68,12 @@ pub(super) fn merge(
 /// ACTIVE. Such a table must never serve requests, because it may lack items and the resource policy. It has accepted
 /// no client writes, so deleting it loses none.
 fn record_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable, own: RegionId) -> bool {
-    let never_served = catalog.cancelled_replicas.remove(&table) || is_backfilling(catalog, table);
+    let never_served = catalog.replication.cancelled_replicas.remove(&table) || is_backfilling(catalog, table);
     let is_deleted = merged.is_deleting(own) || merged.has_status(own, &ReplicaStatus::Gone);
-    never_served && is_deleted && catalog.format >= REPLICA_DELETION_FORMAT && catalog.cancelled_replicas.insert(table)
+    never_served
+        && is_deleted
+        && catalog.format >= REPLICA_DELETION_FORMAT
+        && catalog.replication.cancelled_replicas.insert(table)
 }
 
 /// Enables the stream of a new replica, and returns whether the replica may become ACTIVE. The stream is off during the
@@ -121,8 +124,8 @@ pub(super) fn create_local_replica(
         match catalog.create_table(spec(description), partitions, None, &avoid, at) {
             Ok(table) => {
                 known.replicas.insert(own, replica);
-                catalog.former_replicas.retain(|(group, _)| *group != known.group);
-                catalog.global_tables.insert(table.id, Arc::new(known));
+                catalog.replication.former_replicas.retain(|(group, _)| *group != known.group);
+                catalog.replication.global_tables.insert(table.id, Arc::new(known));
                 return Outcome::Done;
             }
             Err(CatalogRefusal::TableExists(_)) => {

@@ -43,11 +43,11 @@ fn throughput_can_be_decreased_four_times_a_day_and_then_once_an_hour() {
     for number in 1..=4 {
         assert_eq!(change_at(&mut catalog, read_units(20 - number), start_ms), Ok(()));
     }
-    let text = "Subscriber limit exceeded: Provisioned throughput decreases are limited within a given UTC day. After the \
-                first 4 decreases, each subsequent decrease in the same UTC day can be performed at most once every 3600 \
-                seconds. Number of decreases today: 4. Last decrease at Friday, October 9, 2026 at 12:21:34 AM Coordinated \
-                Universal Time. Next decrease can be made at Friday, October 9, 2026 at 1:21:34 AM Coordinated Universal \
-                Time";
+    let text = "Subscriber limit exceeded: Provisioned throughput decreases are limited within a given UTC day. After \
+                the first 4 decreases, each subsequent decrease in the same UTC day can be performed at most once \
+                every 3600 seconds. Number of decreases today: 4. Last decrease at Friday, October 9, 2026 at 12:21:34 \
+                AM Coordinated Universal Time. Next decrease can be made at Friday, October 9, 2026 at 1:21:34 AM \
+                Coordinated Universal Time";
     assert_eq!(change_at(&mut catalog, read_units(15), start_ms), Err(text.to_owned()));
     assert!(change_at(&mut catalog, read_units(15), start_ms + HOUR_MS - 1).is_err());
     let both = TableUpdate { throughput: Some(units(30, 9)), ..TableUpdate::default() };
@@ -95,8 +95,8 @@ fn switch_to_on_demand_is_limited_to_four_times_in_24_hours() {
         );
         assert_eq!(change_at(&mut catalog, provisioned(), MIDNIGHT_MS + hour * HOUR_MS), Ok(()));
     }
-    let text = "Subscriber limit exceeded: Update to PayPerRequest mode are limited to 4 times in 1 day(s). Last update at \
-                Fri Oct 09 03:00:00 UTC 2026. Next update can be made at Sat Oct 10 00:00:00 UTC 2026";
+    let text = "Subscriber limit exceeded: Update to PayPerRequest mode are limited to 4 times in 1 day(s). Last \
+                update at Fri Oct 09 03:00:00 UTC 2026. Next update can be made at Sat Oct 10 00:00:00 UTC 2026";
     assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS - 1), Err(text.to_owned()));
     assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS), Ok(()));
     assert_eq!(
@@ -121,8 +121,9 @@ fn quota_errors_match_dynamodb_messages() {
     for (change, text) in [
         (
             read_units(40_001),
-            "The requested ReadCapacityUnits, 40001, is above the per table maximum for the account in us-east-1. Per table \
-             maximum: 40000. Refer to the Amazon DynamoDB Developer Guide for current limits and how to request higher limits.",
+            "The requested ReadCapacityUnits, 40001, is above the per table maximum for the account in us-east-1. Per \
+             table maximum: 40000. Refer to the Amazon DynamoDB Developer Guide for current limits and how to request \
+             higher limits.",
         ),
         (
             TableUpdate { warm_write_units: Some(40_001), ..TableUpdate::default() },

@@ -1,39 +1,19 @@
 //! Tests the properties of catalog changes, the deduplication of retries, and how the catalog is stored.
 
 use super::*;
-use crate::{
-    archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
-    export::{ExportChange, ExportProgress},
-    import::{ImportChange, Request, Step, bulk::BulkChange},
-};
-
-pub(super) fn import(table: &str) -> Change {
-    ImportChange::Start { request: Request::default(), table: Box::new(spec(table).into()), number: 7 }.into()
-}
+use crate::archive::ArchiveChange;
 
 fn restore() -> Change {
-    let restore = Box::new(Restore {
-        table_name: "t".into(),
-        source: RestoreSource::Backup(JobId { created_ms: 1, number: 1 }),
-        source_table_name: "s".into(),
-        at_ms: 0,
-        changed_ms: 0,
-        progress: RestoreProgress::default(),
-        failure: None,
-    });
-    ArchiveChange::Restore(RestoreChange::Start { table: Box::new(spec("t").into()), restore }).into()
+    samples::start_restore(spec("t").into())
 }
 
 /// Returns sample changes, each with whether it must be deduplicated and the first cluster format that supports it.
 fn kinds() -> Vec<(Change, bool, u32)> {
-    let (table, partition, job) = (|| "t".to_owned(), PartitionId::CATALOG, JobId { created_ms: 1, number: 1 });
+    let (table, partition) = (|| "t".to_owned(), PartitionId::CATALOG);
     let proposal = MembershipProposal { partition, epoch: 1, keep: Vec::new(), add: Vec::new() };
     let recover = Recover { lost: BTreeSet::new(), groups: BTreeMap::new(), known_revision: 0 };
-    let kind = FunctionChangeKind::Delete { version: None };
-    let function = FunctionChange { function: "f".into(), kind, revision: 1, expected_revision: None };
     let policy = ResourcePolicyChange { table: table(), stream: None, expected: None, document: None };
     let protect = GlobalTableChange::ProtectReplica { table: table(), enabled: true };
-    let dax = DaxChange::Delete { name: "d".into(), kind: DaxKind::Cluster };
     let accelerate = AcceleratorChange::Accelerate { table: table(), acceleration: Acceleration::default() };
     vec![
         (Change::ChangeTimeToLive { table: table(), attribute: "a".into(), enabled: true, at_any_time: true }, true, 0),
@@ -41,21 +21,13 @@ fn kinds() -> Vec<(Change, bool, u32)> {
         (Change::ReversePlan { partition, epoch: 1 }, false, 4),
         (Change::DropPlan { partition, epoch: 1 }, false, 0),
         (Change::Recover(Box::new(recover)), true, 0),
-        (Change::Function(Box::new(function)), true, 0),
-        (Change::Mapping(Box::new(MappingChange::Delete { id: MappingId(1) })), true, 0),
         (Change::ResourcePolicy(Box::new(policy)), true, 0),
         (Change::GlobalTable(Box::new(protect)), true, 0),
-        (Change::Accelerator(AcceleratorChange::Dax(Box::new(dax))), true, 2),
         (Change::Accelerator(accelerate), false, 2),
         (Change::Accelerator(AcceleratorChange::ClearAttributeLists(TableId(1))), false, 5),
         (ArchiveChange::CreateBackup { table: table(), name: "b".into(), number: 1 }.into(), true, 4),
         (ArchiveChange::Claim(1).into(), false, 4),
-        (Change::Export(Box::new(ExportChange::Advance { id: job, progress: ExportProgress::Completed })), false, 4),
         (restore(), true, 4),
-        (import("t"), true, 4),
-        (ImportChange::Step(job, Step::Claim { worker: 1 }).into(), false, 4),
-        (BulkChange::Cancel(job).into(), true, 4),
-        (BulkChange::Step(job, Step::Claim { worker: 1 }).into(), false, 4),
     ]
 }
 
@@ -64,7 +36,7 @@ fn each_change_type_reports_whether_retries_need_deduplication_and_its_minimum_c
     for (mut change, only_once, format) in kinds() {
         let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
         assert_eq!((is_once, change.format()), (only_once, format), "{change:?}");
-        assert_eq!(change.new_table().is_some(), [import("t"), restore()].contains(&change), "{change:?}");
+        assert_eq!(change.new_table().is_some(), change == restore(), "{change:?}");
     }
 }
 
@@ -119,4 +91,11 @@ fn clearing_dax_attribute_lists_deletes_the_system_table_and_a_retry_spares_the_
     done(&mut catalog, Change::CreateSystemTable { table, avoid: Vec::new() });
     assert!(id(&catalog) > Some(first));
     assert_eq!(done(&mut catalog, clear), Outcome::Unchanged);
+}
+
+#[test]
+fn accelerator_settings_are_followed_by_the_empty_dax_section_in_their_snapshot_record() {
+    let mut catalog = Catalog::default();
+    catalog.membership.accelerators.insert(NodeId(9));
+    samples::check_snapshot(&catalog, 15, &[1, 0, 1, 9, 0, 0, 0, 0]);
 }

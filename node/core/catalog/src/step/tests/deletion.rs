@@ -22,7 +22,7 @@ fn create_table_with_dependents(catalog: &mut Catalog, name: &str) -> TableId {
     let acceleration = Acceleration { consistency: ConsistencyLevel::Strong, is_for_http: true };
     done(catalog, Change::Accelerator(AcceleratorChange::Accelerate { table: table(), acceleration }));
     put_policy(catalog, name, None);
-    add_stream_dependents(catalog, name);
+    put_stream_policy(catalog, name);
     done(catalog, update(name, with(|update: &mut TableUpdate| update.billing_mode = Some(BillingMode::OnDemand))));
     ready(catalog, id);
     for owner in [id.0, id.0 + 1, id.0 + 2].map(TableId) {
@@ -39,17 +39,6 @@ fn put_policy(catalog: &mut Catalog, table: &str, stream: Option<StreamLabel>) {
     done(catalog, Change::ResourcePolicy(Box::new(put)));
 }
 
-/// Attaches a resource policy and an event source mapping to the table's stream.
-fn add_stream_dependents(catalog: &mut Catalog, name: &str) {
-    let (table, stream) =
-        catalog.table(name).and_then(|table| Some((table.id, table.stream()?.label))).expect("the table has a stream");
-    put_policy(catalog, name, Some(stream));
-    let (id, settings) = (MappingId(catalog.revision().into()), MappingSettings::new("f".into()));
-    let (starting, tags) = (StartingPosition::Latest, BTreeMap::new());
-    let create = MappingChange::Create { id, table, stream, starting, settings, enabled: true, tags };
-    done(catalog, Change::Mapping(Box::new(create)));
-}
-
 /// Creates the tables `s`, `t` and `u`, each with all kinds of catalog records that depend on a table. Returns the
 /// catalog and the id of `t`.
 fn three_tables_with_dependents() -> (Catalog, TableId) {
@@ -61,13 +50,21 @@ fn three_tables_with_dependents() -> (Catalog, TableId) {
 /// Counts Contributor Insights settings, scalable targets, pending membership changes and lost replicas. Each table and
 /// index starts with one of each.
 fn dependent_counts(catalog: &Catalog) -> [usize; 4] {
-    [catalog.insights.len(), catalog.scalable_targets.len(), catalog.plans.len(), catalog.lost_replicas.len()]
+    [
+        catalog.per_table.insights.len(),
+        catalog.per_table.scalable_targets.len(),
+        catalog.placement.plans.len(),
+        catalog.placement.lost_replicas.len(),
+    ]
 }
 
-/// Counts resource policies, and event source mappings that are not being deleted.
-fn policy_and_mapping_counts(catalog: &Catalog) -> (usize, usize) {
-    let running = catalog.mappings.0.values().filter(|mapping| mapping.state != MappingState::Deleting);
-    (catalog.resource_policies.0.len(), running.count())
+fn policy_count(catalog: &Catalog) -> usize {
+    catalog.per_table.resource_policies.0.len()
+}
+
+fn put_stream_policy(catalog: &mut Catalog, name: &str) {
+    let stream = catalog.table(name).and_then(|table| table.stream()).expect("the table has a stream").label;
+    put_policy(catalog, name, Some(stream));
 }
 
 fn delete(catalog: &mut Catalog, id: TableId, now_ms: u64) {
@@ -95,18 +92,17 @@ fn deleting_an_index_removes_only_the_catalog_records_that_refer_to_that_index()
         "a late backfill report is ignored"
     );
     done(&mut catalog, Change::IndexDeleted { table, index: a });
-    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([8; 4], (6, 3)));
+    assert_eq!((dependent_counts(&catalog), policy_count(&catalog)), ([8; 4], 6));
 }
 
 #[test]
 fn deleting_a_table_removes_its_catalog_records_but_keeps_those_of_its_stream_until_expiry() {
     let (mut catalog, id) = three_tables_with_dependents();
     delete(&mut catalog, id, 2_000);
-    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([6, 6, 7, 7], (5, 3)));
-    assert_eq!((catalog.accelerations.len(), catalog.on_demand_switches.len()), (2, 2));
+    assert_eq!((dependent_counts(&catalog), policy_count(&catalog)), ([6, 6, 7, 7], 5));
+    assert_eq!((catalog.per_table.accelerations.len(), catalog.per_table.on_demand_switches.len()), (2, 2));
     forget(&mut catalog, id, 2_000 + STREAM_RETENTION_MS);
-    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([6; 4], (4, 2)));
-    assert_eq!(catalog.mappings.0.len(), 2);
+    assert_eq!((dependent_counts(&catalog), policy_count(&catalog)), ([6; 4], 4));
 }
 
 #[test]
@@ -117,7 +113,7 @@ fn streams_expire_individually_whether_or_not_their_table_was_deleted() {
             done(&mut catalog, update_with(|update| update.stream = Some(stream)));
             ready(&mut catalog, id);
         }
-        add_stream_dependents(&mut catalog, "t");
+        put_stream_policy(&mut catalog, "t");
         if is_deleted {
             delete(&mut catalog, id, 2_000);
         }
@@ -132,7 +128,7 @@ fn streams_expire_individually_whether_or_not_their_table_was_deleted() {
         assert_eq!([read(&catalog, expiry_ms - 1), read(&catalog, expiry_ms)], [[true, true], [false, true]]);
         forget(&mut catalog, id, expiry_ms);
         assert_eq!(read(&catalog, expiry_ms - 1), [false, true]);
-        assert_eq!(policy_and_mapping_counts(&catalog), (6 - usize::from(is_deleted), 3));
+        assert_eq!(policy_count(&catalog), 6 - usize::from(is_deleted));
     }
 }
 

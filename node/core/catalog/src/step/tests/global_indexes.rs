@@ -148,8 +148,8 @@ fn index_throughput_must_match_the_table_billing_mode() {
         |throughput| change(IndexUpdate::Update { name: "a".into(), capacity: capacity_with(throughput) });
     let text = |refusal: CatalogRefusal| refusal.to_string().replace("One or more parameter values were invalid: ", "");
     let (mut catalog, table) = indexed();
-    let only = "The only Updates for index: a when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, \
-                WarmThroughput";
+    let only = "The only Updates for index: a when TableThroughputMode is PAY_PER_REQUEST can be to \
+                OnDemandThroughput, WarmThroughput";
     assert_eq!(text(refused(&mut catalog, update_index(None))), only);
     assert_eq!(text(refused(&mut catalog, update_index(Some(units(1, 1))))), only);
     done(&mut catalog, Change::DeleteTable { name: "t".into() });

@@ -1,5 +1,6 @@
 //! Tests replicas of global tables. Regions that exchange their replica state in any order must converge.
 
+mod concurrent_deletion;
 mod divergence;
 mod replicas;
 mod settings;
@@ -30,7 +31,7 @@ fn region(name: &str, others: &[&str]) -> Catalog {
         let (name, ca_pem) = ((*other).to_owned(), String::new());
         let (contacts, linked_ms) = (Vec::new(), 0);
         let linked = LinkedRegion { id, cluster_id, name, ca_pem, ca_version: 0, contacts, linked_ms };
-        catalog.regions.insert(id, linked);
+        catalog.replication.regions.insert(id, linked);
     }
     catalog
 }
@@ -56,7 +57,7 @@ fn merge_change(known: GlobalTable, description: &TableDescription) -> Change {
 /// Sends the global table state of `from` to `to`, then merges the response into `from`.
 fn share(from: &mut Catalog, to: &mut Catalog) {
     let description = from.table("t").expect("the sender has the table").clone();
-    let known = from.global_tables[&description.id].clone();
+    let known = from.replication.global_tables[&description.id].clone();
     let expects_change = needs_merge(to, &known);
     let outcome = done(to, merge_change(GlobalTable::clone(&known), &description));
     assert_eq!(
@@ -110,7 +111,7 @@ fn two_regions_with(table: TableSpec) -> (Catalog, Catalog) {
 /// Simulates the end of the initial copy from `home` to `away`, which makes the replica in `away` ACTIVE.
 fn complete_initial_copy(home: &mut Catalog, away: &mut Catalog) {
     let description = home.table("t").expect("the table exists").clone();
-    let mut known = GlobalTable::clone(&home.global_tables[&description.id]);
+    let mut known = GlobalTable::clone(&home.replication.global_tables[&description.id]);
     known.replicas.get_mut(&own(away)).expect("the region has a replica").status = ReplicaStatus::Active;
     // The first update that lists the replica as ACTIVE only enables the replica's stream.
     assert_eq!(done(away, merge_change(known.clone(), &description)), Outcome::Done);
@@ -169,7 +170,7 @@ fn global_table_replica_is_created_becomes_active_after_the_initial_copy_and_is_
     );
     assert_eq!(served_table(&away, "t").map(|table| table.status), Some(TableStatus::Active));
 
-    let partners = |home: &Catalog| home.global_tables[&table.id].partners(here).collect::<Vec<_>>();
+    let partners = |home: &Catalog| home.replication.global_tables[&table.id].partners(here).collect::<Vec<_>>();
     assert_eq!(partners(&home), [there]);
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut home);
@@ -203,7 +204,7 @@ fn replica_of_empty_table_is_not_active_until_partitions_and_stream_are_ready() 
     done(&mut home, replica_request(create_action(), "away"));
     mark_ready(&mut home);
     share(&mut home, &mut away);
-    let mut copied = GlobalTable::clone(&home.global_tables[&table_id(&home)]);
+    let mut copied = GlobalTable::clone(&home.replication.global_tables[&table_id(&home)]);
     copied.replicas.get_mut(&own(&away)).expect("the region has a replica").status = ReplicaStatus::Active;
     done(&mut away, merge_change(copied, home.table("t").expect("the table exists")));
     assert_eq!(status(&away, own(&away)), Some(ReplicaStatus::Creating));
@@ -216,7 +217,7 @@ fn replica_of_empty_table_is_not_active_until_partitions_and_stream_are_ready() 
 fn deleted_replica_is_recreated_by_a_new_request_but_not_by_a_stale_update() {
     let (mut home, mut away) = two_regions();
     let description = home.table("t").expect("the table exists").clone();
-    let mut late = GlobalTable::clone(&home.global_tables[&description.id]);
+    let mut late = GlobalTable::clone(&home.replication.global_tables[&description.id]);
     late.replicas.get_mut(&own(&away)).expect("the region has a replica").status = ReplicaStatus::Creating;
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut home);
@@ -341,7 +342,7 @@ fn region_unlinked_during_replica_deletion_keeps_its_table() {
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut home);
     done(&mut home, Change::Region(Box::new(RegionChange::Unlink { id: own(&away) })));
-    done(&mut away, merge_change(GlobalTable::clone(&home.global_tables[&description.id]), &description));
+    done(&mut away, merge_change(GlobalTable::clone(&home.replication.global_tables[&description.id]), &description));
     assert_eq!(leave(&mut away), Outcome::Unchanged);
     let table = away.table("t").expect("the table is kept, because it may hold unreplicated writes").clone();
     assert_eq!((table.status, away.regions().table(table.id)), (TableStatus::Active, None));
@@ -373,7 +374,7 @@ fn disassociated_replica_leaves_the_global_table_and_remains_as_a_single_region_
     assert_eq!(status(&home, there), Some(ReplicaStatus::Disassociating));
     assert_eq!(refused(&mut home, replica_request(ReplicaAction::Delete, "away")), CatalogRefusal::ReplicasBusy);
     assert_eq!(
-        home.global_tables[&table_id(&home)].receivers(here).count(),
+        home.replication.global_tables[&table_id(&home)].receivers(here).count(),
         1,
         "replication continues during disassociation"
     );
@@ -390,7 +391,7 @@ fn disassociated_replica_leaves_the_global_table_and_remains_as_a_single_region_
 /// group id.
 fn send_state(from: &Catalog, to: &mut Catalog) {
     let description = from.table("t").expect("the sender has the table").clone();
-    let known = GlobalTable::clone(&from.global_tables[&description.id]);
+    let known = GlobalTable::clone(&from.replication.global_tables[&description.id]);
     done(to, merge_change(known, &description));
 }
 
@@ -415,7 +416,7 @@ fn disassociated_table_cannot_become_a_replica_of_another_global_table() {
         done(from, Change::GlobalTable(Box::new(create)));
         mark_ready(from);
         send_state(from, to);
-        let group = from.global_tables[&table_id(from)].group;
+        let group = from.replication.global_tables[&table_id(from)].group;
         let answer = known_group(to, group).expect("the region received the request");
         assert!(matches!(answer.replicas[&own(to)].status, ReplicaStatus::Failed(_)), "{answer:?}");
         assert_eq!(
@@ -425,56 +426,6 @@ fn disassociated_table_cannot_become_a_replica_of_another_global_table() {
         );
         assert!(status(from, own(from)) == Some(ReplicaStatus::Active), "the requesting region's replica is ACTIVE");
     }
-}
-
-#[test]
-fn table_deleted_in_all_regions_at_once_is_removed_everywhere() {
-    let (mut home, mut away) = two_regions();
-    for catalog in [&mut home, &mut away] {
-        done(catalog, Change::DeleteTable { name: "t".into() });
-    }
-    let ids = [table_id(&home), table_id(&away)];
-    share(&mut home, &mut away);
-    share(&mut away, &mut home);
-    for (catalog, id) in [(&mut home, ids[0]), (&mut away, ids[1])] {
-        assert_eq!(
-            leave(catalog),
-            Outcome::Table(catalog.table_by_id(id).expect("the table is being deleted").clone())
-        );
-        done(catalog, Change::TableDeleted { id });
-        assert!(catalog.table("t").is_none());
-    }
-}
-
-#[test]
-fn replica_deletion_completes_when_the_other_replicas_were_deleted_first() {
-    let (mut home, mut away) = two_regions();
-    for catalog in [&mut home, &mut away] {
-        done(catalog, Change::DeleteTable { name: "t".into() });
-    }
-    let id = table_id(&home);
-    share(&mut home, &mut away);
-    leave(&mut home);
-    done(&mut home, Change::TableDeleted { id });
-    share(&mut away, &mut home);
-    assert_eq!(away.regions().table(table_id(&away)), None, "the table is single-region now");
-    leave(&mut away);
-    assert_eq!(away.table("t").map(|table| table.status), Some(TableStatus::Deleting));
-}
-
-#[test]
-fn changing_disassociation_protection_does_not_cancel_a_deletion_requested_by_another_region() {
-    let (mut home, mut away) = two_regions();
-    done(&mut home, replica_request(ReplicaAction::Delete, "away"));
-    mark_ready(&mut home);
-    for enabled in [false, true, false] {
-        done(
-            &mut away,
-            Change::GlobalTable(Box::new(GlobalTableChange::ProtectReplica { table: "t".into(), enabled })),
-        );
-    }
-    share(&mut home, &mut away);
-    assert_eq!(served_table(&away, "t").map(|table| table.status), Some(TableStatus::Deleting));
 }
 
 fn table_id(catalog: &Catalog) -> TableId {
@@ -496,12 +447,14 @@ fn invalid_or_conflicting_replica_requests_are_rejected() {
         (
             create_action(),
             "mars",
-            "Region mars is not supported. The latest version of global tables are only supported in the following regions: [away, east]",
+            "Region mars is not supported. The latest version of global tables are only supported in the following \
+             regions: [away, east]",
         ),
         (
             ReplicaAction::Delete,
             "away",
-            "Update global table operation failed because one or more replicas were not part of the global table. Please retry the request without these replicas: [away].",
+            "Update global table operation failed because one or more replicas were not part of the global table. \
+             Please retry the request without these replicas: [away].",
         ),
         (ReplicaAction::Update(ReplicaSettings::default()), "away", "Update global table operation failed"),
     ] {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn check(before: &Catalog, after: &Catalog) {
+pub(crate) fn check(before: &Catalog, after: &Catalog) {
     assert!(
         after.revision() > before.revision() || after == before,
         "a change must raise the revision, or nodes would not update their copies"
@@ -14,7 +14,7 @@ pub(super) fn check(before: &Catalog, after: &Catalog) {
     };
     assert_eq!(read, *after);
     check_no_orphaned_table_state(after);
-    check_no_orphaned_stream_state(before, after);
+    check_no_orphaned_stream_state(after);
     check_token_coverage(after);
     check_membership_consistency(after);
     check_ids_are_not_reused(before, after);
@@ -24,11 +24,11 @@ pub(super) fn check(before: &Catalog, after: &Catalog) {
     }
 }
 
-/// Returns whether the catalog is small enough to encode after every change. Policies and functions can be megabytes in
-/// size, and tests that make many changes do so only to reach a limit.
+/// Returns whether the catalog is small enough to encode after every change. Policies can be megabytes in size, and
+/// tests that make many changes do so only to reach a limit.
 fn is_small(catalog: &Catalog) -> bool {
-    let has_short_policies = catalog.resource_policies.0.values().all(|policy| policy.document.len() < 1_000);
-    catalog.revision() <= 40 && has_short_policies && catalog.functions == Default::default()
+    let has_short_policies = catalog.per_table.resource_policies.0.values().all(|policy| policy.document.len() < 1_000);
+    catalog.revision() <= 40 && has_short_policies
 }
 
 /// Returns the ids of all tables and global indexes.
@@ -46,14 +46,21 @@ fn replicas(catalog: &Catalog) -> impl Iterator<Item = (ReplicaId, (PartitionId,
 }
 
 fn check_no_orphaned_table_state(catalog: &Catalog) {
-    let owners = catalog.accelerations.keys().chain(catalog.on_demand_switches.keys()).chain(&catalog.loading);
-    for id in
-        owners.chain(catalog.global_tables.keys()).chain(&catalog.disassociable).chain(&catalog.cancelled_replicas)
+    let owners = catalog
+        .per_table
+        .accelerations
+        .keys()
+        .chain(catalog.per_table.on_demand_switches.keys())
+        .chain(&catalog.per_table.loading);
+    for id in owners
+        .chain(catalog.replication.global_tables.keys())
+        .chain(&catalog.replication.disassociable)
+        .chain(&catalog.replication.cancelled_replicas)
     {
         assert!(catalog.table_by_id(*id).is_some(), "state of deleted table {id} was not removed");
     }
     assert!(
-        catalog.insights.keys().all(|id| catalog.owning_table(*id).is_some()),
+        catalog.per_table.insights.keys().all(|id| catalog.owning_table(*id).is_some()),
         "insights of a deleted table or index were not removed"
     );
     for (dimension, _) in catalog.scalable_targets() {
@@ -63,26 +70,22 @@ fn check_no_orphaned_table_state(catalog: &Catalog) {
         );
     }
     assert!(
-        catalog.applied_overrides.keys().all(|id| catalog.global_tables.contains_key(id)),
+        catalog.replication.applied_overrides.keys().all(|id| catalog.replication.global_tables.contains_key(id)),
         "overrides of a deleted global table were not removed"
     );
-    for (id, adopted) in &catalog.adopted_settings {
-        let shared = &catalog.global_tables.get(id).expect("only global tables have adopted settings").settings;
+    for (id, adopted) in &catalog.replication.adopted_settings {
+        let shared =
+            &catalog.replication.global_tables.get(id).expect("only global tables have adopted settings").settings;
         assert!(adopted.keys().all(|name| shared.0.contains_key(name)), "{adopted:?}");
     }
 }
 
-fn check_no_orphaned_stream_state(before: &Catalog, catalog: &Catalog) {
+fn check_no_orphaned_stream_state(catalog: &Catalog) {
     let kept = |id| catalog.table_by_id(id).or(catalog.deleted_tables.get(&id).map(|table| &table.description));
     let has_stream = |id, label| kept(id).is_some_and(|table| table.stream_labelled(label).is_some());
-    for (id, stream) in catalog.resource_policies.0.keys() {
+    for (id, stream) in catalog.per_table.resource_policies.0.keys() {
         let has_owner = stream.map_or(catalog.table_by_id(*id).is_some(), |label| has_stream(*id, label));
         assert!(has_owner, "the policy of {id} {stream:?} outlived its table or stream");
-    }
-    let had_stream = |id, label| before.stream_of(id, label, 0).is_some();
-    for mapping in catalog.mappings.0.values().filter(|mapping| had_stream(mapping.table, mapping.stream)) {
-        let is_deleting = mapping.state == MappingState::Deleting && kept(mapping.table).is_some();
-        assert!(is_deleting || has_stream(mapping.table, mapping.stream), "{mapping:?} outlived its stream");
     }
     for streams in catalog.deleted_tables.values().map(|table| &table.description.streams) {
         assert!(
@@ -117,13 +120,13 @@ fn check_membership_consistency(catalog: &Catalog) {
         catalog.plans().all(|(partition, _)| catalog.partition(partition).is_some()),
         "a membership plan outlived its partition"
     );
-    for lost in &catalog.lost_replicas {
+    for lost in &catalog.placement.lost_replicas {
         assert!(
             replicas(catalog).any(|(replica, _)| replica == *lost),
             "replica {lost} is marked as lost but is not a member"
         );
     }
-    for leaving in &catalog.leaving {
+    for leaving in &catalog.membership.leaving {
         assert!(
             catalog.joined_nodes().any(|node| node.id == *leaving),
             "node {leaving} is marked as leaving but is already removed"
@@ -137,7 +140,7 @@ fn check_membership_consistency(catalog: &Catalog) {
         catalog.joined_nodes().any(|node| node.info.format <= catalog.format()),
         "the cluster format was not raised although all nodes support a newer one"
     );
-    assert!(catalog.unlinked_regions.keys().all(|id| catalog.regions().with_id(*id).is_none()));
+    assert!(catalog.replication.unlinked_regions.keys().all(|id| catalog.regions().with_id(*id).is_none()));
 }
 
 fn check_ids_are_not_reused(before: &Catalog, after: &Catalog) {
@@ -185,7 +188,9 @@ fn check_versions_are_monotonic(before: &Catalog, after: &Catalog) {
     for (old, new) in before.partitions().filter_map(|old| Some((old, after.partition(old.id)?))) {
         assert!(old == new || old.epoch < new.epoch, "{old:?} became {new:?}");
     }
-    for (old, new) in before.regions().tables().filter_map(|(id, old)| Some((old, after.global_tables.get(&id)?))) {
+    for (old, new) in
+        before.regions().tables().filter_map(|(id, old)| Some((old, after.replication.global_tables.get(&id)?)))
+    {
         assert!(old.replicas.iter().all(|(id, replica)| new.replicas[id] >= *replica), "{old:?} became {new:?}");
     }
 }

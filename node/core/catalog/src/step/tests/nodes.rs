@@ -20,7 +20,7 @@ fn node_join_restart_and_removal_are_validated() {
     assert_eq!(done(&mut catalog, restart(2, 2, 5)), Outcome::Unchanged);
     assert_eq!(
         refused(&mut catalog, restart(2, 2, 4)),
-        CatalogRefusal::DirectoryRolledBack { id: NodeId(2), known: 5, shown: 4 }
+        CatalogRefusal::DirectoryRolledBack { id: NodeId(2), known: 5, reported: 4 }
     );
     let mut copied = node(2, 5);
     copied.peer_address = "127.0.0.1:9".into();
@@ -166,8 +166,11 @@ fn cluster_format_is_raised_when_the_last_old_node_is_removed() {
 #[test]
 fn node_limit_includes_removed_nodes() {
     let mut catalog = cluster(1);
-    let removed = NodeDescription { state: NodeState::Removed, ..catalog.nodes[&FIRST_NODE].clone() };
-    catalog.nodes.extend((2..NODES_MAX as u64).map(|number| (NodeId(NODES_MAX as u64 + number), removed.clone())));
+    let removed = NodeDescription { state: NodeState::Removed, ..catalog.membership.nodes[&FIRST_NODE].clone() };
+    catalog
+        .membership
+        .nodes
+        .extend((2..NODES_MAX as u64).map(|number| (NodeId(NODES_MAX as u64 + number), removed.clone())));
     let join = |number| Change::AddNode { node: node(number, 1), token: None };
     fill_up(&mut catalog, [join(2), join(2)]);
     assert_eq!(refused(&mut catalog, join(3)), CatalogRefusal::NodesMax { max: NODES_MAX });

@@ -130,7 +130,7 @@ fn recovery_records_data_loss_per_table() {
     let (new, spared) = (create_table(&mut catalog, spec("new")), create_table(&mut catalog, spec("spared")));
     ready(&mut catalog, spared);
     let (replicas, settings, lost) = Default::default();
-    catalog.global_tables.insert(new, Arc::new(GlobalTable { group: 1, replicas, settings, lost }));
+    catalog.replication.global_tables.insert(new, Arc::new(GlobalTable { group: 1, replicas, settings, lost }));
     let [of_index, of_new, of_spared] = [TableId(table.0 + 2), new, spared].map(|id| partitions_of(&catalog, id));
     done(&mut catalog, Change::ReplicaLost { replica: of_spared[0].members[0].replica });
     let groups = [(of_index[0].id, None), (of_new[0].id, None), survives(&of_new[1], 5), survives(&of_new[2], 7)];
@@ -167,12 +167,10 @@ fn cache_only_node_does_not_count_as_a_remaining_node() {
 }
 
 #[test]
-fn recovery_ends_backup_chains_and_fails_running_imports() {
+fn recovery_ends_backup_chains() {
     let (mut catalog, table) = cluster_with(spec("t"));
     done(&mut catalog, archive::ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
     let chain = catalog.archive.last_chain;
-    let Outcome::Job(job) = done(&mut catalog, changes::import("u")) else { panic!("expected an import job") };
     done(&mut catalog, recover([], 0));
     assert!(catalog.archive.chain(table, chain).is_none_or(|chain| !chain.is_active()));
-    assert!(catalog.imports.get(job, 1_000).is_some_and(|import| import.failure.is_some()));
 }

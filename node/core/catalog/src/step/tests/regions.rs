@@ -244,7 +244,7 @@ fn region_with_table_replicas_cannot_be_unlinked() {
         let replica = TableReplica::new(eu.name.clone(), status);
         let (replicas, settings) = (BTreeMap::from([(eu.id, replica)]), SharedSettings::default());
         let global = GlobalTable { group: 1, replicas, settings, lost: BTreeSet::new() };
-        catalog.global_tables.insert(table, Arc::new(global));
+        catalog.replication.global_tables.insert(table, Arc::new(global));
         catalog.clone()
     };
     let has_replicas = RegionRefusal::HasReplicas { region: "eu-west-1".into(), tables: vec!["t".into()] };
@@ -264,7 +264,7 @@ fn region_token_limit_counts_only_unexpired_tokens() {
     (0..100).for_each(|number| drop(done(&mut catalog, add(number))));
     assert_eq!(refusal(&mut catalog, add(100)), RegionRefusal::TokensMax { max: 100 });
     assert_eq!(catalog.step(add(100), &Stamp { now_ms: 2_000 }), Ok(Outcome::Done));
-    assert_eq!(catalog.region_tokens.len(), 1);
+    assert_eq!(catalog.replication.region_tokens.len(), 1);
 }
 
 #[test]

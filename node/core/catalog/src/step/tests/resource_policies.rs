@@ -132,12 +132,16 @@ fn policies_are_deleted_independently_and_revisions_are_monotonic_timestamps() {
     for (deleted, kept) in [(label, None), (None, label)] {
         let mut catalog = catalog.clone();
         done(&mut catalog, change(deleted, None, None));
-        assert!(catalog.resource_policies.0.keys().eq([&(id, kept)]));
+        assert!(catalog.per_table.resource_policies.0.keys().eq([&(id, kept)]));
     }
     let mut other = TableDescription { id: TableId(99), ..TableDescription::clone(&catalog.tables[&id]) };
     other.streams.clear();
-    catalog.resource_policies.remove_without_stream(&other);
-    assert_eq!(catalog.resource_policies.0.len(), 2, "removing another table's streams does not affect these policies");
+    catalog.per_table.resource_policies.remove_without_stream(&other);
+    assert_eq!(
+        catalog.per_table.resource_policies.0.len(),
+        2,
+        "removing another table's streams does not affect these policies"
+    );
 
     done(&mut catalog, update("t", TableUpdate { stream: Some(StreamUpdate::Disable), ..TableUpdate::default() }));
     done(&mut catalog, put("while it is updated", None));

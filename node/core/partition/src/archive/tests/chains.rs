@@ -1,7 +1,14 @@
 //! Tests of how backup chains start and advance, retain the change log, and keep a partition from quiescing.
 
 use super::*;
-use crate::Close;
+use crate::test_helpers::{
+    assert_needs_table, assert_refused_after_close, changes_nothing, halves, send_write, send_writes, write_all,
+    write_at,
+};
+use stator_commands::{
+    Close,
+    archive::{BaseSnapshotFile, BaseSnapshotProgress, ChainCursor},
+};
 
 const FIRST: ChainId = ChainId(1);
 const SECOND: ChainId = ChainId(2);
@@ -57,7 +64,7 @@ fn slowest_backup_chain_holds_back_log_trimming_and_fastest_sets_the_backed_up_t
             store(&mut leader, chain, logged(up_to, 0, 0));
             assert_eq!(leader.replica.state.changes(), Some((SequenceNumber(first_kept), SequenceNumber(3))));
             assert_eq!(ask(&leader, ShowArchive).stored_ms, stored_ms);
-            assert_eq!(cursor(&leader, chain).unstored_bytes(&leader.replica.state), all_bytes / 3 * (3 - up_to));
+            assert_eq!(leader.replica.state.unstored_bytes(&cursor(&leader, chain)), all_bytes / 3 * (3 - up_to));
         }
     }
 }

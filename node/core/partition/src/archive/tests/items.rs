@@ -2,16 +2,28 @@
 
 use super::*;
 use crate::{
-    expiry::{Expire, Window},
-    items::{COLLECTION_BYTES_MAX, collection_row_key, encode_collection_size},
-    regions::{ItemVersion, Merge, Replicate},
-    rows::EXPIRIES,
+    items::{COLLECTION_BYTES_MAX, encode_collection_size},
     streams::STREAM_BYTES_MAX,
+    test_helpers::{
+        is_invalid, middle_of_three, own_rows, refusal, row_key_of, rows, run_check, send_write, send_writes,
+        write_all, write_at,
+    },
     testing::show_item,
 };
 use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::ChangedBy;
+use stator_commands::{
+    archive::{Changes, FILL_BYTES_MAX, FILL_ITEMS_MAX, ItemChange},
+    expiry::Expire,
+    regions::{ItemVersion, Merge, Replicate},
+};
 use stator_item::RegionId;
+use stator_rows::{
+    ReadRow,
+    expiry::Window,
+    items::{EXPIRIES, collection_row_key},
+};
+use std::collections::BTreeSet;
 
 /// Strips the table id and the index number from a row key.
 fn from_token(row_key: &Bytes) -> Bytes {
@@ -40,7 +52,7 @@ fn backup_snapshot_has_each_item_of_the_partition_once_for_any_page_size() {
     for (row, written_ms) in whole.rows.iter().zip(&whole.written_ms) {
         assert_eq!(show_item(&row.item), format!("a={written_ms} n=1 r=1"));
     }
-    let second = crate::ReadRow::get(&leader.replica.store, &row_keys[1]).unwrap().unwrap();
+    let second = ReadRow::get(&leader.replica.store, &row_keys[1]).unwrap().unwrap();
     let second_bytes = (row_keys[1].len() + second.len()) as u64;
     for (bytes_max, end) in [(second_bytes, 2), (second_bytes + 1, 3)] {
         let page = read(&keys[0], bytes_max);

@@ -1,15 +1,13 @@
-use crate::{
-    Command,
-    global_indexes::entry::changes,
-    testing::{
-        Leader, command,
-        features::{GLOBAL, global_index, keep_chain, records, replicate},
-        show_item, table,
-    },
+use crate::testing::{
+    Leader, command,
+    features::{GLOBAL, global_index, keep_chain, records, replicate},
+    show_item, table,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::{GlobalIndex, IndexProjection, StreamView, TableDescription};
+use stator_commands::Command;
+use stator_rows::global_index::changes;
 
 const OLD: &str = "a=1 g=x i=1 n=1";
 const NEW: &str = "a=1 g=y i=2 n=2";

@@ -2,18 +2,20 @@
 
 use super::*;
 use crate::{
-    Close,
-    expiry::{ExpiryBackfillPage, IndexExpiries},
-    global_indexes::Backfill,
     keys::change_key,
-    rows::{EXPIRIES, TOMBSTONES},
-    streams::KeepStreams,
     test_helpers::*,
     testing::{PARTITION, item},
 };
 use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::SequenceNumber;
+use stator_commands::{
+    Close,
+    expiry::{ExpiryBackfillPage, IndexExpiries},
+    global_indexes::Backfill,
+    streams::KeepStreams,
+};
 use stator_item::{RowHeader, Token, row};
+use stator_rows::items::{EXPIRIES, TOMBSTONES};
 
 fn expiring(version: u64) -> TableDescription {
     let time_to_live = TimeToLive { attribute: "n".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };

@@ -1,18 +1,21 @@
 //! Model test: runs random commands, in Raft entries that may be lost, and compares the partition with an ordered map.
 
 use crate::{
-    Attempt, Call, Command, CommandId, FamilyKind, Outcome, Refusal, Reply,
+    Attempt, Call, Outcome,
     effects::Entry,
-    items::{Count, IndexCount, Put, UpdateItem, WriteOptions},
     keys::change_sequence,
-    rows::COLLECTION_SIZES,
     testing::{Leader, Replica, TABLE, TERM, command, table},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::IndexProjection;
 use stator_changelog::decode_record;
+use stator_commands::{
+    Command, CommandId, Refusal, Reply,
+    items::{Count, IndexCount, Put, UpdateItem, WriteOptions},
+};
 use stator_item::{IndexNumber, Item, Key, KeyPart, Timestamp, key, row, size};
+use stator_rows::{FamilyKind, items::COLLECTION_SIZES};
 use std::collections::{BTreeMap, VecDeque};
 
 type Model = BTreeMap<(KeyPart, KeyPart), Item>;

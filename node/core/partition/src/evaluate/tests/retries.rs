@@ -1,12 +1,14 @@
 //! Tests that a retried command takes effect only once, and gets the outcome of the first attempt.
 
 use crate::{
-    AdvanceLowWaterMark, Attempt, Call, Command, CommandId, EvalResult, FamilyKind, Refusal, Reply, ShowLatestStartTs,
+    Attempt, Call, EvalResult,
     evaluate::{EvalContext, Now},
     keys,
     testing::{Leader, PARTITION, check_partition, command, table},
 };
+use stator_commands::{AdvanceLowWaterMark, Command, CommandId, Refusal, Reply, ShowLatestStartTs};
 use stator_item::Timestamp;
+use stator_rows::FamilyKind;
 
 fn start_ts(wall_ms: u64) -> Timestamp {
     Timestamp { wall_ms, counter: 0, node: 9 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{streams::STREAM_BYTES_MAX, test_helpers::*};
+use stator_rows::items::EXPIRIES;
 
 const FIVE_YEARS_S: u64 = 5 * 365 * 86_400;
 const NOW: Window = Window { first_s: NOW_S - FIVE_YEARS_S, last_s: NOW_S };

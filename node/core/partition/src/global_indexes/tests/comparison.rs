@@ -2,6 +2,7 @@
 //! tolerates.
 
 use super::*;
+use crate::test_helpers::{row_key_of, run_check, write_all};
 
 /// The rows of one column family, by key.
 type StoredRows = BTreeMap<Vec<u8>, Bytes>;

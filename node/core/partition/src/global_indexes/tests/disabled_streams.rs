@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::{
-    TrimGaps,
-    archive::ReadChanges,
     keys::change_sequence,
-    streams::{KeepStreams, STREAM_BYTES_MAX, stream_bytes},
+    streams::{STREAM_BYTES_MAX, stream_bytes},
+    test_helpers::{changes_nothing, refusal, run_check, write_all},
 };
 use stator_catalog::{StreamDescription, StreamLabel, StreamStatus, StreamView};
+use stator_commands::{TrimGaps, archive::ReadChanges, streams::KeepStreams};
 
 /// Returns a table with the index `BY_N` and one stream per element of `enabled`, which gives the stream's status.
 fn table_with_streams(version: u64, enabled: &[bool]) -> TableDescription {

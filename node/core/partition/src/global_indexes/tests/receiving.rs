@@ -2,8 +2,10 @@
 //! partition's change log.
 
 use super::*;
-use crate::expiry::{Expire, Window};
+use crate::test_helpers::{assert_needs_table, changes_nothing, halves, is_invalid, refusal};
 use stator_catalog::{TimeToLive, TimeToLiveStatus};
+use stator_commands::{Ask, expiry::Expire};
+use stator_rows::expiry::Window;
 
 /// Returns the leader of an index partition that owns the tokens 0 to 99.
 fn receiver() -> Leader {
@@ -90,7 +92,7 @@ fn index_partition_counts_a_batch_of_changes_as_received_even_before_it_is_appli
             (range(30, 39), 2, None),
         ] {
             let evaluated = receiver.evaluate(&delivery(source, 99, 99).into());
-            let up_to = <Delivery as crate::Ask>::parse_outcome(evaluated.reply).unwrap().up_to;
+            let up_to = <Delivery as Ask>::parse_outcome(evaluated.reply).unwrap().up_to;
             let waits_for = by.filter(|by| *by >= applied).map(|by: usize| entries[by].number);
             assert_eq!((up_to, evaluated.based_on), (SequenceNumber(position), waits_for), "{source:?} at {applied}");
         }

@@ -2,8 +2,11 @@
 
 use super::*;
 use crate::{
-    items::{PageRange, Put},
+    test_helpers::{assert_needs_table, own_rows, padded, put, refusal, send_writes},
     testing,
+};
+use stator_commands::{
+    items::{PageRange, Put},
     vectors::{NearestNeighbours, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult},
 };
 use stator_expression::{Path, Placeholders, Projection, SearchCondition, SearchSchema};

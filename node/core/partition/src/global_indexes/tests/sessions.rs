@@ -1,7 +1,7 @@
 //! Tests an index `Session` in isolation: routing of deliveries, handling of confirmations, and advancing the cursor.
 
 use super::*;
-use crate::global_indexes::SessionError;
+use stator_commands::global_indexes::SessionError;
 
 const LEFT: PartitionId = PartitionId(1);
 const RIGHT: PartitionId = PartitionId(2);

@@ -2,6 +2,7 @@
 //! index partition).
 
 use super::*;
+use stator_commands::global_indexes::SessionError;
 
 fn source() -> Leader {
     Leader::of(described(1, &[BY_N]))
@@ -134,11 +135,13 @@ fn index_keys_of_wrong_type_are_refused() {
     for (line, refusal) in [
         (
             "put a=1 n=text",
-            "One or more parameter values were invalid: Type mismatch for Index Key n Expected: N Actual: S IndexName: by_n",
+            "One or more parameter values were invalid: Type mismatch for Index Key n Expected: N Actual: S \
+             IndexName: by_n",
         ),
         (
             "update a=1 SET s = :5",
-            "One or more parameter values were invalid: Type mismatch for Index Key s Expected: S Actual: N IndexName: by_si",
+            "One or more parameter values were invalid: Type mismatch for Index Key s Expected: S Actual: N \
+             IndexName: by_si",
         ),
     ] {
         assert_eq!(source.write(&command(line)), Err(Refusal::Invalid(refusal.to_owned())), "{line}");
@@ -238,7 +241,7 @@ fn index_partition_without_changes_gets_one_empty_batch_and_must_confirm_all_of_
     );
     assert_eq!(session.advance_idle_receivers(&receivers).len(), 1);
     let short = session.clone().confirm(PartitionId(9), SequenceNumber(1));
-    assert_eq!(short, Err(crate::global_indexes::SessionError::Gap));
+    assert_eq!(short, Err(SessionError::Gap));
     assert_eq!(session.confirm(PartitionId(9), SequenceNumber(2)), Ok(()));
     assert_eq!(session.advance_idle_receivers(&receivers), []);
 }

@@ -2,9 +2,15 @@
 
 use super::*;
 use crate::{
-    archive::ShowArchive, global_indexes::entry::parse_row_key, insights::AccessedKey, items::item_row_key,
+    test_helpers::{
+        assert_needs_table, changes_nothing, halves, is_invalid, middle_of_three, own_rows, padded, put, refusal,
+        row_key_of, send_writes, write_all, write_at,
+    },
     testing::show_item,
 };
+use stator_capacity::insights::AccessedKey;
+use stator_commands::archive::ShowArchive;
+use stator_rows::{global_index::parse_row_key, items::item_row_key};
 
 fn read(index: TableId, after: Option<u64>, bytes_max: u64) -> ReadFeed {
     ReadFeed { index, after: after.map(SequenceNumber), backfill: None, bytes_max }

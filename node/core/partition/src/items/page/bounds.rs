@@ -1,11 +1,11 @@
 //! Computes the range of row keys that a Query or Scan page reads.
 
-use crate::{
-    items::{Page, PageRange, Position},
-    reply::Refusal,
-    state::ReadState,
-};
+use crate::state::ReadState;
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal,
+    items::{Page, PageRange, Position},
+};
 use stator_expression::RangeCondition;
 use stator_item::{Bounds, IndexNumber, Key, KeyPart, TableId, Token, Value, key};
 

@@ -2,15 +2,16 @@
 
 mod edges;
 
-use crate::{
-    Command, Refusal, Reply,
-    items::{ItemsAs, Page, PageRange, PageReply, Position, Put},
-    testing::{Leader, condition, item, page, table},
-};
+use crate::testing::{Leader, condition, item, page, table};
 use proptest::prelude::*;
 use stator_catalog::TokenRange;
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{ItemsAs, Page, PageRange, PageReply, Position, Put},
+};
 use stator_expression::{Path, Projection, RangeCondition};
 use stator_item::{IndexNumber, Item, Key, KeyPart, Number, Token, Value, row, size};
+use stator_rows::FamilyKind;
 
 fn number(number: i64) -> KeyPart {
     KeyPart::Number(Number::from_i64(number))
@@ -207,7 +208,10 @@ proptest! {
         }
         for reply in &replies[..replies.len() - 1] {
             let filled = reply.read_bytes + reply.fetched_bytes.iter().sum::<u64>() >= query.bytes_max;
-            prop_assert!(filled || Some(reply.scanned_count) == query.items_max, "only a full page may end before the range does");
+            prop_assert!(
+                filled || Some(reply.scanned_count) == query.items_max,
+                "only a full page may end before the range does"
+            );
         }
     }
 }
@@ -284,9 +288,9 @@ fn index_entry_without_its_item_causes_a_read_error() {
     let (mut leader, items) = filled();
     let gone = items.iter().find(|item| item.contains_key("n")).expect("at least one item should be indexed");
     let key = stator_item::key::row_key(crate::testing::TABLE, IndexNumber::ITEMS, &primary_key(gone));
-    leader.replica.store.rows.get_mut(&crate::FamilyKind::Items).unwrap().remove(&key);
+    leader.replica.store.rows.get_mut(&FamilyKind::Items).unwrap().remove(&key);
     let mut query = page(1, PageRange::Tokens(TokenRange::ALL));
     query.fetch_items = true;
-    let read = Command::Page(query).read(&leader.replica.state.for_reads(), &leader.replica.store);
+    let read = leader.replica.state.for_reads().read(&Command::Page(query), &leader.replica.store);
     assert!(read.is_err());
 }

@@ -2,81 +2,32 @@
 //! and the drop of a tombstone, only apply to the version that the anti-entropy pass saw. A delayed or repeated command
 //! therefore cannot undo a client's write in this region.
 
-use super::{digest::Tombstone, not_replicated, versions::KEYS_MAX};
+use super::not_replicated;
 use crate::{
-    command::{Write, impl_ask},
+    command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
-    items::{
-        WriteOptions,
-        image::Image,
-        item_row_key,
-        write::{self, Images, Target, WriteError},
-        written_rows,
-    },
+    items::write::{self, Images, Target, WriteError},
     parts::PartChange,
-    regions::{DropTombstones, MERGE_BYTES_MAX, RegionsChange, expiry_version, tombstones, version_of},
-    reply::{Refusal, Reply},
-    rows::ReadError,
+    regions::{RegionsChange, expiry_version, version_of},
 };
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use stator_catalog::{TableDescription, anti_entropy::Resolution};
-use stator_item::{Key, Timestamp, size};
-
-/// Raises the lower bound for new item versions (the floor) to the current time and returns it, in milliseconds
-/// since 1970. Otherwise an idle partition's floor would stay below its last writes, and anti-entropy would never compare
-/// them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RaiseFloor;
-
-/// Repairs up to [`KEYS_MAX`] items that differ between regions.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Repair {
-    /// The repairs, one per item.
-    pub items: Vec<ItemRepair>,
-}
-
-/// The repair of a single item.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ItemRepair {
-    /// The item's primary key.
-    pub key: Key,
-    /// The version that the anti-entropy pass saw. [`RepairAction::Resolve`] applies only if the item or its tombstone
-    /// still has this version.
-    pub expected: Timestamp,
-    /// The change to make to the item.
-    pub action: RepairAction,
-}
-
-/// The change that a repair makes to an item.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum RepairAction {
-    /// Replaces the item with a greater version from another region. `item` is the encoded item, or `None` for a
-    /// tombstone.
-    Replace { version: Timestamp, item: Option<Bytes> },
-    /// Rewrites or deletes the item with a new version, so that replication propagates it to all regions.
-    Resolve(Resolution),
-}
-
-/// The reply to a [`Repair`].
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct RepairReply {
-    /// Indexes of the items to retry, because they have a transaction intent or the log entry was full.
-    pub busy: Vec<u32>,
-}
-
-/// Drops up to [`KEYS_MAX`] tombstones from a range that anti-entropy found equal in all regions, and returns the
-/// number dropped. The watermark condition of [`DropTombstones`] must also hold.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DropVerifiedTombstones {
-    /// The tombstones to drop. Each is dropped only if its version is unchanged.
-    pub tombstones: Vec<Tombstone>,
-}
-
-impl_ask!(RaiseFloor, Floor(u64));
-impl_ask!(Repair, Repaired(RepairReply));
-impl_ask!(DropVerifiedTombstones, TombstonesDropped(u64));
+use stator_commands::{
+    Refusal, Reply,
+    items::WriteOptions,
+    regions::{
+        DropTombstones, MERGE_BYTES_MAX,
+        anti_entropy::{
+            DropVerifiedTombstones, ItemRepair, KEYS_MAX, RaiseFloor, Repair, RepairAction, RepairReply, Tombstone,
+        },
+    },
+};
+use stator_item::{Timestamp, size};
+use stator_rows::{
+    ReadError,
+    items::{Image, item_row_key, written_rows},
+    tombstones,
+};
 
 impl Write for RaiseFloor {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {

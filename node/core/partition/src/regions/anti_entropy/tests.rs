@@ -1,17 +1,25 @@
 use super::*;
 use crate::{
-    global_indexes::Backfill,
-    regions::{ItemVersion, Merge, MoveRegionFeed, Replicate, Watermark},
-    rows::TOMBSTONES,
     test_helpers::*,
     testing::{Leader, PARTITION, Replica, TABLE, table},
-    transactions::{ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::{TokenRange, anti_entropy::Resolution};
 use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_commands::{
+    global_indexes::Backfill,
+    regions::{
+        ItemVersion, Merge, MoveRegionFeed, Replicate, Watermark,
+        anti_entropy::{
+            Content, Detail, Digest, DropVerifiedTombstones, ItemRepair, KEYS_MAX, KeyRange, RaiseFloor, ReadDigest,
+            ReadVersions, Repair, RepairAction, StoredVersion, Verdict, digest_scheme,
+        },
+    },
+    transactions::{ItemLocation, Prepare, TransactionId, TransactionWrite},
+};
 use stator_item::{Key, RegionId, TableId, Timestamp, Token};
+use stator_rows::items::TOMBSTONES;
 
 const OWN: RegionId = RegionId(1 << 31 | 1);
 const OTHER: RegionId = RegionId(1 << 31 | 2);

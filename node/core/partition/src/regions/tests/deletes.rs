@@ -2,9 +2,14 @@
 
 use super::{helpers::*, *};
 use crate::{
-    Close,
+    test_helpers::{
+        ask, assert_needs_table, changes_nothing, is_invalid, middle_of_three, own_rows, row_key_of, send_write,
+        send_writes, write_all, write_at,
+    },
     testing::{PARTITION, Replica},
 };
+use stator_commands::{Close, regions::OldTombstones};
+use stator_rows::tombstones;
 
 fn range(first: u64, last: u64) -> TokenRange {
     TokenRange { first: Token(first), last: Token(last) }
@@ -72,7 +77,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn region_watermark_is_the_minimum_over_all_token_ranges(received in proptest::collection::vec((0..8_u64, 0..5_u64, 1..9_u64), 1..12)) {
+    fn region_watermark_is_the_minimum_over_all_token_ranges(
+        received in proptest::collection::vec((0..8_u64, 0..5_u64, 1..9_u64), 1..12),
+    ) {
         let mut leader = Leader::with(Replica::of(PARTITION, TABLE, range(2, 6)), table(false, false));
         send_write(&mut leader, replicate_to(1, &[ONE], &[]));
         advance(&mut leader, ONE, 0, Some(99), Backfill::Done);
@@ -161,4 +168,18 @@ fn table_copy_to_a_rejoined_region_includes_deletes_made_while_there_was_no_othe
     let mut items = ask(&leader, next_for(ONE)).items;
     items.sort_by_key(|item| item.version);
     assert_eq!(items, [written("delete a=1", 2_000, OWN), written("delete a=2", 3_000, OWN)]);
+}
+
+#[test]
+fn delete_wins_over_an_older_write_that_arrives_later() {
+    let mut fixture = Fixture::of(&table(false, true));
+    fixture.write(0, "put a=1 x=1");
+    fixture.0[1].now_ms += 10;
+    fixture.write(1, "delete a=1");
+    assert_eq!(fixture.changes(1), [], "deleting a missing item should not appear in the stream");
+    fixture.exchange_all();
+    fixture.assert_equal();
+    assert_eq!(fixture.items(0), Vec::<String>::new());
+    assert_eq!(fixture.changes(0), [ChangeKind::Insert, ChangeKind::Remove]);
+    assert_eq!(fixture.changes(1), []);
 }

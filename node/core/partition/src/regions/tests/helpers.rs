@@ -1,7 +1,9 @@
 //! Helpers for tests with a single partition in the first region, where the test acts as the other two regions.
 
 use super::*;
-use crate::regions::feeds::RegionCursor;
+use crate::{regions::feeds::RegionCursor, test_helpers::send_write};
+use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_commands::regions::ItemVersion;
 
 pub(super) const OWN: RegionId = REGIONS[0];
 pub(super) const ONE: RegionId = REGIONS[1];

@@ -1,7 +1,16 @@
 //! Tests which items a partition sends to each other region, and the progress that it saves for that region.
 
 use super::{helpers::*, *};
-use crate::{items::item_row_key, regions::feeds::RegionCursor};
+use crate::{
+    regions::feeds::RegionCursor,
+    test_helpers::{
+        ask, assert_needs_table, assert_refused_after_close, changes_nothing, halves, is_invalid, long_key, long_keyed,
+        middle_of_three, own_rows, row_key_of, send_write, send_writes, write_all, write_at,
+    },
+};
+use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_commands::regions::{ItemVersion, LOG_BYTES_MAX, RegionFeedStatus, ShowRegionFeeds};
+use stator_rows::{items::item_row_key, tombstones};
 
 /// Writes four change records, at 2,000 to 5,000 ms. The last one is a write replicated from another region.
 fn write_four(leader: &mut Leader) {

@@ -1,7 +1,11 @@
 //! Tests a global table partition's replication status, its limits and its write fences.
 
 use super::*;
-use crate::Close;
+use crate::test_helpers::{ask, assert_refused_after_close, changes_nothing, put, run_check, send_write};
+use stator_commands::{
+    Close,
+    regions::{FenceWrites, MERGE_BYTES_MAX},
+};
 
 #[test]
 fn partition_has_pending_work_only_while_a_region_is_behind() {

@@ -2,8 +2,19 @@
 
 use super::{helpers::*, *};
 use crate::{
-    Attempt, Base, Call, CommandId, Now, archive::Fill, change_log::changes_after, evaluate, parts::PartChange,
+    Attempt, Base, Call, Now,
+    change_log::changes_after,
+    evaluate,
+    parts::PartChange,
+    test_helpers::{ask, is_invalid, own_rows, put, refusal, run_check, send_write, send_writes, write_at},
 };
+use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_commands::{
+    CommandId,
+    archive::Fill,
+    regions::{Conflict, ItemVersion, MERGE_ITEMS_MAX},
+};
+use stator_rows::tombstones;
 
 fn version_of_put(leader: &mut Leader, line: &str) -> Timestamp {
     leader

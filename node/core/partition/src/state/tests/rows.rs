@@ -2,12 +2,16 @@
 
 use super::*;
 use crate::{
-    Close, apply,
-    rows::{COLLECTION_SIZES, EXPIRIES, TOMBSTONES, every_items_bounds},
-    testing::TABLE,
+    apply,
+    testing::{
+        TABLE,
+        features::{GLOBAL, key_of, replicate, written},
+    },
 };
 use stator_catalog::LocalIndex;
+use stator_commands::Close;
 use stator_item::key;
+use stator_rows::items::{COLLECTION_SIZES, EXPIRIES, TOMBSTONES, every_items_bounds};
 use std::collections::BTreeSet;
 
 /// Returns the leader of one of the two partitions of a table with five local indexes. The partition has rows of every

@@ -1,9 +1,11 @@
 //! Boundary tests of stream reads, shard rollover and the stream quota.
 
 use super::*;
-use crate::{FamilyKind, archive::KeepChains, keys::change_key, test_helpers::*, testing::PARTITION};
+use crate::{keys::change_key, test_helpers::*, testing::PARTITION};
 use stator_catalog::archive::ChainId;
 use stator_changelog::ShardClose;
+use stator_commands::{archive::KeepChains, streams::RECORDS_MAX};
+use stator_rows::FamilyKind;
 
 fn leader_with_view(view: StreamView) -> Leader {
     Leader::of(table_with_streams(1, &[(STREAM.0, view, true)]))
@@ -56,7 +58,7 @@ fn shard_read_fails_instead_of_skipping_a_missing_record() {
         let records = leader.replica.store.rows.entry(FamilyKind::Changes).or_default();
         records.remove(&change_key(PARTITION, SequenceNumber(missing))[..]);
         let read = Command::from(ReadShard { stream: STREAM, shard, from, records_max: 9, wait_ms: 0 });
-        assert!(read.read(&leader.replica.state.for_reads(), &leader.replica.store).is_err(), "{missing}");
+        assert!(leader.replica.state.for_reads().read(&read, &leader.replica.store).is_err(), "{missing}");
     }
 }
 

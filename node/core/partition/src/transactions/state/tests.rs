@@ -3,14 +3,11 @@
 
 use super::*;
 use crate::{
-    Command, Reply,
     testing::{Leader, features::key_of, table},
-    transactions::{
-        RequestToken,
-        tests::{HOME, abort, commit, id, prepare, write},
-    },
+    transactions::tests::{HOME, abort, commit, id, prepare, write},
 };
 use stator_changelog::ChangedBy;
+use stator_commands::{Command, Reply, transactions::RequestToken};
 
 fn put(request: Option<RequestToken>) -> Command {
     prepare(1, vec![write("put a=1")], request)

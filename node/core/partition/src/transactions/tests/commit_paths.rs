@@ -2,16 +2,14 @@
 //! prepare and finish.
 
 use super::*;
-use crate::{
-    Ask,
-    items::{COLLECTION_BYTES_MAX, IndexCount, WriteReply, item_row_key},
-    pack::ENTRY_BYTES_MAX,
-    rows::TOMBSTONES,
-    streams::STREAM_BYTES_MAX,
-    testing::features::*,
-};
+use crate::{items::COLLECTION_BYTES_MAX, pack::ENTRY_BYTES_MAX, streams::STREAM_BYTES_MAX, testing::features::*};
 use stator_changelog::{ChangeKind, ChangedBy};
+use stator_commands::{
+    Ask,
+    items::{Delete, IndexCount, Put, WriteReply},
+};
 use stator_item::row;
+use stator_rows::items::{TOMBSTONES, item_row_key};
 
 const BY: ChangedBy = ChangedBy::Function { hops: 3 };
 const BEFORE: [&str; 4] =
@@ -110,7 +108,7 @@ fn transaction_has_the_same_result_as_its_writes_run_one_by_one() {
         let mut expected = Vec::new();
         for mut command in LINES.map(command) {
             command.set_writer(BY);
-            expected.push(crate::items::Put::parse_outcome(single.write(&command)).unwrap());
+            expected.push(Put::parse_outcome(single.write(&command)).unwrap());
         }
         expected.push(WriteReply { old_bytes: 6, new_bytes: 6, ..WriteReply::default() });
         for path in COMMIT_PATHS {
@@ -191,7 +189,7 @@ fn log_entry_that_applies_an_intent_omits_the_item_but_later_commands_see_the_it
     assert!(crate::codec::encode_entry(&entry).len() < 1_000);
     let seen = leader.evaluate(&command("delete a=1 returns ALL_OLD")).reply;
     leader.commit(&entry);
-    let seen = crate::items::Delete::parse_outcome(seen).unwrap().attributes.unwrap();
+    let seen = Delete::parse_outcome(seen).unwrap().attributes.unwrap();
     assert_eq!(show_item(&seen), applied(&leader, "a=1"));
 }
 

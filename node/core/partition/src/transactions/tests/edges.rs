@@ -1,10 +1,10 @@
 //! Tests of the exact contents of transaction decisions and reads, and of their boundary cases.
 
 use super::*;
-use crate::{
+use crate::testing::features::{bytes_of, key_of, put_of_size, restart, written};
+use stator_commands::{
     Ask,
     items::GetReply,
-    testing::features::{bytes_of, key_of, put_of_size, restart, written},
     transactions::{CommitRecord, IntentRead, TRANSACTION_BYTES_MAX, TransactGetResult},
 };
 
@@ -18,7 +18,7 @@ fn get(line: &str) -> Get {
 }
 
 /// Returns the expected result of a read that returns only the projected attributes of a stored item.
-fn got(projected: &str, stored: &str) -> GetReply {
+fn get_reply(projected: &str, stored: &str) -> GetReply {
     let item = stator_item::row::item_encoding(&crate::testing::item(projected));
     GetReply { item: Some(item.into()), read_bytes: bytes_of(stored) }
 }
@@ -139,8 +139,8 @@ fn projection_applies_to_the_old_and_new_value_of_an_intent() {
     ["put a=1 n=1", "put a=2 n=2"].iter().for_each(|line| drop(written(&mut leader, line)));
     prepared(&mut leader, 1, &["put a=1 n=7 x=word", "delete a=2"]);
     for (line, old, new) in [
-        ("a=1 only n", got("n=1", "a=1 n=1"), got("n=7", "a=1 n=7 x=word")),
-        ("a=2 only n", got("n=2", "a=2 n=2"), GetReply::default()),
+        ("a=1 only n", get_reply("n=1", "a=1 n=1"), get_reply("n=7", "a=1 n=7 x=word")),
+        ("a=2 only n", get_reply("n=2", "a=2 n=2"), GetReply::default()),
     ] {
         let intended = Box::new(IntentRead { transaction: id(1), home: HOME, old, new });
         assert_eq!(leader.read(&get(line).into()), Ok(Reply::Intended(intended)), "{line}");
@@ -154,11 +154,12 @@ fn both_rounds_of_a_transactional_read_see_the_same_versions_and_intents() {
     written(&mut leader, "put a=1 n=1");
     let version = ItemVersion::Item(leader.replica.state.last_timestamp());
     prepared(&mut leader, 1, &["put a=1 n=1", "delete a=2", "put a=3"]);
-    for (versions_only, got) in [(false, got("n=1", "a=1 n=1")), (true, GetReply::default())] {
+    for (versions_only, reply) in [(false, get_reply("n=1", "a=1 n=1")), (true, GetReply::default())] {
         let read = TransactGet { gets: ["a=4", "a=1 only n", "a=2", "a=3"].map(get).to_vec(), versions_only };
-        let missing = TransactGetResult { version: ItemVersion::Missing { last_delete: 0 }, got: GetReply::default() };
-        let expected = vec![Some(missing), Some(TransactGetResult { version, got }), None, None];
-        assert_eq!(leader.read(&read.into()), Ok(Reply::TransactGot(expected)));
+        let missing =
+            TransactGetResult { version: ItemVersion::Missing { last_delete: 0 }, reply: GetReply::default() };
+        let expected = vec![Some(missing), Some(TransactGetResult { version, reply }), None, None];
+        assert_eq!(leader.read(&read.into()), Ok(Reply::TransactGet(expected)));
     }
 }
 

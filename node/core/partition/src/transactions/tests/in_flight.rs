@@ -7,10 +7,10 @@ use crate::{
         Replica,
         features::{GLOBAL, global_index, leader_on},
     },
-    transactions::FORGET_AT_ONCE_MAX,
 };
 use proptest::prelude::*;
 use stator_catalog::TableDescription;
+use stator_commands::transactions::FORGET_AT_ONCE_MAX;
 
 fn any_command() -> impl Strategy<Value = Command> {
     let token = || {
@@ -31,7 +31,9 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn replies_do_not_depend_on_whether_earlier_entries_are_applied(steps in proptest::collection::vec((any_command(), 0..4), 1..12)) {
+    fn replies_do_not_depend_on_whether_earlier_entries_are_applied(
+        steps in proptest::collection::vec((any_command(), 0..4), 1..12),
+    ) {
         let (mut prompt, mut late) = (Leader::of(table(false, false)), Leader::of(table(false, false)));
         let mut proposed = std::collections::VecDeque::new();
         for (command, pace) in steps {

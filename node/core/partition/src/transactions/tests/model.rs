@@ -3,12 +3,15 @@
 
 use super::{HOME, abort, commit, finish, id, prepare, write};
 use crate::{
-    Outcome, Refusal, Reply,
+    Outcome,
     effects::Entry,
     testing::{Leader, Replica, TERM, command, table},
-    transactions::{CancellationReason, Decision, TransactionWrite},
 };
 use proptest::prelude::*;
+use stator_commands::{
+    Refusal, Reply,
+    transactions::{CancellationReason, Decision, TransactionWrite},
+};
 use stator_item::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -163,7 +166,7 @@ impl Run {
     fn check(&self) {
         for key in 0..KEYS {
             let (new, old) = match self.leader.read(&command(&format!("get a={key}"))) {
-                Ok(Reply::Get(got)) => (got.item.clone(), got.item),
+                Ok(Reply::Get(reply)) => (reply.item.clone(), reply.item),
                 Ok(Reply::Intended(intended)) => {
                     assert_eq!(intended.home, HOME);
                     let holds = |number: &u128| self.applied.transactions[number].keys.contains(&key);

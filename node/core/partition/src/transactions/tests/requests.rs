@@ -1,11 +1,10 @@
 //! Tests of request tokens, and of the size estimates that a coordinator computes before it sends commands.
 
 use super::*;
-use crate::{
-    Throttled,
-    capacity::CapacityKind,
-    testing::features::bytes_of,
-    throttle::Limit,
+use crate::testing::features::bytes_of;
+use stator_catalog::CapacityKind;
+use stator_commands::{
+    capacity::{Limit, Throttled},
     transactions::{LocatedWrite, REQUEST_AGE_MS_MAX},
 };
 use stator_item::{TableId, size::ITEM_BYTES_MAX};
@@ -145,4 +144,33 @@ fn request_token_of_a_delayed_transaction_is_retained_from_the_time_it_executes(
 fn converting_a_transaction_write_to_a_read_gives_an_unprojected_get_of_the_same_item() {
     let read = LocatedWrite { location: HOME, write: write("put a=1 n=5") }.read();
     assert_eq!((read.location, read.get.into()), (HOME, command("get a=1")));
+}
+
+#[test]
+fn request_token_is_checked_again_at_commit() {
+    let mut leader = Leader::of(table(false, true));
+    let token = |payload| request("token", payload);
+    let prepared = |leader: &mut Leader, number, line, payload| match leader.write(&prepare(
+        number,
+        writes(&[line]),
+        token(payload),
+    )) {
+        Ok(Reply::Prepared(prepared)) => Ok(prepared.timestamp),
+        Ok(other) => panic!("{other:?}"),
+        Err(refusal) => Err(refusal),
+    };
+    let timestamp = prepared(&mut leader, 1, "put a=1", 1).unwrap();
+    assert_eq!(prepared(&mut leader, 2, "put a=1", 1), Err(Refusal::TransactionInProgress));
+    let other = prepared(&mut leader, 3, "put a=2", 2).expect("the token has not committed yet");
+    let decided = committed(leader.write(&commit(1, timestamp, token(1))));
+    assert_eq!(leader.write(&commit(3, other, token(2))), Err(Refusal::TokenMismatch));
+    let again = leader.write(&prepare(4, writes(&["put a=1"]), token(1)));
+    let Ok(Reply::Repeated(DuplicateRequest { unfinished: Some((transaction, commit)) })) = again else {
+        panic!("{again:?}")
+    };
+    assert_eq!((transaction, commit.timestamp), (id(1), decided));
+    leader.write(&finish(1, Some(decided))).unwrap();
+    leader.write(&forget(1)).unwrap();
+    let again = leader.write(&prepare(5, writes(&["put a=1"]), token(1)));
+    assert_eq!(again, Ok(Reply::Repeated(DuplicateRequest { unfinished: None })));
 }

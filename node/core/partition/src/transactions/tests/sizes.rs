@@ -3,20 +3,22 @@
 
 use super::{commit, committed, finish, prepare, write};
 use crate::{
-    Command, Refusal, Reply,
     codec::encode_entry,
-    items::{Put, WriteOptions},
     pack::{ENTRY_BYTES_FULL, ENTRY_BYTES_MAX},
     testing::{
         Leader, command,
         features::{key_of, rich_table},
         item, table,
     },
-    transactions::{FinishResult, TransactionWrite},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::{IndexProjection, LocalIndex, TableDescription};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Put, WriteOptions},
+    transactions::{FinishResult, TransactionWrite},
+};
 use stator_item::{
     IndexNumber, Item, Number, Value,
     row::item_encoding,
@@ -127,7 +129,10 @@ fn failed_conditions_return_their_items_however_large_the_encodings_are() {
 
 proptest! {
     #[test]
-    fn encoded_size_of_tiny_values_stays_within_the_assumed_upper_bound(value in tiny_values(), count in 0..2_000_usize) {
+    fn encoded_size_of_tiny_values_stays_within_the_assumed_upper_bound(
+        value in tiny_values(),
+        count in 0..2_000_usize,
+    ) {
         let mut item: Item = (1..128_u8).map(|name| (char::from(name).to_string(), value.clone())).collect();
         item.insert("list".to_owned(), Value::List(vec![value; count]));
         prop_assert!(item_encoding(&item).len() <= encoded_bytes_max(item_size(&item)));
@@ -139,7 +144,10 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 8, ..ProptestConfig::default() })]
 
     #[test]
-    fn writes_of_items_filled_with_tiny_values_fit_in_a_log_entry(element in tiny_values(), ordinary_bytes in 2_000..ITEM_BYTES_MAX) {
+    fn writes_of_items_filled_with_tiny_values_fit_in_a_log_entry(
+        element in tiny_values(),
+        ordinary_bytes in 2_000..ITEM_BYTES_MAX,
+    ) {
         check_writes_fit(&element, ordinary_bytes);
     }
 }

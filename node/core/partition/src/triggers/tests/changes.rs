@@ -2,10 +2,11 @@
 //! mappings.
 
 use super::*;
-use crate::{
-    parts::Part,
+use crate::{parts::Part, test_helpers::*};
+use stator_changelog::ShardId;
+use stator_commands::{
     streams::{KeepStreams, ShowShards},
-    test_helpers::*,
+    triggers::{FINISHED_MAX, RETRIES_MAX, Retry, SequenceRange},
 };
 use stator_item::Token;
 

@@ -83,11 +83,11 @@ fn catalog_change_reaches_leader_despite_errors_from_other_members() {
             (failed, vec![1, 2, 3]),
             (Delivery::Lost, vec![1, 2, 3]),
         ];
-        for (number, (delivery, asked)) in cases.into_iter().enumerate() {
+        for (number, (delivery, expected_calls)) in cases.into_iter().enumerate() {
             cluster.network.take(Some);
             cluster.network.rule(move |call| (call.to == 1 && is_change(call)).then(|| delivery.clone()));
             node.change(create(spec(&number.to_string()), 1), node.deadline(5 * SECOND)).await.unwrap();
-            assert_eq!(cluster.network.take(|call| is_change(&call).then_some(call.to)), asked);
+            assert_eq!(cluster.network.take(|call| is_change(&call).then_some(call.to)), expected_calls);
         }
     });
 }

@@ -115,7 +115,7 @@ async fn strong_read_returns_a_new_value_only_after_the_cache_confirms_the_inval
 async fn closing_a_deleted_tables_partition_is_acknowledged_only_after_cache_leases_expire() {
     let host = Setup::default().single_voter().await;
     let (watcher, _) = watching(&host, WaitPolicy::Writes).await;
-    let (outcome, time) = timed(host.send(stator_partition::Close)).await;
+    let (outcome, time) = timed(host.send(stator_commands::Close)).await;
     assert!(
         outcome.is_ok() && time.abs_diff(CLOCK_RATIO * CACHE_LEASE_DURATION) < 5 * MS,
         "{outcome:?} after {time:?}"

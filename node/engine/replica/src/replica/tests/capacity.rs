@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::Throttling;
+use stator_capacity::throttle::Pool;
 use stator_catalog::{Billing, CapacityKind, SystemTable, Throughput};
 use stator_environment::Clock;
-use stator_partition::throttle::Pool;
 
 /// Size in bytes of an item that costs ten capacity units to write and three to read.
 const TEN_UNITS: usize = 10_000;
@@ -163,13 +163,13 @@ async fn throughput_capacity_moves_to_the_new_leader_after_a_leadership_transfer
     let [first, second, _] = throttling(Throttling::Enforce, one_unit_table()).voters().await;
     first.send(large("a", 1, TEN_UNITS)).await.unwrap();
     assert!(throttled(first.send(put("b", 1)).await).is_some());
-    let wanted = first.node.deps.meters.take_requests(9);
-    assert_eq!(wanted.iter().map(|request| (request.rows, request.pool)).collect::<Vec<_>>(), [(TABLE, Pool::Write)]);
+    let requests = first.node.deps.meters.take_requests(9);
+    assert_eq!(requests.iter().map(|request| (request.rows, request.pool)).collect::<Vec<_>>(), [(TABLE, Pool::Write)]);
     first.transfer(&second).await;
     second.send(put("b", 1)).await.unwrap();
     sleep(20 * SECOND).await;
     let grants_capacity = |host: &Host| {
-        !host.node.deps.meters.grant_capacity(&one_unit_table(), wanted[0], host.node.clock.elapsed()).is_empty()
+        !host.node.deps.meters.grant_capacity(&one_unit_table(), requests[0], host.node.clock.elapsed()).is_empty()
     };
     assert_eq!((grants_capacity(&first), grants_capacity(&second)), (false, true));
     second.replica.close().await;

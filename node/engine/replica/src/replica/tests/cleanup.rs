@@ -2,8 +2,9 @@
 
 use super::*;
 use futures::future::join_all;
+use stator_commands::transactions::REQUEST_AGE_MS_MAX;
 use stator_environment::Clock;
-use stator_partition::{state::REMEMBERED_AGE_MS_MAX, transactions::REQUEST_AGE_MS_MAX};
+use stator_partition::state::REMEMBERED_AGE_MS_MAX;
 
 /// The age at which command ids are due to be dropped.
 const EXPIRED_AGE: Duration = Duration::from_millis(2 * REMEMBERED_AGE_MS_MAX);
@@ -65,11 +66,11 @@ async fn writes_are_not_refused_as_too_old_after_a_forward_clock_jump_is_correct
     let host = refusing_above(10_000).single_voter().await;
     host.send(put("a", 1)).await.unwrap();
     sleep(CLEANUP_WAIT).await;
-    host.node.clock.ahead_ms.store(86_400_000, Ordering::Relaxed);
+    host.node.clock.set_ahead(86_400_000);
     assert_unavailable(host.send(large("a", 2, 20_000)).await);
     host.send(put("a", 3)).await.unwrap();
     sleep(CLEANUP_WAIT).await;
-    host.node.clock.ahead_ms.store(0, Ordering::Relaxed);
+    host.node.clock.set_ahead(0);
     host.send(put("a", 4)).await.unwrap();
 }
 
@@ -90,7 +91,7 @@ async fn request_token_does_not_expire_early_after_a_clock_jump_or_a_state_reloa
     let host = Setup::default().single_voter().await;
     let request = || transact(put("a", 1), token("t", 1));
     host.send(request()).await.unwrap();
-    host.node.clock.ahead_ms.store(86_400_000, Ordering::Relaxed);
+    host.node.clock.set_ahead(86_400_000);
     for _ in 0..2 {
         sleep(540 * SECOND).await;
         assert!(matches!(host.send(request()).await, Ok(Reply::Repeated(_))));
@@ -103,7 +104,7 @@ async fn request_token_does_not_expire_early_after_a_clock_jump_or_a_state_reloa
 #[tokio::test(start_paused = true)]
 async fn node_at_request_token_memory_limit_refuses_only_new_tokens() {
     let host = Setup::with(Settings { request_tokens_bytes_max: 600, ..Settings::default() }).single_voter().await;
-    let neighbour = fill(&host.node, &partition_of(TABLE, 8, TokenRange::slice(0, 9)), "other");
+    let other_partition = fill(&host.node, &partition_of(TABLE, 8, TokenRange::slice(0, 9)), "other");
     let known = || transact(put("a", 1), token("known", 1));
     host.send(known()).await.unwrap();
     let new = || transact(insert("b", 1), token("new", 1));
@@ -113,7 +114,7 @@ async fn node_at_request_token_memory_limit_refuses_only_new_tokens() {
     }
     assert!(matches!(host.send(transact(insert("a", 1), token("new", 1))).await, Err(Refusal::Cancelled(_))));
     host.send(transact(put("c", 1), None)).await.unwrap();
-    drop(neighbour);
+    drop(other_partition);
     assert!(matches!(host.send(new()).await, Ok(Reply::Transacted(_))));
 }
 

@@ -4,15 +4,15 @@ use super::*;
 use futures::future::join_all;
 use stator_catalog::StreamStatus;
 use stator_changelog::SequenceNumber;
-use stator_environment::{Clock, Family};
-use stator_item::IndexNumber;
-use stator_partition::{
+use stator_commands::{
     Close,
     archive::ArchiveBarrier,
     caches::Load,
     items::{ItemsAs, Page, PageRange},
     streams::{ReadShard, ShowShards},
 };
+use stator_environment::{Clock, Family};
+use stator_item::IndexNumber;
 
 fn scan(backward: bool) -> Page {
     Page {
@@ -37,7 +37,7 @@ fn reads() -> [Command; 4] {
 /// Returns the attribute `n` of each item in a reply.
 fn numbers(reply: Reply) -> Vec<i64> {
     match reply {
-        Reply::Get(got) => got.item.iter().map(|item| number_of(item)).collect(),
+        Reply::Get(read) => read.item.iter().map(|item| number_of(item)).collect(),
         Reply::Page(page) => page.items.iter().map(|item| number_of(item)).collect(),
         Reply::Loaded(loaded) => numbers(loaded.reply),
         other => panic!("{other:?}"),

@@ -3,9 +3,10 @@
 use super::*;
 use crate::WaitPolicy;
 use futures::{FutureExt, future::join_all};
+use stator_commands::transactions::Forget;
 use stator_environment::{Clock, Family};
 use stator_item::row::split_row;
-use stator_partition::{codec::encode_entry, transactions::Forget};
+use stator_partition::codec::encode_entry;
 use std::pin::pin;
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,6 @@
 //! Converts the catalog's rejection of a change into an API error.
 
-use super::{ApiError, INTERNAL};
-use crate::scaling;
+use super::ApiError;
 use stator_catalog::{CatalogRefusal, TableStatus};
 
 impl From<CatalogRefusal> for ApiError {
@@ -15,29 +14,11 @@ impl From<CatalogRefusal> for ApiError {
                 "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection \
                  first.",
             ),
-            CatalogRefusal::Archive(refusal) => ApiError::from_archive_refusal(refusal, ""),
             CatalogRefusal::NoSuchResourcePolicy => ApiError::PolicyNotFound,
             CatalogRefusal::ReplicasBusy => {
                 ApiError::ResourceInUse("The resource which you are attempting to change is in use.".to_owned())
             }
             CatalogRefusal::LimitExceeded(text) => ApiError::LimitExceeded(text),
-            CatalogRefusal::NothingToScale(resource) => {
-                let what = if resource.index.is_some() { "index" } else { "table" };
-                ApiError::Validation(format!("DynamoDB {what} does not exist: {}", scaling::resource_id(&resource)))
-            }
-            CatalogRefusal::NoSuchTarget(resource) => ApiError::no_such_target(&resource),
-            CatalogRefusal::NoSuchTargetNumber(_) => {
-                ApiError::ResourceNotFound("The specified resource doesn't exist.".to_owned())
-            }
-            CatalogRefusal::NoSuchPolicy { resource, name } => ApiError::ObjectNotFound(format!(
-                "No scaling policy found for {}, policy name: {name}",
-                scaling::described(&resource)
-            )),
-            CatalogRefusal::TooManyTags { max } => {
-                ApiError::TooManyTags(format!("A resource can have at most {max} tags"))
-            }
-            CatalogRefusal::Export(refusal) => refusal.into(),
-            CatalogRefusal::Import(refusal) => refusal.into(),
             CatalogRefusal::Invalid(text) => ApiError::Validation(text),
             // No DynamoDB API request can cause these refusals.
             CatalogRefusal::Function(_)
@@ -60,13 +41,22 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::AccessKeyExists(_)
             | CatalogRefusal::NoSuchAccessKey(_)
             | CatalogRefusal::AccessKeysMax { .. }
-            // Where these reach a client, the Lambda and DAX APIs convert them to their own errors.
+            // Where these reach a client, the API crate of their service converts them.
+            | CatalogRefusal::Archive(_)
+            | CatalogRefusal::Export(_)
+            | CatalogRefusal::Import(_)
+            | CatalogRefusal::NothingToScale(_)
+            | CatalogRefusal::NoSuchTarget(_)
+            | CatalogRefusal::NoSuchTargetNumber(_)
+            | CatalogRefusal::NoSuchPolicy { .. }
+            | CatalogRefusal::TooManyTags { .. }
             | CatalogRefusal::Dax(_)
+            | CatalogRefusal::Section(_)
             | CatalogRefusal::NoSuchMapping(_)
             | CatalogRefusal::MappingExists(_)
             | CatalogRefusal::Region(_)
             | CatalogRefusal::Authority(_)
-            | CatalogRefusal::MappingBusy(_) => ApiError::Internal(INTERNAL.into()),
+            | CatalogRefusal::MappingBusy(_) => ApiError::internal(),
         }
     }
 }

@@ -39,7 +39,7 @@ impl From<ValueError> for ApiError {
 
 impl ApiError {
     /// Rewrites the error in the wording of PutItem, UpdateItem and DeleteItem.
-    pub(crate) fn with_write_wording(self) -> ApiError {
+    pub fn with_write_wording(self) -> ApiError {
         // Excessive nesting is usually detected before the operation's own validation, so its message gets no prefix.
         let is_too_deep =
             matches!(&self, ApiError::InvalidValue(InvalidValue { error: ValueError::NestedTooDeep, .. }));
@@ -53,7 +53,7 @@ impl ApiError {
     }
 
     /// Rewrites the error in the wording of GetItem, BatchGetItem and Query.
-    pub(crate) fn with_read_wording(self) -> ApiError {
+    pub fn with_read_wording(self) -> ApiError {
         match self {
             ApiError::InvalidValue(InvalidValue { error, .. }) => ApiError::Validation(new_wording(&error)),
             error => error,

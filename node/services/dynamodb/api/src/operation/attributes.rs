@@ -45,7 +45,7 @@ impl From<NameError> for ApiError {
 }
 
 /// Rejects document paths that descend into a key attribute of the table or of an index, because keys are scalars.
-pub(super) fn refuse_paths_into_keys<'p>(
+pub fn refuse_paths_into_keys<'p>(
     paths: impl IntoIterator<Item = &'p Path>,
     table: &TableDescription,
 ) -> Result<(), ApiError> {
@@ -68,7 +68,7 @@ pub(super) fn refuse_paths_into_keys<'p>(
 }
 
 /// Rejects an item that exceeds the maximum item size.
-pub(super) fn check_item_size(item: &Item) -> Result<(), ApiError> {
+pub fn check_item_size(item: &Item) -> Result<(), ApiError> {
     if item_size(item) > ITEM_BYTES_MAX {
         return Err(ApiError::validation("Item size has exceeded the maximum allowed size"));
     }
@@ -93,7 +93,7 @@ pub(super) fn typed_key_of_item(item: &Item, schema: &KeySchema) -> Result<Key, 
 /// Rejects an item whose attributes are invalid as keys of one of the table's indexes. Runs the same check as the
 /// partition, so that a batch finds every invalid item before it writes any.
 pub(super) fn check_index_keys(item: &Item, table: &TableDescription) -> Result<(), ApiError> {
-    Ok(stator_partition::items::check_index_keys(table, item)?)
+    Ok(stator_commands::items::check_index_keys(table, item)?)
 }
 
 /// Rejects an item that lacks the table's key attributes. Uses the error message of batch writes, which check the key
@@ -179,7 +179,7 @@ fn kind_of_empty(part: &KeyPart) -> &'static str {
 }
 
 /// Rejects a hash key whose parts together exceed the size limit.
-pub(super) fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
+pub fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
     if hash.iter().map(KeyPart::size).sum::<usize>() > HASH_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(
             "One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit \
@@ -193,8 +193,8 @@ pub(super) fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
 pub(super) fn check_range_size(range: &[KeyPart]) -> Result<(), ApiError> {
     if range.iter().map(KeyPart::size).sum::<usize>() > RANGE_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(
-            "One or more parameter values were invalid: Aggregated size of all range keys has exceeded the size limit of \
-             {RANGE_KEY_BYTES_MAX} bytes"
+            "One or more parameter values were invalid: Aggregated size of all range keys has exceeded the size limit \
+             of {RANGE_KEY_BYTES_MAX} bytes"
         )));
     }
     Ok(())

@@ -5,11 +5,12 @@ use super::model::{self, TableReference};
 use super::statement::{BoundStatement, PARAMETERS, SelectExecution};
 use super::{BatchCommand, ReadConsistency, TableAction, render_consumed, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
-use crate::error_table::{ApiError, ErrorResponse};
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::{self, List, Object};
+use crate::error_table::ApiError;
+use stator_aws::ErrorResponse;
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::{TableDescription, TokenRange};
-use stator_partition::{Refusal, Reply};
+use stator_commands::{Refusal, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -75,7 +76,7 @@ impl BatchExecuteStatement {
     }
 
     /// Returns the tables that the statements name. The caller must check ARNs against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.statements.iter().flatten().map(|(bound, _)| &bound.table)
     }

@@ -8,15 +8,15 @@ use super::model::{self, TableReference};
 use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consumed, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::{self, List, Object};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::{self, List, Object};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Get, GetReply},
+};
 use stator_expression::Projection;
 use stator_item::Item;
 use stator_item::json::{Entries, Json, write_item_json};
-use stator_partition::Command;
-use stator_partition::items::Get;
-use stator_partition::items::GetReply;
-use stator_partition::{Refusal, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS_MAX: usize = 100;
@@ -47,8 +47,10 @@ static INPUT: Structure = Structure {
 
 /// The keys to read from one table, and the options for reading them.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct TableKeys {
+pub struct TableKeys {
+    /// The table to read from.
     pub table: TableReference,
+    /// The primary keys to read, in request order.
     pub keys: Vec<Item>,
     projection: Option<Projection>,
     consistency: ReadConsistency,
@@ -62,7 +64,8 @@ pub(super) struct TableKeys {
 /// A validated BatchGetItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchGetItem {
-    pub(super) tables: Vec<TableKeys>,
+    /// The keys to read from each table.
+    pub tables: Vec<TableKeys>,
     capacity: CapacityDetail,
 }
 
@@ -80,7 +83,7 @@ impl BatchGetItem {
     }
 
     /// Builds a BatchGetItem from a DAX request.
-    pub(super) fn from_dax(tables: Vec<TableKeys>, members: Members<'_>) -> Result<BatchGetItem, ApiError> {
+    pub fn from_dax(tables: Vec<TableKeys>, members: Members<'_>) -> Result<BatchGetItem, ApiError> {
         BatchGetItem::checked(tables, CapacityDetail::read(members))
     }
 
@@ -93,7 +96,7 @@ impl BatchGetItem {
     }
 
     /// Returns the tables that the request names. The caller must check ARNs against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.tables.iter().map(|keys| &keys.table)
     }
@@ -156,7 +159,7 @@ impl BatchGetItem {
     }
 
     /// Returns the capacity consumed per table, or `None` if the client did not request it.
-    pub(super) fn consumed(&self, grouped: &GroupedOutcomes) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
+    pub fn consumed(&self, grouped: &GroupedOutcomes) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
         let of_table = |(keys, answers): (&'_ TableKeys, &Vec<Option<GetReply>>)| keys.consumed(answers);
         let consumed = self.tables.iter().zip(&grouped.answers).map(of_table);
         let consumed = self.tables.iter().map(|keys| &keys.table).zip(consumed);
@@ -164,7 +167,7 @@ impl BatchGetItem {
     }
 
     /// Groups the outcomes by table and key. Items that exceed the response size limit are left unprocessed.
-    pub(super) fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<GroupedOutcomes, ApiError> {
+    pub fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<GroupedOutcomes, ApiError> {
         let mut outcomes = outcomes.into_iter();
         let mut grouped = GroupedOutcomes::default();
         let (mut reply_bytes, mut refused) = (0u64, None);
@@ -205,13 +208,14 @@ impl BatchGetItem {
 
 /// The read result for each key of each table. `None` marks an unprocessed key.
 #[derive(Default)]
-pub(super) struct GroupedOutcomes {
+pub struct GroupedOutcomes {
+    /// For each table and key, the partition's reply, or `None` if the key is unprocessed.
     pub answers: Vec<Vec<Option<GetReply>>>,
 }
 
 impl TableKeys {
     /// Builds one table's part of a DAX batch. It reads whole items, because the DAX reply applies the projection.
-    pub(super) fn from_dax(table: TableReference, keys: Vec<Item>, consistency: ReadConsistency) -> TableKeys {
+    pub fn from_dax(table: TableReference, keys: Vec<Item>, consistency: ReadConsistency) -> TableKeys {
         TableKeys {
             table,
             keys,

@@ -6,16 +6,16 @@ use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consume
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity};
 use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::{List, Object};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::{List, Object};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Delete, Put, WriteOptions, WriteReply},
+};
 use stator_item::json::{Entries, ValueError, write_item_json};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key};
-use stator_partition::Command;
-use stator_partition::items::WriteReply;
-use stator_partition::items::{Delete, Put, WriteOptions};
-use stator_partition::{Refusal, Reply};
 use std::collections::BTreeSet;
 
 const REQUESTS_MAX: usize = 25;
@@ -47,25 +47,32 @@ static INPUT: Structure = Structure {
     ],
 };
 
+/// One write of a batch.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum WriteRequest {
+pub enum WriteRequest {
+    /// Stores this item (`PutRequest`).
     Put(Item),
+    /// Deletes the item with this primary key (`DeleteRequest`).
     Delete(Item),
 }
 
+/// The writes of a batch to one table.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct TableWrites {
+pub struct TableWrites {
+    /// The table to write to.
     pub table: TableReference,
+    /// The writes, in request order.
     pub requests: Vec<WriteRequest>,
 }
 
 /// The result of each write request of each table. `None` marks an unprocessed request.
-type Answers = Vec<Vec<Option<WriteReply>>>;
+pub type Answers = Vec<Vec<Option<WriteReply>>>;
 
 /// A validated BatchWriteItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchWriteItem {
-    pub(super) tables: Vec<TableWrites>,
+    /// The writes to each table.
+    pub tables: Vec<TableWrites>,
     capacity: CapacityDetail,
     collection_size: bool,
 }
@@ -86,14 +93,14 @@ impl BatchWriteItem {
     }
 
     /// Builds the request, and rejects it if it has more writes than a batch allows.
-    pub(super) fn checked(tables: Vec<TableWrites>, members: Members<'_>) -> Result<BatchWriteItem, ApiError> {
+    pub fn checked(tables: Vec<TableWrites>, members: Members<'_>) -> Result<BatchWriteItem, ApiError> {
         check_count(tables.iter().map(|table| table.requests.len()).sum())?;
         let collection_size = members.text("ReturnItemCollectionMetrics") == Some("SIZE");
         Ok(BatchWriteItem { tables, capacity: CapacityDetail::read(members), collection_size })
     }
 
     /// Returns the tables that the request names. The caller must check ARNs against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.tables.iter().map(|writes| &writes.table)
     }
@@ -159,7 +166,7 @@ impl BatchWriteItem {
     }
 
     /// Returns the capacity consumed per table, or `None` if the client did not request it.
-    pub(super) fn consumed(&self, answers: &Answers) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
+    pub fn consumed(&self, answers: &Answers) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
         let of_table = |answers: &Vec<Option<WriteReply>>| {
             let mut consumed = ConsumedCapacity::default();
             answers.iter().flatten().for_each(|written| consumed.add_write(written));
@@ -170,7 +177,7 @@ impl BatchWriteItem {
     }
 
     /// Returns the written item collections with their sizes, if the client requested item collection metrics.
-    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, answers: &Answers) -> Vec<TableCollections<'c>> {
+    pub fn collections<'c>(&'c self, tables: &'c Tables, answers: &Answers) -> Vec<TableCollections<'c>> {
         let of_table = |(writes, answers): (&'c TableWrites, &Vec<Option<WriteReply>>)| {
             let description = &**tables.get(&writes.table.name)?;
             let written = writes.requests.iter().zip(answers);
@@ -188,7 +195,7 @@ impl BatchWriteItem {
     /// Returns a server error (5xx) if the outcome of any write is unknown. Returns any other error only if nothing was
     /// written. If other writes succeeded, a rejected write is reported as unprocessed, and the client gets its error
     /// on retry.
-    pub(super) fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Answers, ApiError> {
+    pub fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Answers, ApiError> {
         let mut outcomes = outcomes.into_iter();
         let mut grouped = Vec::with_capacity(self.tables.len());
         let mut refused: Option<ApiError> = None;
@@ -224,7 +231,7 @@ impl BatchWriteItem {
 }
 
 /// Rejects a batch with too many writes.
-pub(super) fn check_count(requests: usize) -> Result<(), ApiError> {
+pub fn check_count(requests: usize) -> Result<(), ApiError> {
     if requests > REQUESTS_MAX {
         return Err(ApiError::validation("Too many items requested for the BatchWriteItem call"));
     }
@@ -250,7 +257,7 @@ impl WriteRequest {
     }
 
     /// Returns the item to put, or the key of the item to delete.
-    pub(super) fn item(&self) -> &Item {
+    pub fn item(&self) -> &Item {
         match self {
             WriteRequest::Put(item) | WriteRequest::Delete(item) => item,
         }

@@ -7,13 +7,11 @@ use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
 use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Members, Structure};
+use stator_aws::reader::{self, Members, Structure};
 use stator_catalog::TableDescription;
+use stator_commands::{Command, Refusal, Reply, items::Delete};
 use stator_expression::Condition;
 use stator_item::Item;
-use stator_partition::Command;
-use stator_partition::items::Delete;
-use stator_partition::{Refusal, Reply};
 
 static INPUT: Structure = Structure {
     name: "DeleteItemInput",
@@ -35,8 +33,10 @@ static INPUT: Structure = Structure {
 /// A validated DeleteItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteItem {
-    pub(super) key: Item,
-    pub(super) write: WriteMembers,
+    /// The primary key of the item to delete (`Key`).
+    pub key: Item,
+    /// The table, the condition and the response options.
+    pub write: WriteMembers,
 }
 
 impl OneItem for DeleteItem {
@@ -75,11 +75,7 @@ impl OneItem for DeleteItem {
 
 impl DeleteItem {
     /// Builds a DeleteItem from a DAX request.
-    pub(super) fn from_dax(
-        members: Members<'_>,
-        key: Item,
-        condition: Option<Condition>,
-    ) -> Result<DeleteItem, ApiError> {
+    pub fn from_dax(members: Members<'_>, key: Item, condition: Option<Condition>) -> Result<DeleteItem, ApiError> {
         write::refuse_new_values(members)?;
         Ok(DeleteItem { key, write: WriteMembers::with(members, TableReference::read(members)?, condition) })
     }

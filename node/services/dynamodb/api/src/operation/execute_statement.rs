@@ -5,16 +5,16 @@ use super::statement::{BoundStatement, PARAMETERS, SelectExecution, SelectOption
 use super::{Paging, ReadConsistency, RoutedCommand, TableAction};
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
-use crate::render::{self, List, Object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
+use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::TableDescription;
+use stator_commands::{Refusal, Reply};
 use stator_item::json::{Json, write_value_json};
 use stator_item::{Item, TableId};
 use stator_partiql::STATEMENT_BYTES_MAX;
-use stator_partition::{Refusal, Reply};
 
 pub(super) const STATEMENT: Member =
     Member::required("Statement", &Shape::String(StringRule::Length(1, STATEMENT_BYTES_MAX)));
@@ -79,7 +79,7 @@ impl ExecuteStatement {
     }
 
     /// Returns the statement's action and table. The caller must check an ARN against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     pub fn action(&self) -> TableAction<'_> {
         self.bound.action()
     }

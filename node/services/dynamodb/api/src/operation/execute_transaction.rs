@@ -10,13 +10,15 @@ use super::transaction_items::{REPEATED_ITEM, check_size, render_responses};
 use super::{ReadConsistency, TableAction, Tables};
 use crate::capacity::{CapacityDetail, TransactionMode};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::{List, Object};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::{List, Object};
+use stator_commands::{
+    Refusal,
+    items::GetReply,
+    transactions::{CancellationReason, LocatedGet, LocatedWrite, RequestToken},
+};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_partiql::Statement;
-use stator_partition::Refusal;
-use stator_partition::items::GetReply;
-use stator_partition::transactions::{CancellationReason, LocatedGet, LocatedWrite, RequestToken};
 use std::collections::BTreeSet;
 
 static STATEMENT_OF_MANY: Structure =
@@ -84,7 +86,7 @@ impl ExecuteTransaction {
     }
 
     /// Returns each statement's action and table, in order. The caller must check ARNs against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
         self.statements.iter().map(BoundStatement::action)
     }

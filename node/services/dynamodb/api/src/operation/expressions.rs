@@ -3,7 +3,7 @@
 use super::attributes;
 use super::legacy;
 use crate::error_table::{ApiError, InvalidValue};
-use crate::reader::Members;
+use stator_aws::reader::Members;
 use stator_expression::{
     Condition, Expressions, KeyCondition, Kind, Placeholders, Projection, SearchCondition, Update, check_names,
     check_values,
@@ -13,7 +13,7 @@ use stator_item::json::{Json, ValueError};
 use std::collections::BTreeMap;
 
 /// Describes which expression parameters an operation accepts.
-pub(super) struct Grammar {
+pub struct Grammar {
     /// Member names of all expressions that the operation accepts.
     pub expressions: &'static [&'static str],
     /// Member names of the legacy parameters that the expressions replace. A request cannot mix the two kinds.
@@ -25,13 +25,16 @@ pub(super) struct Grammar {
 
 /// A request's `ExpressionAttributeNames` and `ExpressionAttributeValues`, validated independently of the expressions.
 #[derive(Debug, Default)]
-pub(super) struct ExpressionAttributes {
+pub struct ExpressionAttributes {
+    /// The attribute name for each `#name` placeholder.
     pub names: BTreeMap<String, String>,
+    /// The value for each `:value` placeholder.
     pub values: Item,
 }
 
 impl ExpressionAttributes {
-    pub(super) fn read(members: Members<'_>, grammar: &Grammar) -> Result<ExpressionAttributes, ApiError> {
+    /// Reads both maps. Returns a validation error if they, or the expression members, violate `grammar`.
+    pub fn read(members: Members<'_>, grammar: &Grammar) -> Result<ExpressionAttributes, ApiError> {
         legacy::refuse_mixed(members, grammar.legacy, grammar.expressions)?;
         let present = grammar.expressions.iter().any(|name| members.has(name));
         let expressions = if present { Expressions::Present } else { Expressions::Absent };
@@ -62,12 +65,14 @@ impl ExpressionAttributes {
         Ok(expression_attributes)
     }
 
-    pub(super) fn placeholders(&self) -> Placeholders<'_> {
+    /// Returns a resolver for parsing expressions. It records which placeholders they use.
+    pub fn placeholders(&self) -> Placeholders<'_> {
         Placeholders::new(&self.names, &self.values)
     }
 }
 
-pub(super) fn condition(
+/// Parses the request's condition or filter expression, as `kind` selects. Returns `None` if there is none.
+pub fn condition(
     members: Members<'_>,
     kind: Kind,
     placeholders: &Placeholders<'_>,

@@ -7,14 +7,15 @@ use super::model::{self, TableReference};
 use super::{OneItem, ReadConsistency, RoutedCommand, check_serving, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
-use crate::reader::{self, Members, Structure};
-use crate::render::{self, Object};
+use stator_aws::reader::{self, Members, Structure};
+use stator_aws::render::{self, Object};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Get, GetReply},
+};
 use stator_expression::Projection;
 use stator_item::Item;
-use stator_partition::Command;
-use stator_partition::items::{Get, GetReply};
-use stator_partition::{Refusal, Reply};
 
 static INPUT: Structure = Structure {
     name: "GetItemInput",
@@ -87,13 +88,13 @@ impl OneItem for GetItem {
 
 impl GetItem {
     /// Builds a GetItem from a DAX request. It reads the whole item, because the DAX reply applies the projection.
-    pub(super) fn from_dax(members: Members<'_>, key: Item) -> Result<GetItem, ApiError> {
+    pub fn from_dax(members: Members<'_>, key: Item) -> Result<GetItem, ApiError> {
         let (consistency, capacity) = (ReadConsistency::read(members), CapacityDetail::read(members));
         Ok(GetItem { table: TableReference::read(members)?, key, projection: None, consistency, capacity })
     }
 
     /// Returns the capacity that the read consumed, or `None` if the client did not request it.
-    pub(super) fn consumed(&self, got: &GetReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
+    pub fn consumed(&self, got: &GetReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
         let units = read_units(got.read_bytes, self.consistency);
         (self.capacity != CapacityDetail::None)
             .then(|| (self.capacity, ConsumedCapacity { table: units, ..ConsumedCapacity::default() }))

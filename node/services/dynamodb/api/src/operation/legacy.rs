@@ -2,7 +2,7 @@
 
 use super::attributes;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Shape, StringRule, Structure};
+use stator_aws::reader::{Member, Members, Shape, StringRule, Structure};
 use stator_expression::legacy::{
     self, Action, AttributeCondition, AttributeUpdate, ConditionalOperator, ExpectedAttribute, LegacyError, Operator,
 };

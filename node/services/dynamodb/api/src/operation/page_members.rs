@@ -7,18 +7,20 @@ use super::model::{ReadConsistency, TableReference};
 use super::paging::{Paging, ReadRange, Template, is_table_key};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
-use crate::reader::Members;
+use stator_aws::reader::Members;
 use stator_catalog::{GlobalIndex, IndexProjection, KeyAttribute, LocalIndex, TableDescription};
+use stator_commands::items::{ItemsAs, Position};
 use stator_expression::{Condition, Kind, Placeholders, Projection};
 use stator_item::{IndexNumber, Item};
 use stator_partiql::SelectPlan;
-use stator_partition::items::{ItemsAs, Position};
 use std::collections::BTreeSet;
 
 /// The operation whose request is being parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ScanOrQuery {
+pub enum ScanOrQuery {
+    /// A Scan, or a PartiQL statement that runs as one.
     Scan,
+    /// A Query, or a PartiQL statement that runs as one.
     Query,
 }
 
@@ -34,26 +36,38 @@ enum Select {
 
 /// The origin of a filter. It determines the filter's name in errors and whether it may refer to key attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum FilterSource {
+pub enum FilterSource {
+    /// The `FilterExpression` member.
     Expression,
+    /// The legacy `QueryFilter` or `ScanFilter` member.
     Legacy,
+    /// The WHERE clause of a PartiQL statement.
     Statement,
 }
 
 /// The validated request fields common to Query and Scan.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct PageMembers {
+pub struct PageMembers {
+    /// The table to read.
     pub table: TableReference,
+    /// The index to read, or `None` for the table itself.
     pub index_name: Option<String>,
     select: Select,
+    /// The attributes to return, or `None` if the request has no projection.
     pub projection: Option<Projection>,
     /// If set, partitions return whole items in the item encoding, and the caller applies the projection.
     pub returns_whole_items: bool,
+    /// The condition that an item must meet to be returned.
     pub filter: Option<Condition>,
+    /// The part of the request that `filter` came from.
     pub filter_source: FilterSource,
+    /// The maximum number of items to evaluate (`Limit`).
     pub items_max: Option<u64>,
+    /// The key after which reading starts (`ExclusiveStartKey`).
     pub start_key: Option<Item>,
+    /// The requested read consistency.
     pub consistency: ReadConsistency,
+    /// How much detail about consumed capacity the response has.
     pub capacity: CapacityDetail,
 }
 
@@ -124,7 +138,7 @@ impl PageMembers {
     }
 
     /// Reads the remaining request fields, given the already parsed start key, projection and filter.
-    pub(super) fn with(
+    pub fn with(
         members: Members<'_>,
         operation: ScanOrQuery,
         (start_key, projection): (Option<Item>, Option<Projection>),

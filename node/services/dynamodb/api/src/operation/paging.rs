@@ -6,17 +6,16 @@
 use super::model::ReadConsistency;
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
-use crate::render::{self, Object};
 use bytes::Bytes;
+use stator_aws::render::{self, Object};
 use stator_catalog::{TableDescription, TokenRange};
+use stator_commands::{
+    Command,
+    items::{ItemsAs, Page, PageRange, PageReply, Position},
+};
 use stator_expression::{Condition, Projection, RangeCondition};
 use stator_item::json::write_value_json;
 use stator_item::{IndexNumber, KeyPart, TableId, Token, Value};
-use stator_partition::items::PageReply;
-use stator_partition::{
-    Command,
-    items::{ItemsAs, Page, PageRange, Position},
-};
 use std::collections::VecDeque;
 
 /// Maximum total size of the items that one Query or Scan request evaluates.
@@ -230,27 +229,27 @@ impl Paging {
     }
 
     /// Returns the items collected so far.
-    pub(super) fn items(&self) -> &[Bytes] {
+    pub fn items(&self) -> &[Bytes] {
         &self.found.items
     }
 
     /// Returns the number of items that passed the filter, and the number evaluated.
-    pub(super) fn counts(&self) -> (u64, u64) {
+    pub fn counts(&self) -> (u64, u64) {
         (self.found.count, self.found.scanned_count)
     }
 
     /// Returns whether the request reads a secondary index.
-    pub(super) fn reads_index(&self) -> bool {
+    pub fn reads_index(&self) -> bool {
         self.template.global.is_some() || self.template.index != IndexNumber::ITEMS
     }
 
     /// Returns how much consumed capacity the response reports.
-    pub(super) fn capacity(&self) -> CapacityDetail {
+    pub fn capacity(&self) -> CapacityDetail {
         self.template.capacity
     }
 
     /// Returns whether the response contains items, and not only their count.
-    pub(super) fn returns_items(&self) -> bool {
+    pub fn returns_items(&self) -> bool {
         self.template.items_as != ItemsAs::Count
     }
 
@@ -297,7 +296,8 @@ impl Paging {
         object.end();
     }
 
-    pub(super) fn consumed(&self) -> ConsumedCapacity {
+    /// Returns the read capacity consumed by the pages collected so far.
+    pub fn consumed(&self) -> ConsumedCapacity {
         let consistency = self.template.consistency;
         let mut consumed = ConsumedCapacity::default();
         let evaluated = read_units(self.found.read_bytes, consistency);
@@ -315,7 +315,7 @@ impl Paging {
     }
 
     /// Returns the attributes of `LastEvaluatedKey`, or `None` if nothing is left to read.
-    pub(super) fn last_key_attributes<'t>(&self, table: &'t TableDescription) -> Option<Vec<(&'t str, Value)>> {
+    pub fn last_key_attributes<'t>(&self, table: &'t TableDescription) -> Option<Vec<(&'t str, Value)>> {
         let position = self.found.stopped.as_ref()?;
         let mut attributes = vec![(table.key.hash.name.as_str(), position.key.hash.to_value())];
         if let (Some(part), Some(attribute)) = (&position.key.range, &table.key.range) {

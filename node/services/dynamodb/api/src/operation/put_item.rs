@@ -7,14 +7,12 @@ use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
 use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::TableDescription;
+use stator_commands::{Command, Refusal, Reply, items::Put};
 use stator_expression::Condition;
 use stator_item::Item;
 use stator_item::row::item_encoding;
-use stator_partition::Command;
-use stator_partition::items::Put;
-use stator_partition::{Refusal, Reply};
 
 static INPUT: Structure = Structure {
     name: "PutItemInput",
@@ -36,8 +34,10 @@ static INPUT: Structure = Structure {
 /// A validated PutItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PutItem {
-    pub(super) item: Item,
-    pub(super) write: WriteMembers,
+    /// The item to store (`Item`).
+    pub item: Item,
+    /// The table, the condition and the response options.
+    pub write: WriteMembers,
 }
 
 impl OneItem for PutItem {
@@ -74,11 +74,7 @@ impl OneItem for PutItem {
 
 impl PutItem {
     /// Builds a PutItem from a DAX request.
-    pub(super) fn from_dax(
-        members: Members<'_>,
-        item: Item,
-        condition: Option<Condition>,
-    ) -> Result<PutItem, ApiError> {
+    pub fn from_dax(members: Members<'_>, item: Item, condition: Option<Condition>) -> Result<PutItem, ApiError> {
         write::refuse_new_values(members)?;
         attributes::check_item_size(&item)?;
         Ok(PutItem { item, write: WriteMembers::with(members, TableReference::read(members)?, condition) })

@@ -9,13 +9,14 @@ use super::paging::{Paging, PagingError, ReadRange};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{KeyAttribute, TableDescription};
 use stator_expression::{KeyCondition, RangeCondition, ResolvedCompound};
 use stator_item::{KeyPart, Value};
 use std::collections::BTreeSet;
 
-pub(super) const SCAN_INDEX_FORWARD: Member = Member::optional("ScanIndexForward", &Shape::Boolean);
+/// Selects ascending (the default) or descending order of the sort key.
+pub const SCAN_INDEX_FORWARD: Member = Member::optional("ScanIndexForward", &Shape::Boolean);
 
 static INPUT: Structure = Structure {
     name: "QueryInput",
@@ -90,7 +91,7 @@ impl Query {
     }
 
     /// Builds a Query from a DAX request.
-    pub(super) fn from_dax(
+    pub fn from_dax(
         members: Members<'_>,
         page: PageMembers,
         key_condition: Option<KeyCondition>,
@@ -189,13 +190,15 @@ impl KeySelection {
     }
 }
 
-pub(super) fn key_value(value: &Value, attribute: &KeyAttribute) -> Result<KeyPart, ApiError> {
+/// Converts a value of a key condition to a key part. Fails if it is not valid for the key attribute.
+pub fn key_value(value: &Value, attribute: &KeyAttribute) -> Result<KeyPart, ApiError> {
     let part = typed(value, attribute).ok_or_else(|| ApiError::validation(TYPE_MISMATCH))?;
     check_part_not_empty(&part, attribute)?;
     Ok(part)
 }
 
-pub(super) fn check_range_condition(condition: &RangeCondition, attribute: &KeyAttribute) -> Result<(), ApiError> {
+/// Checks that the values of a sort key condition are valid for the key attribute.
+pub fn check_range_condition(condition: &RangeCondition, attribute: &KeyAttribute) -> Result<(), ApiError> {
     for value in condition.values() {
         check_range_size(&[key_value(value, attribute)?])?;
     }

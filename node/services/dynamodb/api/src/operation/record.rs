@@ -3,9 +3,9 @@
 use super::attributes;
 use crate::error_table::ApiError;
 use stator_catalog::TableDescription;
+use stator_commands::items::{Put, WriteOptions};
 use stator_expression::{Condition, Expressions, Kind, Placeholders, check_names, check_values};
 use stator_item::{Item, row::item_encoding};
-use stator_partition::items::{Put, WriteOptions};
 use std::collections::BTreeMap;
 
 /// The optional condition of a bulk put record, as written in the input file.

@@ -8,11 +8,13 @@ use super::paging::{Paging, PagingError, ReadRange, position_token};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{TableDescription, TokenRange};
 
-pub(super) const SEGMENT: Member = Member::optional("Segment", &Shape::Integer { min: Some(0), max: Some(999_999) });
-pub(super) const TOTAL_SEGMENTS: Member =
+/// The zero-based segment that one worker of a parallel scan reads.
+pub const SEGMENT: Member = Member::optional("Segment", &Shape::Integer { min: Some(0), max: Some(999_999) });
+/// The number of segments of a parallel scan.
+pub const TOTAL_SEGMENTS: Member =
     Member::optional("TotalSegments", &Shape::Integer { min: Some(1), max: Some(1_000_000) });
 
 static INPUT: Structure = Structure {
@@ -88,7 +90,7 @@ impl ManyItems for Scan {
 
 impl Scan {
     /// Builds a Scan from a DAX request.
-    pub(super) fn from_dax(members: Members<'_>, page: PageMembers) -> Result<Scan, ApiError> {
+    pub fn from_dax(members: Members<'_>, page: PageMembers) -> Result<Scan, ApiError> {
         Ok(Scan { page, segment: Segment::read(members)? })
     }
 
@@ -106,8 +108,8 @@ impl Scan {
             && !tokens.contains(position_token(position, view.global.map(|index| index.hash.len())))
         {
             return Err(PagingError::StartKey(format!(
-                "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with correct \
-                 Segment. TotalSegments: {} Segment: {}",
+                "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with \
+                 correct Segment. TotalSegments: {} Segment: {}",
                 segment.count, segment.number
             )));
         }
@@ -120,14 +122,16 @@ impl Segment {
         match (members.unsigned("Segment"), members.unsigned("TotalSegments")) {
             (None, None) => Ok(None),
             (Some(_), None) => Err(ApiError::validation(
-                "The TotalSegments parameter is required but was not present in the request when Segment parameter is present",
+                "The TotalSegments parameter is required but was not present in the request when Segment parameter is \
+                 present",
             )),
             (None, Some(_)) => Err(ApiError::validation(
-                "The Segment parameter is required but was not present in the request when parameter TotalSegments is present",
+                "The Segment parameter is required but was not present in the request when parameter TotalSegments is \
+                 present",
             )),
             (Some(number), Some(count)) if number >= count => Err(ApiError::Validation(format!(
-                "The Segment parameter is zero-based and must be less than parameter TotalSegments: Segment: {number} is not \
-                 less than TotalSegments: {count}"
+                "The Segment parameter is zero-based and must be less than parameter TotalSegments: Segment: {number} \
+                 is not less than TotalSegments: {count}"
             ))),
             (Some(number), Some(count)) => Ok(Some(Segment { number, count })),
         }

@@ -10,16 +10,16 @@ use super::model::{self, TableReference};
 use super::{check_serving, unexpected_reply};
 use crate::capacity::{CapacityDetail, write_vector_bytes};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::{self, List, Object};
 use bytes::Bytes;
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::{DistanceFunction, TableDescription, TokenRange};
-use stator_expression::{ExpressionError, Projection, SearchCondition, SearchSchema};
-use stator_item::{KeyPart, TableId, Token, Value};
-use stator_partition::{
+use stator_commands::{
     Command, Reply,
     vectors::{NearestNeighbours, SEARCH_BYTES_MAX, Search, SearchRange},
 };
+use stator_expression::{ExpressionError, Projection, SearchCondition, SearchSchema};
+use stator_item::{KeyPart, TableId, Token, Value};
 use std::slice;
 
 const NEAREST_MAX: u64 = 100;
@@ -70,7 +70,8 @@ impl SearchVectors {
         let nearest_max = members.unsigned("TopK").unwrap_or_default();
         if nearest_max > NEAREST_MAX {
             return Err(ApiError::Validation(format!(
-                "Provided TopK value '{nearest_max}' is out of valid range. The value must be between 1 and {NEAREST_MAX} inclusive"
+                "Provided TopK value '{nearest_max}' is out of valid range. The value must be between 1 and \
+                 {NEAREST_MAX} inclusive"
             )));
         }
         let vector = vector(members)?;

@@ -6,9 +6,9 @@ use super::paging::{PagingError, is_table_key};
 use super::query::KeySelection;
 use crate::error_table::ApiError;
 use stator_catalog::{KeyAttribute, TableDescription};
+use stator_commands::items::Position;
 use stator_expression::RangeCondition;
 use stator_item::{Item, KeyPart, Value};
-use stator_partition::items::Position;
 use std::collections::BTreeSet;
 
 const INVALID: &str = "The provided starting key is invalid";

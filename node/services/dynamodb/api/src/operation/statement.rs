@@ -10,8 +10,13 @@ use super::update_item::refuse_key_changes;
 use super::{Paging, ReadConsistency, RoutedCommand, TableAction, check_serving};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Shape};
+use stator_aws::reader::{Member, Members, Shape};
 use stator_catalog::{KeyAttribute, TableDescription};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{self, Get, Put, Returns, UpdateItem, WriteOptions, WriteReply},
+    transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, TransactionWrite},
+};
 use stator_expression::{Condition, Path, Test};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_item::{Item, Key};
@@ -19,9 +24,6 @@ use stator_partiql::{
     Access, Delete, KeyNames, KeyedCondition, PartiqlError, Returning, Select, SelectPlan, Statement, Update,
     extract_key,
 };
-use stator_partition::items::{self, Get, Put, Returns, UpdateItem, WriteOptions, WriteReply};
-use stator_partition::transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, TransactionWrite};
-use stator_partition::{Command, Refusal, Reply};
 
 pub(super) const PARAMETERS: Member =
     Member::optional("Parameters", &Shape::List { of: &Shape::Value, min: 1, max: usize::MAX });

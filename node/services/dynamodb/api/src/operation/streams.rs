@@ -16,14 +16,14 @@ pub use iterator::{ITERATOR_AGE_MS_MAX, IteratorKey, ShardIterator};
 pub use list_streams::ListStreams;
 pub use position::{NextRead, StreamPosition, StreamPositionError};
 
-use crate::arn::Owner;
-use crate::date_time;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Shape, StringRule};
+use stator_aws::arn::Owner;
+use stator_aws::date_time;
+use stator_aws::reader::{Member, Members, Shape, StringRule};
 use stator_catalog::{Catalog, StreamDescription, StreamLabel, StreamView, TableDescription};
 use stator_changelog::ShardId;
+use stator_commands::Refusal;
 use stator_item::PartitionId;
-use stator_partition::Refusal;
 use std::sync::Arc;
 use time::{Date, Month, PrimitiveDateTime, Time};
 
@@ -93,7 +93,8 @@ fn last_shard_up_to(text: &str) -> Option<ShardId> {
     up_to.checked_sub(1).map(numbered)
 }
 
-pub(super) fn view_name(view: StreamView) -> &'static str {
+/// Returns the `StreamViewType` value of a view, such as `KEYS_ONLY`.
+pub fn view_name(view: StreamView) -> &'static str {
     match view {
         StreamView::KeysOnly => "KEYS_ONLY",
         StreamView::NewImage => "NEW_IMAGE",

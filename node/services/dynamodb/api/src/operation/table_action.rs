@@ -14,7 +14,8 @@ pub struct TableAction<'a> {
 }
 
 impl<'a> TableAction<'a> {
-    pub(super) fn new(name: &'static str, table: &'a TableReference) -> TableAction<'a> {
+    /// Returns the action `name` on the table itself.
+    pub fn new(name: &'static str, table: &'a TableReference) -> TableAction<'a> {
         TableAction { name, table, index: None }
     }
 }

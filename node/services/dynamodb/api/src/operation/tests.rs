@@ -3,7 +3,6 @@
 mod bodies;
 mod global_indexes;
 mod legacy;
-mod mutations;
 mod names;
 mod order;
 mod pages_and_batches;
@@ -15,10 +14,11 @@ mod walk;
 mod wording;
 
 use super::Paging;
+use crate::ApiError;
 use crate::fuzz::parse_any;
-use crate::{ApiError, ErrorResponse};
+use stator_aws::ErrorResponse;
 use stator_catalog::TableDescription;
-use stator_partition::Command;
+use stator_commands::Command;
 
 fn run(operation: &str, body: &str) -> Result<Vec<Command>, ApiError> {
     parse_any(&format!("DynamoDB_20120810.{operation}"), body.as_bytes())

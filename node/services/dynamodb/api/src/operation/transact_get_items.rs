@@ -9,13 +9,14 @@ use super::transaction_items::{TransactionItems, render_responses};
 use super::{Operation, TableAction, Tables, check_serving};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::Object;
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::Object;
+use stator_commands::{
+    items::{Get, GetReply},
+    transactions::{ItemLocation, LocatedGet},
+};
 use stator_expression::Projection;
 use stator_item::Item;
-use stator_partition::items::Get;
-use stator_partition::items::GetReply;
-use stator_partition::transactions::{ItemLocation, LocatedGet};
 use std::collections::BTreeMap;
 
 static GET: Structure = Structure {
@@ -38,9 +39,12 @@ static INPUT: Structure = Structure {
 
 /// One `Get` entry of a TransactGetItems request.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct ItemGet {
+pub struct ItemGet {
+    /// The table to read from.
     pub table: TableReference,
+    /// The item's primary key.
     pub key: Item,
+    /// The attributes to return, or `None` for all.
     pub projection: Option<Projection>,
 }
 
@@ -54,13 +58,13 @@ pub struct TransactGetItems {
 impl TransactGetItems {
     /// Builds the request from a DAX client's call. The reads fetch whole items, and the DAX code applies projections
     /// afterwards.
-    pub(super) fn of_dax(members: Members<'_>, gets: Vec<ItemGet>) -> Result<TransactGetItems, ApiError> {
+    pub fn from_dax(members: Members<'_>, gets: Vec<ItemGet>) -> Result<TransactGetItems, ApiError> {
         check_count(gets.len())?;
         Ok(TransactGetItems { gets, capacity: CapacityDetail::read(members) })
     }
 
     /// Returns the read capacity consumed per table, or `None` if the client did not request it.
-    pub(super) fn consumed(&self, results: &[GetReply]) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
+    pub fn consumed(&self, results: &[GetReply]) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
         let references: Vec<_> = self.references().collect();
         (self.capacity != CapacityDetail::None).then(|| (self.capacity, reads_consumed(&references, results)))
     }
@@ -76,7 +80,7 @@ impl TransactGetItems {
     }
 
     /// Returns the IAM action and table of each read, in request order. The caller must check the table ARNs against
-    /// the cluster's [`Owner`](crate::arn::Owner).
+    /// the cluster's [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
         self.references().map(|table| Operation::GetItem.on(table))
     }

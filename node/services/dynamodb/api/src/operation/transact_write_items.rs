@@ -10,15 +10,16 @@ use super::{TableAction, Tables, check_serving};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode};
 use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, Structure};
-use crate::render::Object;
+use stator_aws::reader::{self, Member, Members, Shape, Structure};
+use stator_aws::render::Object;
 use stator_catalog::TableDescription;
+use stator_commands::{
+    items::{Delete, GetReply, Put, UpdateItem, WriteOptions, WriteReply},
+    transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, RequestToken, TransactionWrite},
+};
 use stator_expression::{Condition, Kind, Update};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key};
-use stator_partition::items::{Delete, Put, UpdateItem, WriteOptions};
-use stator_partition::items::{GetReply, WriteReply};
-use stator_partition::transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, RequestToken, TransactionWrite};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of items in one transaction.
@@ -106,10 +107,14 @@ const UPDATE_GRAMMAR: Grammar = Grammar {
 
 /// The action that a transaction performs on one item.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Action {
+pub enum Action {
+    /// Only evaluates the condition (`ConditionCheck`).
     Check,
+    /// Stores the item.
     Put,
+    /// Deletes the item.
     Delete,
+    /// Applies this update expression to the item.
     Update(Update),
 }
 
@@ -127,12 +132,16 @@ impl Action {
 
 /// One entry of a TransactWriteItems request.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct ItemWrite {
+pub struct ItemWrite {
+    /// The table to write to.
     pub table: TableReference,
+    /// The change to the item.
     pub action: Action,
     /// The whole item for a put, or only the key for the other actions.
     pub item: Item,
+    /// The condition that must hold, or the whole transaction is cancelled.
     pub condition: Option<Condition>,
+    /// Whether the cancellation reason of a failed condition includes the current item.
     pub old_item_on_failure: bool,
 }
 
@@ -173,7 +182,7 @@ impl Outcome {
 
 impl TransactWriteItems {
     /// Builds the request from a DAX client's call.
-    pub(super) fn of_dax(members: Members<'_>, writes: Vec<ItemWrite>) -> Result<TransactWriteItems, ApiError> {
+    pub fn from_dax(members: Members<'_>, writes: Vec<ItemWrite>) -> Result<TransactWriteItems, ApiError> {
         check_count(writes.len())?;
         Ok(TransactWriteItems::with(members, writes))
     }
@@ -189,7 +198,7 @@ impl TransactWriteItems {
 
     /// Returns the capacity consumed per table and whether it is read or write capacity, or `None` if the client did
     /// not request it.
-    pub(super) fn consumed(&self, outcome: &Outcome) -> Option<(CapacityDetail, TransactionMode, ConsumedByTable<'_>)> {
+    pub fn consumed(&self, outcome: &Outcome) -> Option<(CapacityDetail, TransactionMode, ConsumedByTable<'_>)> {
         let references: Vec<_> = self.references().collect();
         let (side, consumed) = outcome.consumed(&references);
         (self.capacity != CapacityDetail::None).then_some((self.capacity, side, consumed))
@@ -207,7 +216,7 @@ impl TransactWriteItems {
     }
 
     /// Returns the IAM action and table of each write, in request order. The caller must check the table ARNs against
-    /// the cluster's [`Owner`](crate::arn::Owner).
+    /// the cluster's [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
         self.writes.iter().map(|write| TableAction::new(write.action.name(), &write.table))
     }
@@ -268,7 +277,7 @@ impl TransactWriteItems {
 
     /// Returns each written item collection once, with its last reported size. Empty unless the client requested item
     /// collection metrics.
-    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, outcome: &Outcome) -> Vec<TableCollections<'c>> {
+    pub fn collections<'c>(&'c self, tables: &'c Tables, outcome: &Outcome) -> Vec<TableCollections<'c>> {
         let Outcome::Written(written) = outcome else { return Vec::new() };
         let references: BTreeSet<&TableReference> = self.references().collect();
         let of_table = |reference: &'c TableReference| {
@@ -284,7 +293,7 @@ impl TransactWriteItems {
 
 /// Rejects a transaction with no items or too many. JSON requests do not need this, because the model's constraints
 /// cover it.
-pub(super) fn check_count(items: usize) -> Result<(), ApiError> {
+pub fn check_count(items: usize) -> Result<(), ApiError> {
     if (1..=ITEMS_MAX).contains(&items) {
         return Ok(());
     }

@@ -2,12 +2,14 @@
 
 use super::attributes::check_key;
 use crate::error_table::ApiError;
-use crate::render::{self, List, Object};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal,
+    transactions::{CancellationReason, CancellationReasons, LocatedWrite, TRANSACTION_BYTES_MAX},
+};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key, TableId};
-use stator_partition::Refusal;
-use stator_partition::transactions::{CancellationReason, CancellationReasons, LocatedWrite, TRANSACTION_BYTES_MAX};
 use std::collections::BTreeSet;
 
 /// Error message for a transaction that includes the same item twice.

@@ -7,13 +7,11 @@ use super::model::{self, TableReference};
 use super::write::WriteMembers;
 use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
+use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_catalog::TableDescription;
+use stator_commands::{Command, Refusal, Reply, items::UpdateItem as UpdateCommand};
 use stator_expression::{Condition, Update, UpdateError};
 use stator_item::Item;
-use stator_partition::Command;
-use stator_partition::items::UpdateItem as UpdateCommand;
-use stator_partition::{Refusal, Reply};
 
 /// UpdateItem's `ReturnValues` member. Unlike in other writes, an invalid value is reported without any other
 /// violations.
@@ -50,12 +48,14 @@ const GRAMMAR: Grammar = Grammar {
 /// A validated UpdateItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateItem {
-    pub(super) key: Item,
+    /// The primary key of the item to update (`Key`).
+    pub key: Item,
     update: Option<Update>,
     /// Whether the update came from the legacy `AttributeUpdates`, which has its own error message for operands of the
     /// wrong type.
     legacy_update: bool,
-    pub(super) write: WriteMembers,
+    /// The table, the condition and the response options.
+    pub write: WriteMembers,
 }
 
 impl OneItem for UpdateItem {
@@ -99,7 +99,7 @@ impl OneItem for UpdateItem {
 
 impl UpdateItem {
     /// Builds the request from a DAX client's call.
-    pub(super) fn of_dax(
+    pub fn from_dax(
         members: Members<'_>,
         key: Item,
         (update, condition): (Option<Update>, Option<Condition>),
@@ -126,7 +126,8 @@ pub(super) fn refuse_key_changes(update: &Update, table: &TableDescription) -> R
     let key_names = std::iter::once(&schema.hash).chain(&schema.range).map(|attribute| attribute.name.as_str());
     match key_names.into_iter().find(|name| touched.contains(name)) {
         Some(name) => Err(ApiError::Validation(format!(
-            "One or more parameter values were invalid: Cannot update attribute {name}. This attribute is part of the key"
+            "One or more parameter values were invalid: Cannot update attribute {name}. This attribute is part of the \
+             key"
         ))),
         None => attributes::refuse_paths_into_keys(update.touched_paths(), table),
     }

@@ -8,13 +8,15 @@ use super::unexpected_reply;
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::collection_metrics;
 use crate::error_table::ApiError;
-use crate::reader::Members;
-use crate::render::{self, Object};
+use stator_aws::reader::Members;
+use stator_aws::render::{self, Object};
 use stator_catalog::TableDescription;
+use stator_commands::{
+    Refusal, Reply,
+    items::{Returns, WriteOptions, WriteReply},
+};
 use stator_expression::{Condition, Kind, Placeholders};
 use stator_item::Item;
-use stator_partition::items::{Returns, WriteOptions, WriteReply};
-use stator_partition::{Refusal, Reply};
 
 /// Expression parameters of the operations whose only expression is a condition: PutItem and DeleteItem.
 pub(super) const CONDITION_GRAMMAR: Grammar = Grammar {
@@ -25,7 +27,8 @@ pub(super) const CONDITION_GRAMMAR: Grammar = Grammar {
 
 /// The validated request fields that all single-item writes share.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct WriteMembers {
+pub struct WriteMembers {
+    /// The table to write to.
     pub table: TableReference,
     condition: Option<Condition>,
     returns: Returns,
@@ -60,12 +63,12 @@ impl WriteMembers {
     }
 
     /// Returns whether the response includes only the updated attributes (`UPDATED_OLD` or `UPDATED_NEW`).
-    pub(super) fn returns_updated(&self) -> bool {
+    pub fn returns_updated(&self) -> bool {
         matches!(self.returns, Returns::UpdatedOld | Returns::UpdatedNew)
     }
 
     /// Returns the capacity that the write consumed, or `None` if the client did not request it.
-    pub(super) fn consumed(&self, written: &WriteReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
+    pub fn consumed(&self, written: &WriteReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
         (self.capacity != CapacityDetail::None).then(|| {
             let mut consumed = ConsumedCapacity::default();
             consumed.add_write(written);

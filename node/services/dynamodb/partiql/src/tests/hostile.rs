@@ -64,7 +64,8 @@ const FRAGMENTS: [&str; 56] = [
 ];
 
 const STATEMENTS: [&str; 4] = [
-    "SELECT a, b.c[1] FROM \"t\".\"i\" WHERE pk IN ['a', ?] AND (sk BETWEEN 1 AND 2 OR NOT contains(x, 'y')) ORDER BY sk",
+    "SELECT a, b.c[1] FROM \"t\".\"i\" WHERE pk IN ['a', ?] AND (sk BETWEEN 1 AND 2 OR NOT contains(x, 'y')) ORDER BY \
+     sk",
     "INSERT INTO t VALUE {'pk': 'it''s', 'm': {'l': [1, <<2>>, null]}, 'q': ?}",
     "UPDATE t SET a = a + 1, b = list_append(b, [1]) SET c = set_add(c, <<'x'>>) REMOVE d[0] WHERE pk = 'a' AND sk = 1",
     "DELETE FROM t WHERE pk = 'a' AND sk = 1 AND a IS NOT MISSING RETURNING ALL OLD *",
@@ -79,7 +80,9 @@ proptest! {
     }
 
     #[test]
-    fn parsing_random_token_sequences_is_deterministic(fragments in proptest::collection::vec(proptest::sample::select(&FRAGMENTS[..]), 0..24)) {
+    fn parsing_random_token_sequences_is_deterministic(
+        fragments in proptest::collection::vec(proptest::sample::select(&FRAGMENTS[..]), 0..24),
+    ) {
         let text = fragments.concat();
         let parameters = [Value::Null, Value::List(vec![Value::Bool(true)])];
         prop_assert_eq!(parse_any(&text, &parameters), parse_any(&text, &parameters));
@@ -88,7 +91,9 @@ proptest! {
     #[test]
     fn statement_with_an_inserted_special_character_does_not_panic(
         position in 0_usize..120,
-        inserted in proptest::sample::select(vec!['é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-']),
+        inserted in proptest::sample::select(vec![
+            'é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-',
+        ]),
     ) {
         for text in STATEMENTS {
             let mut text: Vec<char> = text.chars().collect();

@@ -101,9 +101,10 @@ fn order_by_requires_a_key_condition_and_an_in_list_allows_at_most_50_keys() {
 
 #[test]
 fn column_is_named_after_the_last_name_in_its_path() {
-    let found = item(
-        r#"{"pk": {"S": "x"}, "a": {"M": {"b": {"L": [{"N": "1"}, {"N": "2"}]}, "c d": {"S": "y"}}}, "l": {"L": [{"N": "7"}]}}"#,
-    );
+    let found = item(concat!(
+        r#"{"pk": {"S": "x"}, "a": {"M": {"b": {"L": [{"N": "1"}, {"N": "2"}]}, "c d": {"S": "y"}}}, "l": "#,
+        r#"{"L": [{"N": "7"}]}}"#,
+    ));
     for (columns, expected) in [
         ("pk", r#"{"pk":{"S":"x"}}"#),
         ("a.b[1], l[0]", r#"{"b[1]":{"N":"2"},"l[0]":{"N":"7"}}"#),

@@ -63,8 +63,8 @@ fn invalid_statements_are_rejected_with_the_expected_messages() {
         ("UPDATE t SET a = foo(a) WHERE pk = 1", "Invalid function name; function: foo"),
         (
             "UPDATE t SET a = 1 SET a.b = 2 WHERE pk = 1",
-            "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a], path \
-             two: [a, b]",
+            "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a], \
+             path two: [a, b]",
         ),
         ("UPDATE t SET a = ? WHERE pk = 1", "Number of parameters in request and statement don't match."),
     ] {

@@ -7,8 +7,7 @@ use super::{
 use crate::messages::Answer;
 use stator_catalog::{anti_entropy::PassChange, global_table};
 use stator_cluster::{Consistency, Deadline, Node};
-use stator_item::{Key, RegionId, TableId, Token};
-use stator_partition::{
+use stator_commands::{
     Ask, Refusal,
     regions::{
         RegionFeedStatus, ShowRegionFeeds,
@@ -18,6 +17,7 @@ use stator_partition::{
         },
     },
 };
+use stator_item::{Key, RegionId, TableId, Token};
 use std::{sync::Arc, time::Duration};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,8 +8,8 @@ use super::{
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
+use stator_commands::regions::anti_entropy::{Detail, Digest, KeyRange, ReadDigest, StoredVersion, Verdict};
 use stator_item::{Key, Token};
-use stator_partition::regions::anti_entropy::{Detail, Digest, KeyRange, ReadDigest, StoredVersion, Verdict};
 use std::collections::BTreeMap;
 
 /// Maximum attempts to find a key range that every region can read within its byte limit.
@@ -136,8 +136,8 @@ fn confirmed(before: Difference, stored: Vec<Option<StoredVersion>>, watermark_m
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_commands::regions::anti_entropy::Content;
     use stator_item::{KeyPart, Timestamp};
-    use stator_partition::regions::anti_entropy::Content;
 
     fn tombstone(wall_ms: u64, counter_is_raised: bool) -> Option<StoredVersion> {
         let version = Timestamp { wall_ms, counter: counter_is_raised.into(), node: 1 };

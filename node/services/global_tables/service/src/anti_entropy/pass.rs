@@ -12,8 +12,8 @@ use stator_catalog::{
     anti_entropy::{Checkpoint, LISTED_BYTES_MAX, Pass, PassChange, UndecidedItem},
 };
 use stator_cluster::{Consistency, Node};
+use stator_commands::regions::anti_entropy::{DropVerifiedTombstones, KEYS_MAX};
 use stator_item::{Key, KeyPart, TableId};
-use stator_partition::regions::anti_entropy::{DropVerifiedTombstones, KEYS_MAX};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Upper limit of [`Limits::page_bytes`]. Another region reads up to twice as many bytes for the same page.

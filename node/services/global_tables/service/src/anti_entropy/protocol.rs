@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
-use stator_partition::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, RepairReply, StoredVersion};
+use stator_commands::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, RepairReply, StoredVersion};
 
 /// An anti-entropy request for the global table `group`. The receiver refuses it unless its own replica set version and
 /// digest scheme are the same.

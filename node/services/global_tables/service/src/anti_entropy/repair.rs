@@ -8,10 +8,10 @@ use super::{
 };
 use stator_catalog::anti_entropy::{Resolution, UndecidedItem};
 use stator_cluster::Node;
-use stator_item::{Key, TableId, Timestamp};
-use stator_partition::regions::anti_entropy::{
+use stator_commands::regions::anti_entropy::{
     ItemRepair, KEYS_MAX, ReadVersions, Repair, RepairAction, StoredVersion, Verdict, undecided_id,
 };
+use stator_item::{Key, TableId, Timestamp};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Maximum bytes of items in one message, unless a single item is larger. Small enough for a slow link.

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use stator_catalog::{Catalog, ReplicaStatus, anti_entropy::ANTI_ENTROPY_FORMAT};
 use stator_cluster::Node;
-use stator_environment::RegionError;
-use stator_item::{Key, RegionId, TableId};
-use stator_partition::regions::anti_entropy::{
+use stator_commands::regions::anti_entropy::{
     Digest, KEYS_MAX, ReadDigest, ReadVersions, StoredVersion, digest_scheme,
 };
+use stator_environment::RegionError;
+use stator_item::{Key, RegionId, TableId};
 use std::{
     sync::{
         Arc,

@@ -1,52 +1,16 @@
 //! Function code: the zip file in a request, the UpdateFunctionCode operation, and the tokens for downloading code.
 
-use super::{FUNCTION, REVISION, function, functions::published_or_latest_json, revision};
-use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
+use super::ChangeRequest;
+use crate::{FunctionReference, LambdaError, generated::UpdateFunctionCodeRequest};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
-use serde_json::Value;
 use sha2::Sha256;
-use stator_catalog::{
-    Catalog, ClusterKeys, Function, FunctionChange, FunctionChangeKind, TrustedAuthorities, UploadedCode,
-};
-use stator_dynamodb_api::{
-    arn::Owner,
-    reader::{Member, Members, Shape, StringRule, Structure},
-};
-use stator_item::json::{Json, binary_from_json};
+use stator_catalog::{Catalog, ClusterKeys, TrustedAuthorities};
+use stator_lambda_state::{FunctionChangeKind, UploadedCode};
 
 /// Maximum size in bytes of a zip file that is uploaded in a request (50 MB).
-const ZIP_BYTES_MAX: usize = 50 << 20;
-/// The request fields for code that is stored in S3 or in a container image. These fields are not supported.
-pub(super) const UNSUPPORTED_CODE_MEMBERS: [Member; 6] = [
-    Member::not_yet("S3Bucket"),
-    Member::not_yet("S3Key"),
-    Member::not_yet("S3ObjectVersion"),
-    Member::not_yet("S3ObjectStorageMode"),
-    Member::not_yet("ImageUri"),
-    Member::not_yet("SourceKMSKeyArn"),
-];
-static ARCHITECTURE: Shape = Shape::String(StringRule::Enum(&["x86_64", "arm64"]));
-pub(super) static ARCHITECTURES: Shape = Shape::List { of: &ARCHITECTURE, min: 1, max: 1 };
-
-static INPUT: Structure = Structure {
-    name: "UpdateFunctionCodeRequest",
-    members: &[
-        FUNCTION,
-        Member::optional("ZipFile", &Shape::Binary),
-        Member::optional("Publish", &Shape::Boolean),
-        Member::optional("DryRun", &Shape::Boolean),
-        Member::optional("Architectures", &ARCHITECTURES),
-        REVISION,
-        Member::not_yet("PublishTo"),
-        UNSUPPORTED_CODE_MEMBERS[0],
-        UNSUPPORTED_CODE_MEMBERS[1],
-        UNSUPPORTED_CODE_MEMBERS[2],
-        UNSUPPORTED_CODE_MEMBERS[3],
-        UNSUPPORTED_CODE_MEMBERS[4],
-        UNSUPPORTED_CODE_MEMBERS[5],
-    ],
-};
+pub(super) const ZIP_BYTES_MAX: usize = 50 << 20;
 
 /// A validated UpdateFunctionCode request.
 #[derive(Clone, PartialEq, Debug)]
@@ -54,66 +18,49 @@ pub struct UpdateFunctionCode {
     /// The function that the request refers to.
     pub function: FunctionReference,
     /// The uploaded zip file, decoded from base64.
-    pub zip: Vec<u8>,
+    pub zip: Bytes,
     /// Whether the request is only validated, without changing the function (`DryRun`).
     pub is_dry_run: bool,
-    publish: bool,
+    /// Whether the new code is published as a version.
+    pub publish: bool,
     is_arm: Option<bool>,
-    expected_revision: Option<u128>,
+    revision_id: Option<String>,
 }
 
 impl UpdateFunctionCode {
-    /// Parses and validates the request.
-    pub fn parse(request: &HttpRequest<'_>) -> Result<UpdateFunctionCode, LambdaError> {
-        let read = request.read(&[], &INPUT)?;
-        let members = read.members();
-        let function = function(members)?.unqualified()?;
-        let Some(zip) = read_zip(members.json("ZipFile"))? else {
-            return Err(LambdaError::invalid("Please provide a source for function code."));
-        };
+    /// Validates the request.
+    pub fn new(input: UpdateFunctionCodeRequest) -> Result<UpdateFunctionCode, LambdaError> {
         Ok(UpdateFunctionCode {
-            function,
-            zip,
-            is_dry_run: members.flag("DryRun").unwrap_or_default(),
-            publish: members.flag("Publish").unwrap_or_default(),
-            is_arm: read_architecture(members),
-            expected_revision: revision(members),
+            function: FunctionReference::whole(&input.function_name)?,
+            zip: check_zip(input.zip_file)?,
+            is_dry_run: input.dry_run.unwrap_or_default(),
+            publish: input.publish.unwrap_or_default(),
+            is_arm: input.architectures.as_deref().map(is_arm),
+            revision_id: input.revision_id,
         })
     }
 
-    /// Returns the catalog change that replaces the code. `revision` is the new, random `RevisionId`. `code_bytes_max`
-    /// overrides the default limit on code storage.
-    pub fn change(&self, code: UploadedCode, code_bytes_max: Option<u64>, revision: u128) -> FunctionChange {
-        let (is_arm, publish) = (self.is_arm, self.publish);
-        FunctionChange {
-            function: self.function.name.clone(),
-            kind: FunctionChangeKind::UpdateCode { code, is_arm, publish, code_bytes_max },
-            revision,
-            expected_revision: self.expected_revision,
-        }
-    }
-
-    /// Returns the response body: the configuration of the published version, or else of `$LATEST`.
-    pub fn json(&self, function: &Function, owner: &Owner) -> Value {
-        published_or_latest_json(function, self.publish && !self.is_dry_run, owner)
+    /// Returns the change that replaces the code. `code_bytes_max` overrides the default limit on code storage.
+    pub fn change(self, code: UploadedCode, code_bytes_max: Option<u64>) -> ChangeRequest {
+        let kind = FunctionChangeKind::UpdateCode { code, is_arm: self.is_arm, publish: self.publish, code_bytes_max };
+        ChangeRequest::new(self.function, kind).if_revision(self.revision_id.as_deref())
     }
 }
 
-/// Decodes a request's `ZipFile` field and checks the zip's size. The field's type must already be validated.
-pub(super) fn read_zip(member: Option<&Json<'_>>) -> Result<Option<Vec<u8>>, LambdaError> {
-    let Some(member) = member else { return Ok(None) };
-    let zip = binary_from_json(member).map_err(|_| LambdaError::internal())?;
+/// Checks that a request has a `ZipFile` of an allowed size.
+pub(super) fn check_zip(zip: Option<Bytes>) -> Result<Bytes, LambdaError> {
+    let zip = zip.ok_or_else(|| LambdaError::invalid("Please provide a source for function code."))?;
     if zip.is_empty() {
         return Err(LambdaError::invalid("Uploaded file must be a non-empty zip"));
     }
     if zip.len() > ZIP_BYTES_MAX {
         return Err(LambdaError::invalid(format!("Zipped size must be smaller than {ZIP_BYTES_MAX} bytes")));
     }
-    Ok(Some(zip.into()))
+    Ok(zip)
 }
 
-pub(super) fn read_architecture(members: Members<'_>) -> Option<bool> {
-    members.list("Architectures")?.first()?.as_str().map(|architecture| architecture == "arm64")
+pub(super) fn is_arm(architectures: &[String]) -> bool {
+    architectures == ["arm64"]
 }
 
 /// How long a code download URL is valid, in milliseconds. AWS also uses ten minutes.

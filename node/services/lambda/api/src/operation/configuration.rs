@@ -1,83 +1,19 @@
-//! The configuration of a function version: parsed for CreateFunction and UpdateFunctionConfiguration, and rendered in
-//! responses.
+//! Validates the configuration of a function, for CreateFunction and UpdateFunctionConfiguration.
 
-use super::{FUNCTION, REVISION, destination::check_destination, function, revision, revision_text, version_text};
-use crate::{error_table::LambdaError, names::FunctionReference, patterns, request::HttpRequest};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::{Value, json};
-use stator_catalog::{
-    Function, FunctionChange, FunctionChangeKind, FunctionConfiguration, FunctionUpdate, FunctionVersion,
-    LoggingConfig, Secret,
-};
-use stator_dynamodb_api::{
-    arn::Owner,
-    date_time,
-    reader::{Member, Members, Shape, StringRule, Structure},
-};
+use super::{ChangeRequest, destination::check_destination, to_u32};
+use crate::{FunctionReference, LambdaError, generated};
+use stator_aws::arn::Owner;
+use stator_catalog::Secret;
+use stator_lambda_state::{FunctionChangeKind, FunctionConfiguration, FunctionUpdate, LoggingConfig};
 use std::collections::BTreeMap;
 
-/// All runtime identifiers in Lambda's API model, plus Stator's own `provided.wasm`.
-pub(super) static RUNTIMES: Shape = Shape::String(StringRule::Enum(&[
-    "nodejs18.x",
-    "nodejs20.x",
-    "nodejs22.x",
-    "nodejs24.x",
-    "nodejs26.x",
-    "python3.8",
-    "python3.9",
-    "python3.10",
-    "python3.11",
-    "python3.12",
-    "python3.13",
-    "python3.14",
-    "python3.15",
-    "provided",
-    "provided.al2",
-    "provided.al2023",
-    "provided.wasm",
-    "java8",
-    "java8.al2",
-    "java8.al2023",
-    "java11",
-    "java11.al2023",
-    "java17",
-    "java17.al2023",
-    "java21",
-    "java25",
-    "dotnet6",
-    "dotnet8",
-    "dotnet10",
-    "ruby3.2",
-    "ruby3.3",
-    "ruby3.4",
-    "ruby4.0",
-    "go1.x",
-    "nodejs",
-    "nodejs4.3",
-    "nodejs6.10",
-    "nodejs8.10",
-    "nodejs10.x",
-    "nodejs12.x",
-    "nodejs14.x",
-    "nodejs16.x",
-    "python2.7",
-    "python3.6",
-    "python3.7",
-    "dotnetcore1.0",
-    "dotnetcore2.0",
-    "dotnetcore2.1",
-    "dotnetcore3.1",
-    "nodejs4.3-edge",
-    "ruby2.5",
-    "ruby2.7",
-]));
 /// Name prefixes of the supported runtimes.
 const SUPPORTED_RUNTIME_PREFIXES: [&str; 4] = ["nodejs1", "nodejs2", "python3.", "provided"];
 /// Name prefixes of old runtimes that are unsupported although they match a supported prefix.
 const RETIRED_RUNTIME_PREFIXES: [&str; 6] = ["nodejs10", "nodejs12", "nodejs14", "nodejs16", "python3.6", "python3.7"];
-const TIMEOUT_S_MAX: i64 = 900;
-const MEMORY_MB_MAX: i64 = 10_240;
-const EPHEMERAL_MB_MAX: i64 = 10_240;
+const TIMEOUT_S_MAX: u64 = 900;
+const MEMORY_MB_MAX: u64 = 10_240;
+const EPHEMERAL_MB_MAX: u64 = 10_240;
 const DEFAULT_TIMEOUT_S: u32 = 3;
 const DEFAULT_MEMORY_MB: u32 = 128;
 const DEFAULT_EPHEMERAL_MB: u32 = 512;
@@ -104,161 +40,45 @@ const RESERVED_VARIABLES: [&str; 17] = [
     "LAMBDA_RUNTIME_DIR",
 ];
 
-pub(super) static TIMEOUT: Shape = Shape::Integer { min: Some(1), max: Some(5_400) };
-pub(super) static MEMORY: Shape = Shape::Integer { min: Some(128), max: Some(32_768) };
-static EPHEMERAL: Shape = Shape::Integer { min: Some(512), max: Some(32_768) };
-pub(super) static DESCRIPTION: Shape = Shape::String(StringRule::Length(0, 256));
-pub(super) static ENVIRONMENT: Shape = Shape::Structure(&Structure {
-    name: "Environment",
-    members: &[Member::optional("Variables", &Shape::map(&patterns::VARIABLE, &Shape::TEXT))],
-});
-pub(super) static EPHEMERAL_STORAGE: Shape =
-    Shape::Structure(&Structure { name: "EphemeralStorage", members: &[Member::required("Size", &EPHEMERAL)] });
-pub(super) static TRACING: Shape = Shape::Structure(&Structure {
-    name: "TracingConfig",
-    members: &[Member::optional("Mode", &Shape::String(StringRule::Enum(&["Active", "PassThrough"])))],
-});
-pub(super) static DEAD_LETTER: Shape = Shape::Structure(&Structure {
-    name: "DeadLetterConfig",
-    members: &[Member::optional("TargetArn", &patterns::RESOURCE_ARN)],
-});
-pub(super) static SNAP_START: Shape = Shape::Structure(&Structure {
-    name: "SnapStart",
-    members: &[Member::optional("ApplyOn", &Shape::String(StringRule::Enum(&["PublishedVersions", "None"])))],
-});
-pub(super) static LOGGING: Shape = Shape::Structure(&Structure {
-    name: "LoggingConfig",
-    members: &[
-        Member::optional("LogFormat", &Shape::String(StringRule::Enum(&["JSON", "Text"]))),
-        Member::optional(
-            "ApplicationLogLevel",
-            &Shape::String(StringRule::Enum(&["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"])),
-        ),
-        Member::optional("SystemLogLevel", &Shape::String(StringRule::Enum(&["DEBUG", "INFO", "WARN"]))),
-        Member::optional("LogGroup", &patterns::LOG_GROUP),
-    ],
-});
-/// VPCs are not supported, but the request field is accepted because clients send empty lists to mean "no VPC".
-pub(super) static VPC: Shape = Shape::Structure(&Structure {
-    name: "VpcConfig",
-    members: &[
-        Member::optional("SubnetIds", &Shape::list(&Shape::TEXT)),
-        Member::optional("SecurityGroupIds", &Shape::list(&Shape::TEXT)),
-        Member::optional("Ipv6AllowedForDualStack", &Shape::Boolean),
-    ],
-});
-pub(super) static EMPTY_LIST: Shape = Shape::list(&Shape::Anything);
-
-/// Expands to the given request fields, plus those that CreateFunction and UpdateFunctionConfiguration share.
-macro_rules! configuration_members {
-    ($($own:expr),* $(,)?) => {
-        &[
-            $($own,)*
-            Member::optional("Runtime", &super::configuration::RUNTIMES),
-            Member::optional("Handler", &crate::patterns::HANDLER),
-            Member::optional("Description", &super::configuration::DESCRIPTION),
-            Member::optional("Timeout", &super::configuration::TIMEOUT),
-            Member::optional("MemorySize", &super::configuration::MEMORY),
-            Member::optional("Environment", &super::configuration::ENVIRONMENT),
-            Member::optional("EphemeralStorage", &super::configuration::EPHEMERAL_STORAGE),
-            Member::optional("TracingConfig", &super::configuration::TRACING),
-            Member::optional("DeadLetterConfig", &super::configuration::DEAD_LETTER),
-            Member::optional("SnapStart", &super::configuration::SNAP_START),
-            Member::optional("LoggingConfig", &super::configuration::LOGGING),
-            Member::optional("VpcConfig", &super::configuration::VPC),
-            Member::optional("Layers", &super::configuration::EMPTY_LIST),
-            Member::optional("FileSystemConfigs", &super::configuration::EMPTY_LIST),
-            Member::optional("KMSKeyArn", &crate::patterns::RESOURCE_ARN),
-            Member::not_yet("ImageConfig"),
-            Member::not_yet("CapacityProviderConfig"),
-            Member::not_yet("DurableConfig"),
-        ]
-    };
-}
-pub(super) use configuration_members;
-
-static INPUT: Structure = Structure {
-    name: "UpdateFunctionConfigurationRequest",
-    members: configuration_members![FUNCTION, REVISION, Member::optional("Role", &patterns::ROLE)],
-};
-
-/// A validated UpdateFunctionConfiguration request.
-#[derive(Clone, PartialEq, Debug)]
-pub struct UpdateFunctionConfiguration {
-    /// The function that the request refers to.
-    pub function: FunctionReference,
-    update: FunctionUpdate,
-    expected_revision: Option<u128>,
+/// Validates an UpdateFunctionConfiguration request.
+pub fn update_configuration(
+    mut input: generated::UpdateFunctionConfigurationRequest,
+    owner: &Owner,
+) -> Result<ChangeRequest, LambdaError> {
+    let (function, revision_id) = (FunctionReference::whole(&input.function_name)?, input.revision_id.take());
+    let kind = FunctionChangeKind::UpdateConfiguration(Box::new(read_update(input, owner)?));
+    Ok(ChangeRequest::new(function, kind).if_revision(revision_id.as_deref()))
 }
 
-impl UpdateFunctionConfiguration {
-    /// Parses and validates the request.
-    pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<UpdateFunctionConfiguration, LambdaError> {
-        let read = request.read(&[], &INPUT)?;
-        let members = read.members();
-        let function = function(members)?.unqualified()?;
-        Ok(UpdateFunctionConfiguration {
-            function,
-            update: read_update(members, owner)?,
-            expected_revision: revision(members),
-        })
-    }
-
-    /// Returns the new runtime, if the request sets one.
-    pub fn runtime(&self) -> Option<&str> {
-        self.update.runtime.as_deref()
-    }
-
-    /// Returns the ARN of the dead-letter target, if any. The caller must check that the target exists.
-    pub fn dead_letter(&self) -> Option<&str> {
-        self.update.dead_letter.as_deref().filter(|arn| !arn.is_empty())
-    }
-
-    /// Returns the catalog change that updates the configuration. `revision` is the new, random `RevisionId`.
-    pub fn change(&self, revision: u128) -> FunctionChange {
-        FunctionChange {
-            function: self.function.name.clone(),
-            kind: FunctionChangeKind::UpdateConfiguration(Box::new(self.update.clone())),
-            revision,
-            expected_revision: self.expected_revision,
-        }
-    }
-}
-
-/// Reads and validates the request fields that configure a function.
-pub(super) fn read_update(members: Members<'_>, owner: &Owner) -> Result<FunctionUpdate, LambdaError> {
-    reject_unsupported_members(members)?;
-    let runtime = members.text("Runtime").map(str::to_owned);
-    if let Some(runtime) = &runtime {
-        check_runtime(runtime)?;
-    }
-    let bounded = |members: Members<'_>, name: &str, member_path: &str, max: i64| match members.integer(name) {
+/// Validates the request members that configure a function.
+pub(super) fn read_update(
+    input: generated::UpdateFunctionConfigurationRequest,
+    owner: &Owner,
+) -> Result<FunctionUpdate, LambdaError> {
+    reject_unsupported_members(&input)?;
+    input.runtime.as_deref().map_or(Ok(()), check_runtime)?;
+    let bounded = |number: Option<u64>, member_path: &str, max: u64| match number {
         Some(number) if number > max => Err(LambdaError::invalid(format!(
             "'{member_path}' value failed to satisfy constraint: Member must have value less than or equal to {max}"
         ))),
-        number => Ok(number.and_then(|number| u32::try_from(number).ok())),
+        number => Ok(number.map(to_u32)),
     };
-    let ephemeral = match members.structure("EphemeralStorage") {
-        Some(storage) => bounded(storage, "Size", "EphemeralStorage.Size", EPHEMERAL_MB_MAX)?,
-        None => None,
-    };
-    let dead_letter = members.structure("DeadLetterConfig").map(|dead| dead.text("TargetArn").unwrap_or_default());
-    if let Some(arn) = dead_letter.filter(|arn| !arn.is_empty()) {
-        check_destination("DeadLetterConfig.TargetArn", arn, owner)?;
-    }
-    let tracing = members.structure("TracingConfig").and_then(|tracing| tracing.text("Mode"));
+    let ephemeral_mb = input.ephemeral_storage.map(|storage| storage.size);
+    let ephemeral_mb = bounded(ephemeral_mb, "EphemeralStorage.Size", EPHEMERAL_MB_MAX)?;
+    let dead_letter = input.dead_letter_config.map(|config| config.target_arn.unwrap_or_default());
+    check_destination("DeadLetterConfig.TargetArn", dead_letter.as_deref(), owner)?;
     Ok(FunctionUpdate {
-        runtime,
-        role: members.text("Role").map(str::to_owned),
-        handler: members.text("Handler").map(str::to_owned),
-        description: members.text("Description").map(str::to_owned),
-        timeout_s: bounded(members, "Timeout", "Timeout", TIMEOUT_S_MAX)?,
-        memory_mb: bounded(members, "MemorySize", "MemorySize", MEMORY_MB_MAX)?,
-        ephemeral_mb: ephemeral,
-        environment: members.structure("Environment").map(read_environment).transpose()?,
-        is_traced: tracing.map(|mode| mode == "Active"),
-        logging: members.structure("LoggingConfig").map(read_logging).transpose()?,
-        dead_letter: dead_letter.map(str::to_owned),
+        runtime: input.runtime,
+        role: input.role,
+        handler: input.handler,
+        description: input.description,
+        timeout_s: bounded(input.timeout, "Timeout", TIMEOUT_S_MAX)?,
+        memory_mb: bounded(input.memory_size, "MemorySize", MEMORY_MB_MAX)?,
+        ephemeral_mb,
+        environment: input.environment.map(read_environment).transpose()?,
+        is_traced: input.tracing_config.and_then(|tracing| tracing.mode).map(|mode| mode == "Active"),
+        logging: input.logging_config.map(read_logging).transpose()?,
+        dead_letter,
     })
 }
 
@@ -285,26 +105,19 @@ pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, 
     })
 }
 
-fn reject_unsupported_members(members: Members<'_>) -> Result<(), LambdaError> {
-    let refused = |name: &str| Err(LambdaError::invalid(format!("The parameter {name} is not supported yet")));
-    let is_listed = |members: Members<'_>, name: &str| members.list(name).is_some_and(|list| !list.is_empty());
-    if let Some(vpc) = members.structure("VpcConfig")
-        && (is_listed(vpc, "SubnetIds") || is_listed(vpc, "SecurityGroupIds"))
-    {
-        return refused("VpcConfig");
-    }
-    for name in ["Layers", "FileSystemConfigs"] {
-        if is_listed(members, name) {
-            return refused(name);
-        }
-    }
-    if members.text("KMSKeyArn").is_some_and(|arn| !arn.is_empty()) {
-        return refused("KMSKeyArn");
-    }
-    if members.structure("SnapStart").and_then(|snap| snap.text("ApplyOn")) == Some("PublishedVersions") {
-        return refused("SnapStart");
-    }
-    Ok(())
+/// Rejects features that Stator lacks. Empty values are accepted, because clients send them to turn a feature off.
+fn reject_unsupported_members(input: &generated::UpdateFunctionConfigurationRequest) -> Result<(), LambdaError> {
+    let is_listed = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
+    let vpc = input.vpc_config.as_ref();
+    let snap_start = input.snap_start.as_ref().and_then(|snap_start| snap_start.apply_on.as_deref());
+    let features = [
+        ("VpcConfig", vpc.is_some_and(|vpc| is_listed(&vpc.subnet_ids) || is_listed(&vpc.security_group_ids))),
+        ("Layers", is_listed(&input.layers)),
+        ("FileSystemConfigs", input.file_system_configs.as_ref().is_some_and(|configs| !configs.is_empty())),
+        ("KMSKeyArn", input.kms_key_arn.as_ref().is_some_and(|arn| !arn.is_empty())),
+        ("SnapStart", snap_start == Some("PublishedVersions")),
+    ];
+    features.iter().find(|(_, is_used)| *is_used).map_or(Ok(()), |(name, _)| Err(LambdaError::unsupported(name)))
 }
 
 fn check_runtime(runtime: &str) -> Result<(), LambdaError> {
@@ -313,15 +126,13 @@ fn check_runtime(runtime: &str) -> Result<(), LambdaError> {
         return Ok(());
     }
     Err(LambdaError::invalid(format!(
-        "The runtime parameter of {runtime} is not supported for creating or updating functions here. Supported runtimes are provided.*, python3.8 and later, and nodejs18.x and later."
+        "The runtime parameter of {runtime} is not supported for creating or updating functions here. \
+         Supported runtimes are provided.*, python3.8 and later, and nodejs18.x and later."
     )))
 }
 
-fn read_environment(environment: Members<'_>) -> Result<Secret<BTreeMap<String, String>>, LambdaError> {
-    let mut variables = BTreeMap::new();
-    if let Some(given) = environment.map("Variables") {
-        variables.extend(given.iter().filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned()))));
-    }
+fn read_environment(environment: generated::Environment) -> Result<Secret<BTreeMap<String, String>>, LambdaError> {
+    let variables = environment.variables.unwrap_or_default();
     let reserved: Vec<&str> =
         variables.keys().map(String::as_str).filter(|name| RESERVED_VARIABLES.contains(name)).collect();
     if !reserved.is_empty() {
@@ -342,79 +153,13 @@ fn read_environment(environment: Members<'_>) -> Result<Secret<BTreeMap<String, 
     Ok(Secret(variables))
 }
 
-fn read_logging(logging: Members<'_>) -> Result<LoggingConfig, LambdaError> {
-    let text = |name: &str| logging.text(name).map(str::to_owned);
-    let is_json = logging.text("LogFormat") == Some("JSON");
-    let (application_level, system_level) = (text("ApplicationLogLevel"), text("SystemLogLevel"));
+fn read_logging(logging: generated::LoggingConfig) -> Result<LoggingConfig, LambdaError> {
+    let is_json = logging.log_format.as_deref() == Some("JSON");
+    let (application_level, system_level) = (logging.application_log_level, logging.system_log_level);
     if !is_json && (application_level.is_some() || system_level.is_some()) {
         return Err(LambdaError::invalid(
             "ApplicationLogLevel and SystemLogLevel can be set only if the LogFormat is set to JSON.",
         ));
     }
-    Ok(LoggingConfig { is_json, application_level, system_level, group: text("LogGroup") })
-}
-
-/// One version of a function, with the context needed to render it in a response.
-#[derive(Clone, Copy, Debug)]
-pub struct VersionView<'a> {
-    /// The function that the version belongs to.
-    pub function: &'a Function,
-    /// The version number, or `None` for `$LATEST`.
-    pub number: Option<u64>,
-    /// The version's code and configuration.
-    pub version: &'a FunctionVersion,
-    /// The qualifier to append to the function's ARN, if any.
-    pub qualifier: Option<&'a str>,
-    /// The region and account to use in ARNs.
-    pub owner: &'a Owner,
-}
-
-impl VersionView<'_> {
-    /// Renders the version as Lambda's `FunctionConfiguration` JSON.
-    pub fn json(&self) -> Value {
-        let FunctionVersion { configuration, code, is_arm, modified_ms, revision } = self.version;
-        let mut body = json!({
-            "FunctionName": self.function.name,
-            "FunctionArn": self.owner.function_arn(&self.function.name, self.qualifier),
-            "Runtime": configuration.runtime,
-            "Role": configuration.role,
-            "Handler": configuration.handler,
-            "CodeSize": code.bytes,
-            "CodeSha256": STANDARD.encode(code.sha256),
-            "Description": configuration.description,
-            "Timeout": configuration.timeout_s,
-            "MemorySize": configuration.memory_mb,
-            "LastModified": format!("{}+0000", date_time::milliseconds(*modified_ms)),
-            "Version": version_text(self.number),
-            "TracingConfig": { "Mode": if configuration.is_traced { "Active" } else { "PassThrough" } },
-            "RevisionId": revision_text(*revision),
-            "State": "Active",
-            "LastUpdateStatus": "Successful",
-            "PackageType": "Zip",
-            "Architectures": [if *is_arm { "arm64" } else { "x86_64" }],
-            "EphemeralStorage": { "Size": configuration.ephemeral_mb },
-            "SnapStart": { "ApplyOn": "None", "OptimizationStatus": "Off" },
-            "LoggingConfig": logging_json(&configuration.logging, &self.function.name),
-        });
-        if let Some(members) = body.as_object_mut() {
-            if let Some(variables) = &configuration.environment {
-                members.insert("Environment".to_owned(), json!({ "Variables": variables.0 }));
-            }
-            if let Some(arn) = &configuration.dead_letter {
-                members.insert("DeadLetterConfig".to_owned(), json!({ "TargetArn": arn }));
-            }
-        }
-        body
-    }
-}
-
-fn logging_json(logging: &LoggingConfig, function: &str) -> Value {
-    let group = logging.group.clone().unwrap_or_else(|| format!("/aws/lambda/{function}"));
-    let mut body = json!({ "LogFormat": if logging.is_json { "JSON" } else { "Text" }, "LogGroup": group });
-    if let (true, Some(members)) = (logging.is_json, body.as_object_mut()) {
-        let level = |given: &Option<String>| given.clone().unwrap_or_else(|| "INFO".to_owned());
-        members.insert("ApplicationLogLevel".to_owned(), level(&logging.application_level).into());
-        members.insert("SystemLogLevel".to_owned(), level(&logging.system_level).into());
-    }
-    body
+    Ok(LoggingConfig { is_json, application_level, system_level, group: logging.log_group })
 }

@@ -2,7 +2,8 @@
 //! partition key.
 
 use crate::{error_table::LambdaError, names::FunctionReference};
-use stator_dynamodb_api::arn::{self, Owner};
+use stator_aws::arn::Owner;
+use stator_dynamodb_api::arn;
 
 /// An event destination in this cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,15 +23,22 @@ impl Destination {
             return Some(Destination::Function(function));
         }
         let table = arn::resource_table_name(arn).ok()?;
-        owner.check(arn).ok()?;
+        arn::check_owner(owner, arn).ok()?;
         Some(Destination::Table(table.to_owned()))
     }
 }
 
-pub(super) fn check_destination(member: &str, arn: &str, owner: &Owner) -> Result<Destination, LambdaError> {
-    Destination::parse(arn, owner).ok_or_else(|| {
+/// Parses the ARN in the request member `member`. Returns `None` if it is absent or empty, which means no destination.
+pub(super) fn check_destination(
+    member: &str,
+    arn: Option<&str>,
+    owner: &Owner,
+) -> Result<Option<Destination>, LambdaError> {
+    let Some(arn) = arn.filter(|arn| !arn.is_empty()) else { return Ok(None) };
+    Destination::parse(arn, owner).map(Some).ok_or_else(|| {
         LambdaError::invalid(format!(
-            "The destination {arn} in {member} is not supported: it must be the ARN of a function, or of a table whose only key is a string hash key, in this region and account"
+            "The destination {arn} in {member} is not supported: it must be the ARN of a function, or of a table whose \
+             only key is a string hash key, in this region and account"
         ))
     })
 }
@@ -43,7 +51,7 @@ mod tests {
     fn destination_must_be_a_function_or_table_in_this_region_and_account() {
         let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
         let parse = |arn: &str| Destination::parse(arn, &owner);
-        assert!(matches!(parse(&owner.function_arn("f", Some("live"))), Some(Destination::Function(_))));
+        assert!(matches!(parse(&crate::function_arn(&owner, "f", Some("live"))), Some(Destination::Function(_))));
         assert_eq!(parse(&owner.table_arn("music")), Some(Destination::Table("music".into())));
         for other in [
             "arn:aws:sqs:us-east-1:000000000000:queue",

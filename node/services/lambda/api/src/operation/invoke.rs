@@ -1,39 +1,13 @@
 //! The Invoke operation. The body is the payload, so all other parameters are in the URL or in headers.
 
-use super::{FUNCTION, IN_QUERY_QUALIFIER, QUALIFIER, function};
-use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
+use crate::{FunctionReference, LambdaError, generated::InvocationRequest};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use stator_dynamodb_api::reader::{Member, Request, Shape, StringRule, Structure};
-use stator_item::json::Json;
-use std::borrow::Cow;
+use stator_aws::{model::Input, rest::HttpRequest};
 
 /// Maximum size in bytes of a request or response payload (6 MB).
 pub const PAYLOAD_BYTES_MAX: usize = 6 << 20;
 /// Maximum size in bytes of the payload of an asynchronous invocation (1 MB).
 pub const EVENT_PAYLOAD_BYTES_MAX: usize = 1 << 20;
-/// Maximum length of the base64-encoded client context.
-const CONTEXT_CHARACTERS_MAX: usize = 3_583;
-
-static INPUT: Structure = Structure {
-    name: "InvocationRequest",
-    members: &[
-        FUNCTION,
-        QUALIFIER,
-        Member::optional("InvocationType", &Shape::String(StringRule::Enum(&["Event", "RequestResponse", "DryRun"]))),
-        Member::optional("LogType", &Shape::String(StringRule::Enum(&["None", "Tail"]))),
-        Member::optional("ClientContext", &Shape::String(StringRule::Length(0, CONTEXT_CHARACTERS_MAX))),
-        Member::not_yet("DurableExecutionName"),
-        Member::not_yet("TenantId"),
-    ],
-};
-/// Maps each request header to its field name in the API model.
-const IN_HEADERS: [(&str, &str); 5] = [
-    ("x-amz-invocation-type", "InvocationType"),
-    ("x-amz-log-type", "LogType"),
-    ("x-amz-client-context", "ClientContext"),
-    ("x-amz-durable-execution-name", "DurableExecutionName"),
-    ("x-amz-tenant-id", "TenantId"),
-];
 
 /// How a function is invoked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,44 +36,29 @@ pub struct Invoke {
 impl Invoke {
     /// Parses and validates an Invoke request, including its payload.
     pub fn parse(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
-        let read = read(request)?;
-        let members = read.members();
-        let invocation_type = match members.text("InvocationType") {
+        let input = InvocationRequest::from_http(request)?;
+        let invocation_type = match input.invocation_type.as_deref() {
             Some("Event") => InvocationType::Event,
             Some("DryRun") => InvocationType::DryRun,
             _ => InvocationType::RequestResponse,
         };
         check_payload(request.body, invocation_type)?;
-        let client_context = members.text("ClientContext").filter(|context| !context.is_empty()).map(read_context);
+        let client_context = input.client_context.as_deref().filter(|context| !context.is_empty()).map(read_context);
         Ok(Invoke {
-            function: function(members)?,
+            function: FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref())?,
             invocation_type,
-            with_log: members.text("LogType") == Some("Tail"),
+            with_log: input.log_type.as_deref() == Some("Tail"),
             client_context: client_context.transpose()?,
         })
     }
 
     /// Parses an InvokeAsync request as an invocation of type `Event`.
     pub fn parse_async(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
-        let read = read(request)?;
+        let input = InvocationRequest::from_http(request)?;
         check_payload(request.body, InvocationType::Event)?;
-        let function = function(read.members())?;
+        let function = FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref())?;
         Ok(Invoke { function, invocation_type: InvocationType::Event, with_log: false, client_context: None })
     }
-}
-
-fn read<'a>(request: &HttpRequest<'a>) -> Result<Request<'a>, LambdaError> {
-    let mut located: Vec<(&'a str, Json<'a>)> = Vec::new();
-    for (name, value) in request.path {
-        located.push((name, Json::String(Cow::Borrowed(value))));
-    }
-    for (name, _) in IN_QUERY_QUALIFIER {
-        located.extend(request.query(name).map(|value| (*name, Json::String(Cow::Borrowed(value)))));
-    }
-    for (header, member) in IN_HEADERS {
-        located.extend(request.header.text(header).map(|value| (member, Json::String(Cow::Borrowed(value)))));
-    }
-    Ok(stator_dynamodb_api::reader::read_located(located, &[], &INPUT)?)
 }
 
 fn check_payload(payload: &[u8], invocation_type: InvocationType) -> Result<(), LambdaError> {

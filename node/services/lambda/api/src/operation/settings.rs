@@ -1,98 +1,68 @@
-//! Operations for recursive loop detection, runtime management and account settings. Most of these settings are fixed
-//! in Stator.
+//! Operations for reserved concurrency, recursive loop detection, runtime management and account settings.
 
-use super::{FUNCTION, IN_QUERY_QUALIFIER, QUALIFIER, function};
-use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
-use serde_json::{Value, json};
-use stator_catalog::{CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, Catalog, Function, FunctionChange, FunctionChangeKind};
-use stator_dynamodb_api::{
-    arn::Owner,
-    reader::{Member, Shape, StringRule, Structure},
-};
+use super::{ChangeRequest, code::ZIP_BYTES_MAX, to_u32};
+use crate::{FunctionReference, LambdaError, generated::*, package::UNPACKED_BYTES_MAX};
+use stator_aws::arn::Owner;
+use stator_catalog::Catalog;
+use stator_lambda_state::{CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, Function, FunctionChangeKind, LambdaCatalog};
 
-static RECURSION: Structure = Structure {
-    name: "PutFunctionRecursionConfigRequest",
-    members: &[FUNCTION, Member::required("RecursiveLoop", &Shape::String(StringRule::Enum(&["Allow", "Terminate"])))],
-};
-
-/// A validated PutFunctionRecursionConfig request.
-#[derive(Clone, PartialEq, Debug)]
-pub struct PutFunctionRecursionConfig {
-    /// The function that the request refers to.
-    pub function: FunctionReference,
-    allows_recursion: bool,
+/// Validates a PutFunctionConcurrency request.
+pub fn put_concurrency(input: PutFunctionConcurrencyRequest) -> Result<ChangeRequest, LambdaError> {
+    let kind = FunctionChangeKind::ReserveConcurrency(Some(to_u32(input.reserved_concurrent_executions)));
+    Ok(ChangeRequest::new(FunctionReference::whole(&input.function_name)?, kind))
 }
 
-impl PutFunctionRecursionConfig {
-    /// Parses and validates the request.
-    pub fn parse(request: &HttpRequest<'_>) -> Result<PutFunctionRecursionConfig, LambdaError> {
-        let read = request.read(&[], &RECURSION)?;
-        let members = read.members();
-        let allows_recursion = members.text("RecursiveLoop") == Some("Allow");
-        Ok(PutFunctionRecursionConfig { function: function(members)?.unqualified()?, allows_recursion })
-    }
-
-    /// Returns the catalog change that allows or terminates recursive loops.
-    pub fn change(&self, revision: u128) -> FunctionChange {
-        let kind = FunctionChangeKind::SetRecursion { allows_recursion: self.allows_recursion };
-        FunctionChange { function: self.function.name.clone(), kind, revision, expected_revision: None }
-    }
+/// Validates a DeleteFunctionConcurrency request.
+pub fn delete_concurrency(function: FunctionReference) -> Result<ChangeRequest, LambdaError> {
+    Ok(ChangeRequest::new(function.unqualified()?, FunctionChangeKind::ReserveConcurrency(None)))
 }
 
-/// Returns the response body with the function's `RecursiveLoop` setting.
-pub fn recursion_json(function: &Function) -> Value {
-    json!({ "RecursiveLoop": if function.allows_recursion { "Allow" } else { "Terminate" } })
+/// Describes a function's reserved concurrency.
+pub fn get_concurrency(function: &Function) -> Concurrency {
+    Concurrency { reserved_concurrent_executions: function.reserved_concurrency.map(u64::from) }
 }
 
-static RUNTIME_MANAGEMENT: Structure = Structure {
-    name: "PutRuntimeManagementConfigRequest",
-    members: &[
-        FUNCTION,
-        QUALIFIER,
-        Member::required("UpdateRuntimeOn", &Shape::String(StringRule::Enum(&["Auto", "Manual", "FunctionUpdate"]))),
-        Member::optional("RuntimeVersionArn", &Shape::TEXT),
-    ],
-};
-
-/// A validated PutRuntimeManagementConfig request. Only `Auto` is supported, because functions use the runtimes
-/// installed on the nodes.
-#[derive(Clone, PartialEq, Debug)]
-pub struct PutRuntimeManagementConfig {
-    /// The function that the request refers to.
-    pub function: FunctionReference,
+/// Validates a PutFunctionRecursionConfig request.
+pub fn put_recursion_config(input: PutFunctionRecursionConfigRequest) -> Result<ChangeRequest, LambdaError> {
+    let kind = FunctionChangeKind::SetRecursion { allows_recursion: input.recursive_loop == "Allow" };
+    Ok(ChangeRequest::new(FunctionReference::whole(&input.function_name)?, kind))
 }
 
-impl PutRuntimeManagementConfig {
-    /// Parses and validates the request.
-    pub fn parse(request: &HttpRequest<'_>) -> Result<PutRuntimeManagementConfig, LambdaError> {
-        let read = request.read(IN_QUERY_QUALIFIER, &RUNTIME_MANAGEMENT)?;
-        let members = read.members();
-        match members.text("UpdateRuntimeOn") {
-            Some("Auto") | None => Ok(PutRuntimeManagementConfig { function: function(members)? }),
-            Some(other) => Err(LambdaError::invalid(format!(
-                "The parameter UpdateRuntimeOn with the value {other} is not supported yet"
-            ))),
-        }
+/// Describes a function's `RecursiveLoop` setting.
+pub fn get_recursion_config(function: &Function) -> GetFunctionRecursionConfigResponse {
+    let setting = if function.allows_recursion { "Allow" } else { "Terminate" };
+    GetFunctionRecursionConfigResponse { recursive_loop: Some(setting.to_owned()) }
+}
+
+/// Validates a PutRuntimeManagementConfig request and returns its function. Only `Auto` is supported, because functions
+/// use the runtimes installed on the nodes.
+pub fn check_runtime_management(input: PutRuntimeManagementConfigRequest) -> Result<FunctionReference, LambdaError> {
+    match input.update_runtime_on.as_str() {
+        "Auto" => FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref()),
+        other => Err(LambdaError::unsupported(&format!("UpdateRuntimeOn with the value {other}"))),
     }
 }
 
-/// Returns the response body with the function's runtime update mode, which is always `Auto`.
-pub fn runtime_management_json(function: &Function, qualifier: Option<&str>, owner: &Owner) -> Value {
-    json!({ "UpdateRuntimeOn": "Auto", "FunctionArn": owner.function_arn(&function.name, qualifier) })
+/// Describes a function's runtime update mode, which is always `Auto`.
+pub fn get_runtime_management(function: &FunctionReference, owner: &Owner) -> GetRuntimeManagementConfigResponse {
+    let (update_runtime_on, function_arn) = (Some("Auto".to_owned()), Some(function.arn(owner)));
+    GetRuntimeManagementConfigResponse { update_runtime_on, function_arn, runtime_version_arn: None }
 }
 
-/// Returns the response body of GetAccountSettings. `code_bytes_max` overrides the default limit on code storage.
-pub fn account_settings_json(catalog: &Catalog, code_bytes_max: Option<u64>) -> Value {
-    let code_bytes: u64 = catalog.functions().iter().map(|function| function.code_bytes()).sum();
+/// Returns the account's limits and usage. `code_bytes_max` overrides the default limit on code storage.
+pub fn get_account_settings(catalog: &Catalog, code_bytes_max: Option<u64>) -> GetAccountSettingsResponse {
     let reserved: u32 = catalog.functions().iter().filter_map(|function| function.reserved_concurrency).sum();
-    json!({
-        "AccountLimit": {
-            "TotalCodeSize": code_bytes_max.unwrap_or(CODE_STORAGE_BYTES_MAX),
-            "CodeSizeUnzipped": 262_144_000,
-            "CodeSizeZipped": 52_428_800,
-            "ConcurrentExecutions": CONCURRENCY_MAX,
-            "UnreservedConcurrentExecutions": CONCURRENCY_MAX.saturating_sub(reserved),
-        },
-        "AccountUsage": { "TotalCodeSize": code_bytes, "FunctionCount": catalog.functions().iter().len() },
-    })
+    GetAccountSettingsResponse {
+        account_limit: Some(AccountLimit {
+            total_code_size: Some(code_bytes_max.unwrap_or(CODE_STORAGE_BYTES_MAX)),
+            code_size_unzipped: Some(UNPACKED_BYTES_MAX),
+            code_size_zipped: Some(ZIP_BYTES_MAX as u64),
+            concurrent_executions: Some(CONCURRENCY_MAX.into()),
+            unreserved_concurrent_executions: Some(CONCURRENCY_MAX.saturating_sub(reserved).into()),
+        }),
+        account_usage: Some(AccountUsage {
+            total_code_size: Some(catalog.functions().iter().map(|function| function.code_bytes()).sum()),
+            function_count: Some(catalog.functions().iter().len() as u64),
+        }),
+    }
 }

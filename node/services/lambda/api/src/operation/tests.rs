@@ -3,14 +3,12 @@
 mod mappings;
 
 use super::*;
-use crate::{
-    error_table::LambdaErrorResponse,
-    request::HttpRequest,
-    route::{query, route},
-};
+use crate::{Operation, generated::ListAliasesRequest};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use stator_catalog::{Catalog, Change, ClusterIdentity, FunctionCode, NodeInfo, Outcome, Secret, Stamp, UploadedCode};
-use stator_dynamodb_api::arn::Owner;
+use serde_json::{Value, json};
+use stator_aws::{arn::Owner, model::ToJson, rest::query};
+use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Outcome, Secret, Stamp};
+use stator_lambda_state::{FunctionCode, Functions, UploadedCode};
 
 fn owner() -> Owner {
     Owner { region: "us-east-1".into(), account_id: "000000000000".into() }
@@ -31,20 +29,30 @@ fn parse_request<T>(
         .filter_map(|line| line.trim().split_once(": "))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
-    let routed = route(method, path).expect("the method and path should match an operation");
+    let routed = Operation::route(method, path).expect("the method and path should match an operation");
     let parameters = query(parameters);
-    parse(&HttpRequest::new(&routed, &parameters, &headers, body.as_bytes()))
+    parse(&HttpRequest { path: &routed.members, query: &parameters, header: &headers, body: body.as_bytes() })
+}
+
+/// Builds a request and validates it against the API model.
+fn read_input<T: Input>(head: &str, body: &str) -> Result<T, LambdaError> {
+    parse_request(head, body, |request| Ok(T::from_http(request)?))
+}
+
+/// Returns the JSON that a client receives.
+fn to_value(response: impl ToJson) -> Value {
+    serde_json::from_slice(&response.to_json()).expect("the response should be JSON")
 }
 
 fn error_parts<T: std::fmt::Debug>(outcome: Result<T, LambdaError>) -> (u16, String, String) {
-    let response = LambdaErrorResponse::from_error(outcome.expect_err("the request should be rejected"), &owner());
-    (response.status, response.type_name, response.message)
+    let response = LambdaError::into_response(outcome.expect_err("the request should be rejected"), &owner());
+    (response.status, response.type_name.to_owned(), response.message.unwrap_or_default())
 }
 
 const CREATE: &str = "POST /2015-03-31/functions";
 
 fn create(body: &str) -> Result<CreateFunction, LambdaError> {
-    parse_request(CREATE, body, |request| CreateFunction::parse(request, &owner()))
+    CreateFunction::new(read_input(CREATE, body)?, &owner())
 }
 
 fn body(more: &str) -> String {
@@ -70,9 +78,9 @@ fn cluster() -> Catalog {
     catalog
 }
 
-fn step(catalog: &mut Catalog, change: stator_catalog::FunctionChange) -> std::sync::Arc<stator_catalog::Function> {
-    match catalog.step(Change::Function(Box::new(change)), &Stamp { now_ms: 1_000 }) {
-        Ok(Outcome::Function(function)) => function,
+fn step(catalog: &mut Catalog, change: ChangeRequest, revision: u128) -> std::sync::Arc<stator_lambda_state::Function> {
+    match catalog.step(Change::from(change.into_change(revision)), &Stamp { now_ms: 1_000 }) {
+        Ok(outcome @ Outcome::Function(_)) => outcome.get::<Functions>().unwrap().clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -86,9 +94,9 @@ fn create_function_applies_defaults_and_list_functions_paginates() {
     let mut catalog = cluster();
     let input = create(&body(r#","Environment":{"Variables":{"AB":"c"}},"Tags":{"team":"x"},"Publish":true"#))
         .expect("the request should be valid");
-    assert_eq!(input.zip, b"zip");
-    let function = step(&mut catalog, input.change(code(1), None, 0x1234));
-    let actual = input.json(&function, &owner());
+    assert_eq!(input.zip, "zip");
+    let function = step(&mut catalog, input.change(code(1), None), 0x1234);
+    let actual = to_value(VersionView::published_or_latest(&function, true).describe(&owner()));
     let expected = json!({
         "FunctionName": "f",
         "FunctionArn": "arn:aws:lambda:us-east-1:000000000000:function:f:1",
@@ -116,8 +124,8 @@ fn create_function_applies_defaults_and_list_functions_paginates() {
     assert_eq!(actual, expected);
 
     let list = |head: &str| {
-        let input = parse_request(head, "", ListFunctions::parse).expect("the request should be valid");
-        input.json(&catalog, &owner())
+        let input = read_input(head, "").expect("the request should be valid");
+        to_value(list_functions(input, &catalog, &owner()))
     };
     assert_eq!(list("GET /2015-03-31/functions")["Functions"].as_array().map(Vec::len), Some(1));
     let all = list("GET /2015-03-31/functions?FunctionVersion=ALL&MaxItems=1");
@@ -181,34 +189,33 @@ fn unsupported_or_invalid_parameter_is_rejected_and_named_in_the_error() {
 #[test]
 fn versions_and_aliases_can_be_created_and_described() {
     let mut catalog = cluster();
-    step(&mut catalog, create(&body("")).expect("the request should be valid").change(code(1), None, 1));
-    let publish = |body: &str| parse_request("POST /2015-03-31/functions/f/versions", body, PublishVersion::parse);
+    step(&mut catalog, create(&body("")).expect("the request should be valid").change(code(1), None), 1);
+    let publish = |body: &str| publish_version(read_input("POST /2015-03-31/functions/f/versions", body)?, None);
     let input = publish(r#"{"Description":"first"}"#).expect("the request should be valid");
-    let function = step(&mut catalog, input.change(None, 2));
-    assert_eq!(input.json(&function, &owner())["Description"], "first");
+    let function = step(&mut catalog, input, 2);
+    assert_eq!(to_value(VersionView::published_or_latest(&function, true).describe(&owner()))["Description"], "first");
     let other =
         publish(&format!(r#"{{"CodeSha256":"{}"}}"#, STANDARD.encode([2; 32]))).expect("the request should be valid");
-    assert!(catalog.step(Change::Function(Box::new(other.change(None, 3))), &Stamp { now_ms: 0 }).is_err());
+    assert!(catalog.step(Change::from(other.into_change(3)), &Stamp { now_ms: 0 }).is_err());
 
-    let alias = |body: &str| parse_request("POST /2015-03-31/functions/f/aliases", body, CreateAlias::parse);
+    let alias = |body: &str| create_alias(&read_input("POST /2015-03-31/functions/f/aliases", body)?);
     let input = alias(r#"{"Name":"live","FunctionVersion":"1"}"#).expect("the request should be valid");
-    let function = step(&mut catalog, input.change(4));
-    let actual = alias_json(&function, "live", &function.aliases["live"], &owner());
+    let function = step(&mut catalog, input, 4);
+    let actual = to_value(get_alias(&function, "live", &owner()).expect("the alias should exist"));
     assert_eq!(actual["AliasArn"], "arn:aws:lambda:us-east-1:000000000000:function:f:live");
     assert_eq!(actual["FunctionVersion"], "1");
     let (_, type_name, _) = error_parts(alias(r#"{"Name":"7","FunctionVersion":"1"}"#));
     assert_eq!(type_name, "ValidationException", "an alias name of only digits should be rejected");
     let weights = r#"{"Name":"a","FunctionVersion":"1","RoutingConfig":{"AdditionalVersionWeights":{"2":1.5}}}"#;
     assert!(error_parts(alias(weights)).2.contains("less than or equal to 1"));
-    let update = |body: &str| parse_request("PUT /2015-03-31/functions/f/aliases/live", body, UpdateAlias::parse);
+    let update = |body: &str| update_alias(&read_input("PUT /2015-03-31/functions/f/aliases/live", body)?);
     let stale =
         update(r#"{"RevisionId":"00000000-0000-0000-0000-000000000009"}"#).expect("the request should be valid");
-    let refused = catalog.step(Change::Function(Box::new(stale.change(5))), &Stamp { now_ms: 0 });
+    let refused = catalog.step(Change::from(stale.into_change(5)), &Stamp { now_ms: 0 });
     let (status, type_name, _) = error_parts(refused.map_err(LambdaError::from));
     assert_eq!((status, type_name.as_str()), (412, "PreconditionFailedException"));
-    let versions = parse_request("GET /2015-03-31/functions/f/versions", "", ListVersionsByFunction::parse)
-        .expect("the request should be valid");
-    assert_eq!(versions.json(&function, &owner())["Versions"].as_array().map(Vec::len), Some(2));
+    let versions = read_input("GET /2015-03-31/functions/f/versions", "").expect("the request should be valid");
+    assert_eq!(to_value(list_versions(versions, &function, &owner()))["Versions"].as_array().map(Vec::len), Some(2));
 }
 
 #[test]
@@ -237,13 +244,12 @@ fn invoke_validates_its_headers_and_payload() {
 
 #[test]
 fn add_permission_creates_a_policy_statement() {
-    let add = |body: &str| {
-        parse_request("POST /2015-03-31/functions/f/policy", body, |request| AddPermission::parse(request, &owner()))
-    };
-    let input = add(r#"{"StatementId":"s","Action":"lambda:InvokeFunction","Principal":"events.amazonaws.com",
+    let add = |body: &str| add_permission(read_input("POST /2015-03-31/functions/f/policy", body)?, &owner());
+    let (input, response) =
+        add(r#"{"StatementId":"s","Action":"lambda:InvokeFunction","Principal":"events.amazonaws.com",
             "SourceArn":"arn:aws:events:us-east-1:000000000000:rule/r"}"#)
-    .expect("the request should be valid");
-    let statement: Value = serde_json::from_str(input.json()["Statement"].as_str().expect("text")).expect("JSON");
+        .expect("the request should be valid");
+    let statement: Value = serde_json::from_str(&response.statement.expect("text")).expect("JSON");
     assert_eq!(
         statement,
         json!({
@@ -256,12 +262,39 @@ fn add_permission_creates_a_policy_statement() {
         })
     );
     let mut catalog = cluster();
-    step(&mut catalog, create(&body("")).expect("the request should be valid").change(code(1), None, 1));
-    let function = step(&mut catalog, input.change(2));
-    let policy = policy_json(&function, None).expect("the function should have a policy");
+    step(&mut catalog, create(&body("")).expect("the request should be valid").change(code(1), None), 1);
+    let function = step(&mut catalog, input, 2);
+    let policy = to_value(get_policy(&function, None).expect("the function should have a policy"));
     let text = policy["Policy"].as_str().expect("text");
     assert!(serde_json::from_str::<Value>(text).is_ok_and(|policy| policy["Statement"][0]["Sid"] == "s"));
-    assert!(policy_json(&function, Some("1")).is_err());
+    assert!(get_policy(&function, Some("1")).is_err());
+}
+
+#[test]
+fn members_are_checked_against_the_patterns_of_the_model() {
+    for (member, good, bad) in [
+        ("Role", json!("arn:aws:iam::123456789012:role/service-role/a"), json!("arn:aws:iam::1:role/a")),
+        ("Role", json!("arn:aws:iam::123456789012:rolex"), json!("role")),
+        ("Runtime", json!("provided.wasm"), json!("provided.other")),
+        ("KMSKeyArn", json!(""), json!("sqs")),
+        ("Tags", json!({ "Größe a/b": "" }), json!({ "a\u{0}": "" })),
+    ] {
+        assert!(create(&body(&format!(r#","{member}":{good}"#))).is_ok(), "{good}");
+        assert_eq!(error_parts(create(&body(&format!(r#","{member}":{bad}"#)))).1, "ValidationException", "{bad}");
+    }
+    for (member, good, bad) in
+        [("Action", "lambda:InvokeFunction", "s3:Get"), ("Action", "*", ""), ("PrincipalOrgID", "o-0123456789", "0")]
+    {
+        let add = |value: &str| {
+            let body = format!(r#"{{"StatementId":"s","Action":"*","Principal":"*","{member}":"{value}"}}"#);
+            add_permission(read_input("POST /2015-03-31/functions/f/policy", &body)?, &owner())
+        };
+        assert!(add(good).is_ok() && add(bad).is_err(), "{member}");
+    }
+    for (version, is_valid) in [("$LATEST", true), ("7", true), ("$latest", false), ("$LATEST.PUBLISHED", false)] {
+        let head = format!("GET /2015-03-31/functions/f/aliases?FunctionVersion={version}");
+        assert_eq!(read_input::<ListAliasesRequest>(&head, "").is_ok(), is_valid, "{version}");
+    }
 }
 
 #[test]

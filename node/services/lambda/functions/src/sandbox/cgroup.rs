@@ -183,9 +183,9 @@ fn prepare_v2(parent: &Path, name: &str) -> io::Result<PathBuf> {
     if !offers("memory") || !offers("pids") {
         return Err(io::Error::other("the memory and pids cgroup controllers are not delegated to the server"));
     }
-    let wanted: Vec<String> =
+    let enabled: Vec<String> =
         CONTROLLERS.into_iter().filter(|controller| offers(controller)).map(|name| format!("+{name}")).collect();
-    let enable = |folder: &Path| fs::write(folder.join("cgroup.subtree_control"), wanted.join(" "));
+    let enable = |folder: &Path| fs::write(folder.join("cgroup.subtree_control"), enabled.join(" "));
     if enable(parent).is_err() {
         let processes = fs::read_to_string(parent.join("cgroup.procs"))?;
         let own = std::process::id().to_string();

@@ -3,7 +3,7 @@
 use super::Now;
 use crate::{discard::Condition, event::BufferedRecord};
 use bytes::Bytes;
-use stator_partition::triggers::{Retry, SequenceRange};
+use stator_commands::triggers::{Retry, SequenceRange};
 use std::{collections::VecDeque, time::Duration};
 
 /// The retry delay after the first failure. It doubles up to `BACKOFF_MAX`, and jitter shortens it by up to half.

@@ -10,7 +10,7 @@ use crate::{
     event::{self, WindowContext},
 };
 use bytes::Bytes;
-use stator_partition::triggers::{TriggerWindow, WINDOW_STATE_BYTES_MAX};
+use stator_commands::triggers::{TriggerWindow, WINDOW_STATE_BYTES_MAX};
 use std::time::Duration;
 
 /// The time for which a window stays open after its end, because a record created in it may be applied late.

@@ -164,7 +164,7 @@ proptest! {
     #[test]
     fn wildcard_operator_agrees_with_reference_implementation(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
         prop_assume!(!pattern.contains("**"));
-        let expected = reference_wildcard_match(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
+        let expected = reference_wildcard_match(&Vec::from_iter(pattern.chars()), &Vec::from_iter(text.chars()));
         prop_assert_eq!(matches(json!({"a": [{"wildcard": pattern}]}), &json!({"a": text})), expected);
     }
 

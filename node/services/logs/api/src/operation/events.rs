@@ -4,11 +4,11 @@ use crate::{
     Event,
     cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken},
     error_table::LogsError,
-    names::{self, GROUP_IDENTIFIER, GROUP_NAME, NEXT_TOKEN, STREAM, TIMESTAMP},
+    generated::*,
+    names,
     pattern::FilterPattern,
 };
-use serde_json::{Value, json};
-use stator_dynamodb_api::reader::{self, Member, Members, Shape, StringRule, Structure};
+use stator_aws::{model::Input, pagination};
 
 /// The maximum number of events in a response.
 const EVENTS_MAX: usize = 10_000;
@@ -16,41 +16,6 @@ const EVENTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 1 << 20;
 /// The number of bytes that AWS adds to each event's message when it computes the size of a response.
 const EVENT_OVERHEAD_BYTES: usize = 26;
-
-static LIMIT: Shape = Shape::Integer { min: Some(1), max: Some(10_000) };
-
-static GET: Structure = Structure {
-    name: "GetLogEventsRequest",
-    members: &[
-        GROUP_NAME,
-        GROUP_IDENTIFIER,
-        Member::required("logStreamName", &STREAM),
-        Member::optional("startTime", &TIMESTAMP),
-        Member::optional("endTime", &TIMESTAMP),
-        NEXT_TOKEN,
-        Member::optional("limit", &LIMIT),
-        Member::optional("startFromHead", &Shape::Boolean),
-        Member::optional("unmask", &Shape::Boolean),
-    ],
-};
-
-static FILTER: Structure = Structure {
-    name: "FilterLogEventsRequest",
-    members: &[
-        GROUP_NAME,
-        GROUP_IDENTIFIER,
-        Member::optional("logStreamNames", &Shape::List { of: &STREAM, min: 1, max: 100 }),
-        Member::optional("logStreamNamePrefix", &STREAM),
-        Member::optional("startTime", &TIMESTAMP),
-        Member::optional("endTime", &TIMESTAMP),
-        Member::optional("filterPattern", &Shape::String(StringRule::Length(0, 1_024))),
-        NEXT_TOKEN,
-        Member::optional("limit", &LIMIT),
-        Member::optional("startFromHead", &Shape::Boolean),
-        Member::optional("interleaved", &Shape::Boolean),
-        Member::optional("unmask", &Shape::Boolean),
-    ],
-};
 
 /// A validated GetLogEvents request. `unmask` is ignored, because log data is never masked.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,22 +38,21 @@ pub struct GetLogEvents {
 impl GetLogEvents {
     /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<GetLogEvents, LogsError> {
-        let request = reader::read(body, &GET)?;
-        let members = request.members();
-        let token = members.text("nextToken").map(StreamToken::parse).transpose()?;
-        let direction = match (token, members.flag("startFromHead")) {
+        let input = GetLogEventsRequest::parse(body)?;
+        let token = input.next_token.as_deref().map(StreamToken::parse).transpose()?;
+        let direction = match (token, input.start_from_head) {
             (Some(token), _) => token.direction,
             (None, Some(true)) => Direction::Forward,
             (None, _) => Direction::Backward,
         };
         Ok(GetLogEvents {
-            group: names::group(members)?,
-            stream: members.text("logStreamName").unwrap_or_default().to_owned(),
+            group: names::group(input.log_group_name, input.log_group_identifier)?,
+            stream: input.log_stream_name,
             direction,
             token,
-            start_ms: members.unsigned("startTime").unwrap_or_default(),
-            end_ms: members.unsigned("endTime"),
-            limit: limit(members),
+            start_ms: input.start_time.unwrap_or_default(),
+            end_ms: input.end_time,
+            limit: pagination::limit(input.limit, EVENTS_MAX),
         })
     }
 
@@ -107,8 +71,8 @@ impl GetLogEvents {
         StreamPage { from, to, direction: self.direction, budget: ResponseBudget::new(self.limit), events: Vec::new() }
     }
 
-    /// Builds the response body. If no events are left in a token's direction, the same token is returned again.
-    pub fn reply(&self, page: StreamPage) -> Value {
+    /// Builds the response. If no events are left in a token's direction, the same token is returned again.
+    pub fn reply(&self, page: StreamPage) -> GetLogEventsResponse {
         let StreamPage { from, mut events, direction, .. } = page;
         if direction == Direction::Backward {
             events.reverse();
@@ -116,18 +80,17 @@ impl GetLogEvents {
         let unchanged = self.token.map_or(from, |token| token.cursor);
         let backward = events.first().map_or(unchanged, |event| event.at);
         let forward = events.last().map_or(unchanged, |event| event.at.next());
-        let entries: Vec<Value> = events
-            .iter()
-            .map(|event| {
-                json!({ "timestamp": event.at.at_ms, "message": event.message, "ingestionTime": event.ingested_ms })
-            })
-            .collect();
-        let token = |direction, cursor| StreamToken { direction, cursor }.encode();
-        json!({
-            "events": entries,
-            "nextForwardToken": token(Direction::Forward, forward),
-            "nextBackwardToken": token(Direction::Backward, backward),
-        })
+        let describe = |event: Event| OutputLogEvent {
+            timestamp: Some(event.at.at_ms),
+            message: Some(event.message),
+            ingestion_time: Some(event.ingested_ms),
+        };
+        let token = |direction, cursor| Some(StreamToken { direction, cursor }.encode());
+        GetLogEventsResponse {
+            events: Some(events.into_iter().map(describe).collect()),
+            next_forward_token: token(Direction::Forward, forward),
+            next_backward_token: token(Direction::Backward, backward),
+        }
     }
 }
 
@@ -185,31 +148,27 @@ pub struct FilterLogEvents {
 impl FilterLogEvents {
     /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<FilterLogEvents, LogsError> {
-        let request = reader::read(body, &FILTER)?;
-        let members = request.members();
-        let own = |json: &stator_item::json::Json<'_>| json.as_str().map(str::to_owned);
-        let names: Option<Vec<String>> =
-            members.list("logStreamNames").map(|names| names.iter().filter_map(own).collect());
-        let prefix = members.text("logStreamNamePrefix").map(str::to_owned);
+        let input = FilterLogEventsRequest::parse(body)?;
+        let (names, prefix) = (input.log_stream_names, input.log_stream_name_prefix);
         if names.is_some() && prefix.is_some() {
             return Err(LogsError::invalid(
                 "logStreamNamePrefix and logStreamNames are mutually exclusive parameters.",
             ));
         }
-        let (start_ms, end_ms) = (members.unsigned("startTime").unwrap_or_default(), members.unsigned("endTime"));
+        let (start_ms, end_ms) = (input.start_time.unwrap_or_default(), input.end_time);
         if end_ms.is_some_and(|end_ms| end_ms < start_ms) {
             return Err(LogsError::invalid("End time should not be less than start time"));
         }
-        let from = members.text("nextToken").map(SearchToken::parse).transpose()?;
+        let from = input.next_token.as_deref().map(SearchToken::parse).transpose()?;
         Ok(FilterLogEvents {
-            group: names::group(members)?,
+            group: names::group(input.log_group_name, input.log_group_identifier)?,
             names,
             prefix,
             start_ms,
             end_ms,
-            pattern: FilterPattern::parse(members.text("filterPattern").unwrap_or_default())?,
+            pattern: FilterPattern::parse(input.filter_pattern.as_deref().unwrap_or_default())?,
             from: from.map(|token| token.0).unwrap_or_default(),
-            limit: limit(members),
+            limit: pagination::limit(input.limit, EVENTS_MAX),
         })
     }
 
@@ -289,26 +248,20 @@ impl EventSearch<'_> {
         true
     }
 
-    /// Builds the response body from the matching events. Unless `is_done` is set, it includes a `nextToken`.
-    pub fn reply(&self, is_done: bool) -> Value {
-        let entries: Vec<Value> = self
-            .events
-            .iter()
-            .map(|(stream, id, event)| {
-                json!({
-                    "logStreamName": stream,
-                    "timestamp": event.at.at_ms,
-                    "message": event.message,
-                    "ingestionTime": event.ingested_ms,
-                    "eventId": id,
-                })
-            })
-            .collect();
-        let mut body = json!({ "events": entries, "searchedLogStreams": [] });
-        if let Some(token) = self.next_token(is_done) {
-            body["nextToken"] = token.into();
+    /// Builds the response from the matching events. Unless `is_done` is set, it includes a `nextToken`.
+    pub fn reply(self, is_done: bool) -> FilterLogEventsResponse {
+        let describe = |(stream, id, event): (String, String, Event)| FilteredLogEvent {
+            log_stream_name: Some(stream),
+            timestamp: Some(event.at.at_ms),
+            message: Some(event.message),
+            ingestion_time: Some(event.ingested_ms),
+            event_id: Some(id),
+        };
+        FilterLogEventsResponse {
+            next_token: self.next_token(is_done),
+            events: Some(self.events.into_iter().map(describe).collect()),
+            searched_log_streams: Some(Vec::new()),
         }
-        body
     }
 
     /// Returns the token for continuing the search, or `None` if the search is done.
@@ -320,10 +273,6 @@ impl EventSearch<'_> {
     pub fn into_events(self) -> Vec<(String, String, Event)> {
         self.events
     }
-}
-
-fn limit(members: Members<'_>) -> usize {
-    members.unsigned("limit").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(EVENTS_MAX).min(EVENTS_MAX)
 }
 
 /// The number of events and bytes that still fit in a response.

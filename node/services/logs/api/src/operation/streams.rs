@@ -1,40 +1,12 @@
-//! Log streams: DescribeLogStreams and DeleteLogStream.
+//! Log streams: DescribeLogStreams.
 
-use super::groups::{PAGE, group_arn, limit};
-use crate::{
-    Stream,
-    error_table::LogsError,
-    names::{self, GROUP_IDENTIFIER, GROUP_NAME, GROUP_NAME_REQUIRED, NEXT_TOKEN, STREAM},
-};
-use serde_json::{Value, json};
-use stator_dynamodb_api::{
-    arn::Owner,
-    reader::{self, Member, Shape, StringRule, Structure},
-};
+use super::groups::PAGE_MAX;
+use crate::{Stream, error_table::LogsError, generated::*, names};
+use stator_aws::{arn::Owner, model::Input, pagination};
 
 /// The maximum number of a group's streams that are loaded to sort them by last event, or to search them without a
 /// prefix.
 pub const STREAMS_MAX: usize = 50_000;
-
-static ORDER: Shape = Shape::String(StringRule::Enum(&["LogStreamName", "LastEventTime"]));
-
-static DESCRIBE: Structure = Structure {
-    name: "DescribeLogStreamsRequest",
-    members: &[
-        GROUP_NAME,
-        GROUP_IDENTIFIER,
-        Member::optional("logStreamNamePrefix", &STREAM),
-        Member::optional("orderBy", &ORDER),
-        Member::optional("descending", &Shape::Boolean),
-        NEXT_TOKEN,
-        Member::optional("limit", &PAGE),
-    ],
-};
-
-static DELETE: Structure = Structure {
-    name: "DeleteLogStreamRequest",
-    members: &[GROUP_NAME_REQUIRED, Member::required("logStreamName", &STREAM)],
-};
 
 /// A validated DescribeLogStreams request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,21 +25,20 @@ pub struct DescribeLogStreams {
 impl DescribeLogStreams {
     /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<DescribeLogStreams, LogsError> {
-        let request = reader::read(body, &DESCRIBE)?;
-        let members = request.members();
-        let prefix = members.text("logStreamNamePrefix").map(str::to_owned);
-        let by_last_event = members.text("orderBy") == Some("LastEventTime");
+        let input = DescribeLogStreamsRequest::parse(body)?;
+        let prefix = input.log_stream_name_prefix;
+        let by_last_event = input.order_by.as_deref() == Some("LastEventTime");
         if by_last_event && prefix.is_some() {
             return Err(LogsError::invalid("Cannot order by LastEventTime with a logStreamNamePrefix."));
         }
-        let after = members.text("nextToken").map(read_token).transpose()?;
+        let after = input.next_token.as_deref().map(read_token).transpose()?;
         Ok(DescribeLogStreams {
-            group: names::group(members)?,
+            group: names::group(input.log_group_name, input.log_group_identifier)?,
             prefix,
             by_last_event,
-            descending: members.flag("descending").unwrap_or_default(),
+            descending: input.descending.unwrap_or_default(),
             after,
-            limit: limit(members.unsigned("limit")),
+            limit: pagination::limit(input.limit, PAGE_MAX),
         })
     }
 
@@ -75,8 +46,8 @@ impl DescribeLogStreams {
         (if self.by_last_event { stream.last_ms } else { 0 }, stream.name.clone())
     }
 
-    /// Builds the response body. `streams` must contain all of the group's streams that match the prefix.
-    pub fn reply(&self, streams: Vec<Stream>, owner: &Owner) -> Value {
+    /// Builds the response. `streams` must contain all of the group's streams that match the prefix.
+    pub fn reply(&self, streams: Vec<Stream>, owner: &Owner) -> DescribeLogStreamsResponse {
         let mut ordered: Vec<((u64, String), Stream)> = streams
             .into_iter()
             .map(|stream| (self.order(&stream), stream))
@@ -85,14 +56,9 @@ impl DescribeLogStreams {
             })
             .collect();
         ordered.sort_by(|(one, _), (other, _)| if self.descending { other.cmp(one) } else { one.cmp(other) });
-        let more = ordered.len() > self.limit;
-        ordered.truncate(self.limit);
-        let entries: Vec<Value> = ordered.iter().map(|(_, stream)| stream_json(stream, &self.group, owner)).collect();
-        let mut body = json!({ "logStreams": entries });
-        if let (true, Some(((at_ms, name), _))) = (more, ordered.last()) {
-            body["nextToken"] = format!("{at_ms}/{name}").into();
-        }
-        body
+        let (page, next_token) = pagination::page(ordered, self.limit, |((at_ms, name), _)| format!("{at_ms}/{name}"));
+        let log_streams = Some(page.into_iter().map(|(_, stream)| describe(stream, &self.group, owner)).collect());
+        DescribeLogStreamsResponse { log_streams, next_token }
     }
 }
 
@@ -104,33 +70,16 @@ fn read_token(text: &str) -> Result<(u64, String), LogsError> {
     read().ok_or_else(LogsError::bad_token)
 }
 
-fn stream_json(stream: &Stream, group: &str, owner: &Owner) -> Value {
-    json!({
-        "logStreamName": stream.name,
-        "creationTime": stream.created_ms,
-        "firstEventTimestamp": stream.first_ms,
-        "lastEventTimestamp": stream.last_ms,
-        "lastIngestionTime": stream.ingested_ms,
-        "arn": format!("{}:log-stream:{}", group_arn(group, owner), stream.name),
+fn describe(stream: Stream, group: &str, owner: &Owner) -> LogStream {
+    LogStream {
+        arn: Some(format!("{}:log-stream:{}", names::group_arn(group, owner), stream.name)),
+        log_stream_name: Some(stream.name),
+        creation_time: Some(stream.created_ms),
+        first_event_timestamp: Some(stream.first_ms),
+        last_event_timestamp: Some(stream.last_ms),
+        last_ingestion_time: Some(stream.ingested_ms),
         // The AWS API reference (LogStream) says that `storedBytes` is "always reported as zero".
-        "storedBytes": 0,
-    })
-}
-
-/// A validated DeleteLogStream request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DeleteLogStream {
-    /// The name of the log group (`logGroupName`).
-    pub group: String,
-    /// The name of the stream to delete (`logStreamName`).
-    pub stream: String,
-}
-
-impl DeleteLogStream {
-    /// Parses and validates the request body.
-    pub fn parse(body: &[u8]) -> Result<DeleteLogStream, LogsError> {
-        let request = reader::read(body, &DELETE)?;
-        let own = |name: &str| request.members().text(name).unwrap_or_default().to_owned();
-        Ok(DeleteLogStream { group: own("logGroupName"), stream: own("logStreamName") })
+        stored_bytes: Some(0),
+        upload_sequence_token: None,
     }
 }

@@ -330,7 +330,8 @@ mod tests {
     use crate::FilterPattern;
     use proptest::prelude::*;
 
-    const MESSAGE: &str = r#"{"eventType": "UpdateTrail", "sourceIPAddress": "111.111.111.111", "arrayKey": ["value", "another"],
+    const MESSAGE: &str = r#"{"eventType": "UpdateTrail", "sourceIPAddress": "111.111.111.111",
+        "arrayKey": ["value", "another"],
         "objectList": [{"name": "a", "id": 1}, {"name": "b", "id": 2}], "SomeObject": null, "cluster.name": "c",
         "latency": 12.5, "errorCode": 400, "open": true, "empty": "", "code": "404"}"#;
 
@@ -417,11 +418,15 @@ mod tests {
     proptest! {
         #[test]
         fn wildcard_matching_agrees_with_reference_implementation(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
-            prop_assert_eq!(matches_wildcard(&pattern, &text), reference_wildcard_match(pattern.as_bytes(), text.as_bytes()));
+            let expected = reference_wildcard_match(pattern.as_bytes(), text.as_bytes());
+            prop_assert_eq!(matches_wildcard(&pattern, &text), expected);
         }
 
         #[test]
-        fn arbitrary_json_pattern_is_parsed_and_matched_without_panic(pattern in r#"\{[ $.a1=!<>&|()\[\]"*-]{0,40}\}"#, message in ".{0,30}") {
+        fn arbitrary_json_pattern_is_parsed_and_matched_without_panic(
+            pattern in r#"\{[ $.a1=!<>&|()\[\]"*-]{0,40}\}"#,
+            message in ".{0,30}",
+        ) {
             if let Ok(pattern) = FilterPattern::parse(&pattern) {
                 pattern.matches(&message);
             }

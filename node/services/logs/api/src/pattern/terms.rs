@@ -136,7 +136,8 @@ mod tests {
             };
             let pattern = terms.iter().map(quote).collect::<Vec<_>>().join(" ");
             let of = |kind: &'static str| {
-                terms.iter().filter(move |(other, ..)| other == kind).map(|(_, word, _)| message.contains(word.as_str()))
+                terms.iter().filter(move |(other, ..)| other == kind)
+                    .map(|(_, word, _)| message.contains(word.as_str()))
             };
             let expected = if of("").count() + of("-").count() == 0 {
                 of("?").any(|has| has)

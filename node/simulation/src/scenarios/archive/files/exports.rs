@@ -11,10 +11,12 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_backup_service::Settings;
-use stator_catalog::{
-    Change, Outcome,
+use stator_backup_state::{
+    BackupCatalog,
+    export::Exports,
     export::{Export, ExportChange, ExportRequest, ExportState, ExportView, Incremental},
 };
+use stator_catalog::{Change, Outcome};
 use stator_environment::{Bucket, ObjectError};
 use stator_workloads::backup_wire::BackupCall;
 use std::{sync::Arc, time::Duration};
@@ -26,9 +28,11 @@ async fn export(fixture: &ArchiveFixture<'_>, request: ExportRequest) -> StepRes
     let request = ExportRequest { table, bucket, prefix: Some(token.clone()), token, ..request };
     let node = fixture.ctx.cluster.node(fixture.controller().await?).ok_or("the catalog leader is down")?;
     let start = ExportChange::Start { request, number: 0, barrier_ms: node.environment().clock.wall_ms() };
-    let outcome = node.change(Change::Export(Box::new(start)), node.deadline(LONG_TIMEOUT)).await;
-    let Ok(Outcome::Export(export)) = outcome else { return Err(format!("the export did not start: {outcome:?}")) };
-    let ended = || fixture.catalog().exports.get(export.id, 0).filter(|now| now.ended_ms().is_some()).cloned();
+    let outcome = node.change(Change::from(start), node.deadline(LONG_TIMEOUT)).await;
+    let Ok(Some(export)) = outcome.as_ref().map(Outcome::get::<Exports>) else {
+        return Err(format!("the export did not start: {outcome:?}"));
+    };
+    let ended = || fixture.catalog().exports().get(export.id, 0).filter(|now| now.ended_ms().is_some()).cloned();
     fixture.wait_until("the end of the export", |_| ended().is_some()).await?;
     Ok(ended().expect("the export has just ended"))
 }

@@ -14,7 +14,8 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_catalog::{TableStatus, import::Progress};
+use stator_backup_state::{BackupCatalog, import::Progress};
+use stator_catalog::TableStatus;
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Bucket, ObjectError, Objects, objects::LISTED_OBJECTS_MAX};
 use stator_import::report::gzip;
@@ -22,7 +23,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 fn source(format: &str, compression: &str, prefix: &str) -> Json {
-    json!({"InputFormat": format, "InputCompressionType": compression, "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": prefix}})
+    json!({
+        "InputFormat": format, "InputCompressionType": compression,
+        "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": prefix},
+    })
 }
 
 /// Wraps `text` in a zstd frame with a single uncompressed block (RFC 8878).
@@ -53,7 +57,11 @@ async fn await_import(fixture: &ArchiveFixture<'_>, import: Json, expected: Json
 /// value 1.
 async fn import_one_item(fixture: &ArchiveFixture<'_>, source: Json, expected: Json) -> StepResult<Vec<(String, u64)>> {
     let name = fixture.target();
-    let index = |key| json!({"IndexName": format!("by-{key}"), "KeySchema": keys(&[key]), "Projection": {"ProjectionType": "ALL"}});
+    let index = |key| {
+        json!({
+            "IndexName": format!("by-{key}"), "KeySchema": keys(&[key]), "Projection": {"ProjectionType": "ALL"},
+        })
+    };
     let table = json!({
         "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys(&["pk"]),
         "AttributeDefinitions": attributes(&[("pk", "S"), ("n", "N"), ("s", "S")]),
@@ -111,10 +119,11 @@ pub(crate) fn long_import(seed: u64) -> ScenarioResult {
         let bytes = fixture.fill_with_long_object().await;
         fixture.stores.inject_faults(slow_reads());
         let (name, import) = fixture.start_import(source("DYNAMODB_JSON", "NONE", "in/")).await;
-        let is_within =
-            |fixture: &ArchiveFixture<'_>| fixture.catalog().imports.in_progress().any(|one| one.progress.records > 0);
+        let is_within = |fixture: &ArchiveFixture<'_>| {
+            fixture.catalog().imports().in_progress().any(|one| one.progress.records > 0)
+        };
         fixture.wait_until("a checkpoint within an object", is_within).await?;
-        for Progress { records, text_bytes, .. } in fixture.catalog().imports.in_progress().map(|one| &one.progress) {
+        for Progress { records, text_bytes, .. } in fixture.catalog().imports().in_progress().map(|one| &one.progress) {
             let is_near = (text_bytes[1] / 100_000).abs_diff(*records) <= 10;
             ensure(is_near, || format!("{records} records of 100 kB were counted as {text_bytes:?} bytes"))?;
         }

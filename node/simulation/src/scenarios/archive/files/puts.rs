@@ -33,7 +33,9 @@ use tokio::time::sleep;
 const KINDS: [&str; 2] = ["ERROR", "CONDITION_CHECK_FAILURE"];
 
 fn input(prefix: &str, compression: &str) -> Json {
-    let input = json!({"S3Bucket": BUCKET, "S3KeyPrefix": prefix, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": compression});
+    let input = json!({
+        "S3Bucket": BUCKET, "S3KeyPrefix": prefix, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": compression,
+    });
     json!({"InputS3Configuration": input})
 }
 
@@ -90,7 +92,8 @@ pub(crate) fn bulk_put_reports(seed: u64) -> ScenarioResult {
             |name, key| json!({"IndexName": name, "KeySchema": keys(key), "Projection": {"ProjectionType": "ALL"}});
         let table = json!({
             "TableName": "indexed", "KeySchema": keys(&["pk", "sk"]),
-            "AttributeDefinitions": attributes(&[("pk", "S"), ("sk", "N"), ("g", "N"), ("h", "N"), ("l", "N"), ("m", "N")]),
+            "AttributeDefinitions": attributes(&[("pk", "S"), ("sk", "N"), ("g", "N"), ("h", "N"), ("l", "N"),
+            ("m", "N")]),
             "GlobalSecondaryIndexes": [index("by-g", &["g"][..]), index("by-h", &["h"])],
             "LocalSecondaryIndexes": [index("by-l", &["pk", "l"]), index("by-m", &["pk", "m"])],
         });

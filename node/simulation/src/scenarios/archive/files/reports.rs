@@ -32,9 +32,9 @@ impl ArchiveFixture<'_> {
         self.stores.buckets.get_or_create(BUCKET).put(key, bytes.into()).await.expect("in-memory put cannot fail");
     }
 
-    /// Returns the JSON lines of all objects whose keys contain both `parts`.
-    pub(super) fn object_lines(&self, parts: [&str; 2]) -> Vec<Json> {
-        self.stores.lines(BUCKET, parts)
+    /// Returns the JSON lines of all objects whose keys contain both `substrings`.
+    pub(super) fn object_lines(&self, substrings: [&str; 2]) -> Vec<Json> {
+        self.stores.lines(BUCKET, substrings)
     }
 
     /// Writes three objects under `in/`, of which the second spans three chunks. Returns their total size in bytes.

@@ -71,9 +71,9 @@ fn removing_a_replica_is_rejected_if_an_item_that_regions_disagree_on_would_then
         };
     assert!(!is_refused(&home, Change::DeleteTable { name: "t".into() }), "only one replica remains");
 
-    let global = Arc::make_mut(home.global_tables.get_mut(&table).expect("the table is global"));
+    let global = Arc::make_mut(home.replication.global_tables.get_mut(&table).expect("the table is global"));
     global.replicas.insert(east, TableReplica::new("east".to_owned(), ReplicaStatus::Active));
-    home.disassociable.insert(table);
+    home.replication.disassociable.insert(table);
     assert!(is_refused(&home, Change::DeleteTable { name: "t".into() }));
     assert!(is_refused(&home, replica_request(ReplicaAction::Disassociate, "home")));
     assert!(is_refused(&home, replica_request(ReplicaAction::Delete, "east")));
@@ -123,7 +123,7 @@ fn replica_that_never_became_active_is_deleted_even_if_it_is_the_last_or_its_reg
         let id = table_id(&away);
         leave(&mut away);
         done(&mut away, Change::TableDeleted { id });
-        assert!(away.table("t").is_none() && away.cancelled_replicas.is_empty());
+        assert!(away.table("t").is_none() && away.replication.cancelled_replicas.is_empty());
     }
 }
 
@@ -131,7 +131,7 @@ fn replica_that_never_became_active_is_deleted_even_if_it_is_the_last_or_its_reg
 fn older_cluster_formats_do_not_record_that_a_replica_was_deleted_before_becoming_active() {
     let (home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT - 1);
     send_state(&home, &mut away);
-    assert!(away.cancelled_replicas.is_empty());
+    assert!(away.replication.cancelled_replicas.is_empty());
 }
 
 #[test]

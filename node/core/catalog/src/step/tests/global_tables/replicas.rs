@@ -23,7 +23,7 @@ fn id(name: &str) -> RegionId {
 }
 
 fn known(catalog: &Catalog) -> GlobalTable {
-    GlobalTable::clone(&catalog.global_tables[&table_id(catalog)])
+    GlobalTable::clone(&catalog.replication.global_tables[&table_id(catalog)])
 }
 
 /// Returns the catalog's global table state, with the replica in region `name` set to `status` at the next version.
@@ -76,14 +76,14 @@ fn unlinked_region_is_recorded_as_lost_and_other_regions_learn_of_it() {
         let (mut home, mut away) = two_regions();
         receive_status(&mut home, "east", status);
         let (other, copy) = (create_table(&mut home, spec("u")), GlobalTable { group: 1, ..known(&home) });
-        home.global_tables.insert(other, Arc::new(copy));
+        home.replication.global_tables.insert(other, Arc::new(copy));
         done(&mut home, Change::Region(Box::new(RegionChange::Unlink { id: id("east") })));
         // Merge the rest of the global table state first, so that the lost region is the only new information in the
         // next update.
         let without_loss = GlobalTable { lost: BTreeSet::new(), ..known(&home) };
         done(&mut away, merge_change(without_loss, &description_of_t(&home)));
         share(&mut home, &mut away);
-        for global in [&known(&home), &known(&away), &home.global_tables[&other]] {
+        for global in [&known(&home), &known(&away), &home.replication.global_tables[&other]] {
             assert!(global.has_status(id("east"), &Gone) && global.has_status(id("away"), &Active));
             assert_eq!(global.lost, is_lost.then(|| id("east")).into_iter().collect());
         }
@@ -285,7 +285,8 @@ proptest! {
             table.replicas.values().map(|replica| (replica.version, std::mem::discriminant(&replica.status))).collect()
         };
         let both = merged(&a, &b);
-        prop_assert_eq!(both.version() > a.version(), statuses(&both) != statuses(&a), "the version grows with every change");
+        let has_changed = statuses(&both) != statuses(&a);
+        prop_assert_eq!(both.version() > a.version(), has_changed, "the version grows with every change");
     }
 }
 

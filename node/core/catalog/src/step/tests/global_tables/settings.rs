@@ -264,7 +264,9 @@ proptest! {
             let origin = if by_away { &mut away } else { &mut home };
             let name = |first| if first { "a" } else { "b" };
             let change = match action {
-                SettingAction::Class(true) => update("t", TableUpdate { class: Some(TableClass::Standard), ..TableUpdate::default() }),
+                SettingAction::Class(true) => {
+                    update("t", TableUpdate { class: Some(TableClass::Standard), ..TableUpdate::default() })
+                }
                 SettingAction::Class(false) => {
                     let class = Some(TableClass::StandardInfrequentAccess);
                     update("t", TableUpdate { class, ..TableUpdate::default() })

@@ -58,7 +58,7 @@ fn reregistering_a_target_keeps_unspecified_fields_and_clears_the_retry_delay() 
     let mut expected = target(&catalog).clone();
     assert_eq!((expected.role_arn.as_deref(), expected.suspended), (Some("r"), SUSPENDED));
     assert_eq!((expected.created_ms, &expected.tags), (500, &numbered_tags(0..2, "a")));
-    catalog.scalable_targets.values_mut().for_each(|target| target.last_failed_ms = Some(1));
+    catalog.per_table.scalable_targets.values_mut().for_each(|target| target.last_failed_ms = Some(1));
     done(&mut catalog, register(Some(2), None));
     expected.min = 2;
     assert_eq!(*target(&catalog), expected);
@@ -124,7 +124,7 @@ fn each_read_and_write_capacity_scales_independently_and_records_its_last_scale_
         assert_eq!(step_at(&mut catalog, change, 2_000), Ok(Outcome::Done));
         ready(&mut catalog, table);
         assert_eq!(all.map(|dimension| catalog.provisioned(&dimension)), expected.map(Some));
-        let (target, number) = (&catalog.scalable_targets[&dimension], 5 + position as u64);
+        let (target, number) = (&catalog.per_table.scalable_targets[&dimension], 5 + position as u64);
         assert_eq!(target.activities, [ScalingActivity { number, cause, from, to, at_ms: 2_000, failure: None }]);
         let times = [target.last_out_ms, target.last_in_ms, target.last_failed_ms];
         assert_eq!(times, [is_out, !is_out, false].map(|is_set| is_set.then_some(2_000)));
@@ -136,7 +136,7 @@ fn scaling_is_skipped_for_a_busy_table_or_index_or_a_removed_target() {
     let edits: [fn(&mut Catalog, TableId); 3] = [
         |catalog, table| description_mut(catalog, table).status = TableStatus::Updating,
         |catalog, table| description_mut(catalog, table).global_indexes[1].status = IndexStatus::Backfilling,
-        |catalog, _| catalog.scalable_targets.clear(),
+        |catalog, _| catalog.per_table.scalable_targets.clear(),
     ];
     for edit in edits {
         let (mut catalog, table) = registered();
@@ -154,7 +154,7 @@ fn scalable_targets_of_an_index_are_removed_with_it() {
     done(&mut catalog, global_indexes::drop("i"));
     ready(&mut catalog, table);
     done(&mut catalog, Change::IndexDeleted { table, index: all[2].table_id() });
-    assert!(catalog.scalable_targets.keys().eq(&all[..2]));
+    assert!(catalog.per_table.scalable_targets.keys().eq(&all[..2]));
 }
 
 #[test]
@@ -166,7 +166,12 @@ fn write_auto_scaling_settings_are_replicated_to_other_regions_since_cluster_for
             SettingValue::WriteScaling(target) => target.as_ref().map(|target| target.policies.len()),
             other => panic!("{other:?}"),
         };
-        catalog.global_tables[&table].settings.0.iter().map(|(name, of)| (name.clone(), policies(&of.value))).collect()
+        catalog.replication.global_tables[&table]
+            .settings
+            .0
+            .iter()
+            .map(|(name, of)| (name.clone(), policies(&of.value)))
+            .collect()
     };
     let shared = |catalog: &Catalog, table| -> Vec<_> {
         write_targets(catalog, table).map(|(index, of)| (index, of.number)).collect()

@@ -1,13 +1,10 @@
 //! Tests Query and Scan pages at range boundaries and on global indexes, and the refusal of invalid requests.
 
 use super::*;
-use crate::{
-    FamilyKind,
-    global_indexes::entry::entry,
-    testing::features::{GLOBAL, bytes_of, global_index, index_leader, key_of, written},
-};
+use crate::testing::features::{GLOBAL, bytes_of, global_index, index_leader, key_of, written};
 use stator_catalog::{DistanceFunction, TableDescription, VectorSchema};
 use stator_item::{RowHeader, Timestamp};
+use stator_rows::{FamilyKind, global_index::entry};
 
 fn text(text: &str) -> KeyPart {
     KeyPart::String(text.to_owned())

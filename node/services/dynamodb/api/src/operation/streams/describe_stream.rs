@@ -1,14 +1,14 @@
 //! The DescribeStream operation.
 
 use super::{SHARD_ID, STREAM, StreamReference, label_text, last_shard_up_to, read_shard_id, view_name};
-use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::operation::table_json::{key_schema, seconds};
-use crate::reader::{self, Member, Shape, StringRule, Structure};
-use crate::render::{self, List, Object};
+use crate::operation::key_json::key_schema;
+use stator_aws::arn::Owner;
+use stator_aws::reader::{self, Member, Shape, StringRule, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::{StreamDescription, StreamStatus, TableDescription};
 use stator_changelog::{Shard, ShardId};
-use stator_partition::{Command, streams::ShowShards};
+use stator_commands::{Command, streams::ShowShards};
 
 const LIMIT_MAX: u64 = 100;
 
@@ -89,7 +89,7 @@ impl DescribeStream {
         render::string(&label, object.member("StreamLabel"));
         render::string(status_name(stream.status), object.member("StreamStatus"));
         render::string(view_name(stream.view), object.member("StreamViewType"));
-        seconds(stream.label.0, object.member("CreationRequestDateTime"));
+        render::seconds(stream.label.0, object.member("CreationRequestDateTime"));
         render::string(&table.name, object.member("TableName"));
         key_schema(&table.key.hash, table.key.range.as_ref(), object.member("KeySchema"));
         let mut list = List::begin(object.member("Shards"));

@@ -1,18 +1,18 @@
 //! The GetRecords operation.
 
 use super::{IteratorKey, ShardIterator, view_name};
-use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Shape, StringRule, Structure};
-use crate::render::{self, List, Object};
 use sha2::{Digest, Sha256};
+use stator_aws::arn::Owner;
+use stator_aws::reader::{self, Member, Shape, StringRule, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::{StreamDescription, StreamLabel, StreamView};
 use stator_changelog::{ChangeKind, ChangedBy, ShardId};
-use stator_item::TableId;
-use stator_partition::{
+use stator_commands::{
     Command, Refusal,
     streams::{RECORDS_MAX, ReadShard, ShardRecords, StreamRecord},
 };
+use stator_item::TableId;
 
 /// Stator-specific request header for long polling: how long GetRecords may wait for the first record, in milliseconds.
 pub const WAIT_HEADER: &str = "x-stator-wait-ms";

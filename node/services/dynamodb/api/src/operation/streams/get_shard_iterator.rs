@@ -2,15 +2,15 @@
 
 use super::{IteratorKey, SHARD_ID, STREAM, ShardIterator, StreamReference, read_shard_id};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
-use crate::render::{self, Object};
+use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
+use stator_aws::render::{self, Object};
 use stator_catalog::StreamDescription;
 use stator_changelog::{SequenceNumber, ShardId};
-use stator_item::TableId;
-use stator_partition::{
+use stator_commands::{
     Command,
     streams::{FindRecord, ShardPosition},
 };
+use stator_item::TableId;
 
 static INPUT: Structure = Structure {
     name: "GetShardIteratorInput",

@@ -1,10 +1,10 @@
 //! The ListStreams operation.
 
 use super::{STREAM_ARN, StreamReference, label_text};
-use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Shape, Structure};
-use crate::render::{self, List, Object};
+use stator_aws::arn::Owner;
+use stator_aws::reader::{self, Member, Shape, Structure};
+use stator_aws::render::{self, List, Object};
 use stator_catalog::{Catalog, StreamLabel};
 
 const LIMIT_MAX: usize = 100;

@@ -1,18 +1,18 @@
 //! Tests request parsing and response rendering of the Streams API.
 
 use super::*;
-use crate::ErrorResponse;
 use crate::fuzz::table;
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
+use stator_aws::ErrorResponse;
 use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, StreamStatus};
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardClose};
-use stator_item::{Item, TableId, Value, row::item_encoding};
-use stator_partition::{
+use stator_commands::{
     Command, Refusal,
     streams::{FindRecord, ShardPosition, ShardRecords, ShowShards, StreamRecord},
 };
+use stator_item::{Item, TableId, Value, row::item_encoding};
 
 const ARN: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/music/stream/2015-05-11T21:21:33.291";
 const SHARD: ShardId = ShardId { created_ms: 1_541_626_099_285, tail: 7 };

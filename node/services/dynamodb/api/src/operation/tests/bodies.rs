@@ -1,19 +1,19 @@
 //! Tests that partition replies are rendered as the correct response bodies.
 
+use crate::ApiError;
 use crate::fuzz::table;
 use crate::operation::{
     BatchGetItem, BatchWriteItem, DeleteItem, GetItem, ManyItems, OneItem, PutItem, Query, Scan, Tables, UpdateItem,
 };
-use crate::{ApiError, ErrorResponse};
 use bytes::Bytes;
+use stator_aws::ErrorResponse;
 use stator_catalog::{TableDescription, TableStatus, TokenRange};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{GetReply, PageRange, PageReply, Position, WriteReply},
+};
 use stator_item::row::item_encoding;
 use stator_item::{IndexNumber, Item, Key, KeyPart, Number, Token, Value};
-use stator_partition::items::{GetReply, PageReply, WriteReply};
-use stator_partition::{
-    Command, Refusal, Reply,
-    items::{PageRange, Position},
-};
 use std::sync::Arc;
 
 const KEY: &str = r#""Key":{"artist":{"S":"a"},"track":{"N":"1"}}"#;
@@ -72,7 +72,13 @@ fn write_response_has_attributes_capacity_and_collection_metrics() {
     };
     let all = r#","ReturnValues":"ALL_OLD","ReturnConsumedCapacity":"INDEXES","ReturnItemCollectionMetrics":"SIZE""#;
     let expected = format!(
-        r#"{{"Attributes":{},"ConsumedCapacity":{{"CapacityUnits":5.0,"LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}},"by_year":{{"CapacityUnits":2.0}}}},"Table":{{"CapacityUnits":2.0}},"TableName":"music"}},"ItemCollectionMetrics":{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"SizeEstimateRangeGB":[3.0,4.0]}}}}"#,
+        concat!(
+            r#"{{"Attributes":{},"ConsumedCapacity":{{"CapacityUnits":5.0,"#,
+            r#""LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}},"by_year":{{"CapacityUnits":2.0}}}},"#,
+            r#""Table":{{"CapacityUnits":2.0}},"TableName":"music"}},"#,
+            r#""ItemCollectionMetrics":{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"#,
+            r#""SizeEstimateRangeGB":[3.0,4.0]}}}}"#,
+        ),
         item_json(1)
     );
     let keyed = format!(r#"{{"TableName":"music",{KEY}{all}}}"#);
@@ -94,7 +100,8 @@ fn partition_refusals_map_to_dynamodb_errors() {
             Refusal::ConditionFailed { old_item: Some(encoded(1)) },
             400,
             format!(
-                r#"{{"__type":"{prefix}#ConditionalCheckFailedException","Item":{},"message":"The conditional request failed"}}"#,
+                "{{\"__type\":\"{prefix}#ConditionalCheckFailedException\",\"Item\":{},\
+                 \"message\":\"The conditional request failed\"}}",
                 item_json(1)
             ),
         ),
@@ -114,7 +121,8 @@ fn partition_refusals_map_to_dynamodb_errors() {
             Refusal::CollectionFull,
             400,
             format!(
-                r#"{{"__type":"{prefix}#ItemCollectionSizeLimitExceededException","message":"Collection size exceeded."}}"#
+                "{{\"__type\":\"{prefix}#ItemCollectionSizeLimitExceededException\",\
+                 \"message\":\"Collection size exceeded.\"}}"
             ),
         ),
         (
@@ -131,7 +139,7 @@ fn partition_refusals_map_to_dynamodb_errors() {
         let error = body_of::<DeleteItem>(&body, Err(refusal)).expect_err("a refusal should become an error");
         let wire = ErrorResponse::from(error);
         let mut out = Vec::new();
-        wire.write_json(None, &mut out);
+        wire.write_json(&mut out);
         assert_eq!((wire.status, String::from_utf8_lossy(&out).into_owned()), (status, expected));
     }
     let statuses = [(Refusal::Overloaded, 400), (Refusal::TooOld, 500), (Refusal::StaleEpoch { current: 1 }, 503)];
@@ -167,7 +175,12 @@ fn query_response_has_one_page_and_last_evaluated_key() {
     );
     assert_eq!(paging.next_token(), None);
     let expected = format!(
-        r#"{{"ConsumedCapacity":{{"CapacityUnits":2.5,"LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}}}},"Table":{{"CapacityUnits":1.5}},"TableName":"music"}},"Count":2,"Items":[{},{}],"LastEvaluatedKey":{{"artist":{{"S":"a"}},"track":{{"N":"2"}},"title":{{"S":"t"}}}},"ScannedCount":2}}"#,
+        concat!(
+            r#"{{"ConsumedCapacity":{{"CapacityUnits":2.5,"#,
+            r#""LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}}}},"Table":{{"CapacityUnits":1.5}},"#,
+            r#""TableName":"music"}},"Count":2,"Items":[{},{}],"LastEvaluatedKey":{{"artist":{{"S":"a"}},"#,
+            r#""track":{{"N":"2"}},"title":{{"S":"t"}}}},"ScannedCount":2}}"#,
+        ),
         item_json(1),
         item_json(2)
     );
@@ -252,7 +265,10 @@ fn tables() -> Tables {
 #[test]
 fn batch_get_returns_keys_as_unprocessed_if_throttled_or_over_the_response_size_limit() {
     let body = format!(
-        r##"{{"ReturnConsumedCapacity":"TOTAL","RequestItems":{{"music":{{"Keys":[{},{},{}],"ConsistentRead":true,"ProjectionExpression":"#n","ExpressionAttributeNames":{{"#n":"track"}}}}}}}}"##,
+        concat!(
+            r##"{{"ReturnConsumedCapacity":"TOTAL","RequestItems":{{"music":{{"Keys":[{},{},{}],"##,
+            r##""ConsistentRead":true,"ProjectionExpression":"#n","ExpressionAttributeNames":{{"#n":"track"}}}}}}}}"##,
+        ),
         item_json(1),
         item_json(2),
         item_json(3)
@@ -263,7 +279,8 @@ fn batch_get_returns_keys_as_unprocessed_if_throttled_or_over_the_response_size_
     let unprocessed = |numbers: &[u64]| {
         let keys = numbers.iter().map(|number| item_json(*number)).collect::<Vec<_>>().join(",");
         format!(
-            r##""UnprocessedKeys":{{"music":{{"Keys":[{keys}],"ConsistentRead":true,"ProjectionExpression":"#n","ExpressionAttributeNames":{{"#n":"track"}}}}}}"##
+            "\"UnprocessedKeys\":{{\"music\":{{\"Keys\":[{keys}],\"ConsistentRead\":true,\
+             \"ProjectionExpression\":\"#n\",\"ExpressionAttributeNames\":{{\"#n\":\"track\"}}}}}}"
         )
     };
     let mut out = Vec::new();
@@ -293,7 +310,11 @@ fn batch_get_returns_keys_as_unprocessed_if_throttled_or_over_the_response_size_
 #[test]
 fn batch_write_returns_throttled_writes_as_unprocessed() {
     let body = format!(
-        r#"{{"ReturnConsumedCapacity":"TOTAL","ReturnItemCollectionMetrics":"SIZE","RequestItems":{{"music":[{{"PutRequest":{{"Item":{}}}}},{{"DeleteRequest":{{"Key":{}}}}},{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
+        concat!(
+            r#"{{"ReturnConsumedCapacity":"TOTAL","ReturnItemCollectionMetrics":"SIZE","#,
+            r#""RequestItems":{{"music":[{{"PutRequest":{{"Item":{}}}}},{{"DeleteRequest":{{"Key":{}}}}},"#,
+            r#"{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
+        ),
         item_json(1),
         item_json(2),
         item_json(3)
@@ -305,7 +326,12 @@ fn batch_write_returns_throttled_writes_as_unprocessed() {
     let mut out = Vec::new();
     batch.render(&tables(), outcomes, &mut out).expect("the response should render");
     let expected = format!(
-        r#"{{"ConsumedCapacity":[{{"CapacityUnits":2.0,"TableName":"music"}}],"ItemCollectionMetrics":{{"music":[{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"SizeEstimateRangeGB":[0.0,1.0]}}]}},"UnprocessedItems":{{"music":[{{"DeleteRequest":{{"Key":{}}}}},{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
+        concat!(
+            r#"{{"ConsumedCapacity":[{{"CapacityUnits":2.0,"TableName":"music"}}],"#,
+            r#""ItemCollectionMetrics":{{"music":[{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"#,
+            r#""SizeEstimateRangeGB":[0.0,1.0]}}]}},"#,
+            r#""UnprocessedItems":{{"music":[{{"DeleteRequest":{{"Key":{}}}}},{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
+        ),
         item_json(2),
         item_json(3)
     );

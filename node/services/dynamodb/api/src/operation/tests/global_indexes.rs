@@ -1,17 +1,17 @@
 //! Tests Query and Scan on global indexes: routing to partitions, validation and pagination.
 
+use crate::ApiError;
 use crate::operation::{ManyItems, Query, Scan};
-use crate::{ApiError, ErrorResponse};
 use serde_json::{Value as Json, json};
+use stator_aws::ErrorResponse;
 use stator_catalog::{
     Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput, TokenRange,
 };
-use stator_item::{Key, KeyPart, KeyType, Number, TableId, Token};
-use stator_partition::items::PageReply;
-use stator_partition::{
+use stator_commands::{
     Command,
-    items::{PageRange, Position},
+    items::{PageRange, PageReply, Position},
 };
+use stator_item::{Key, KeyPart, KeyType, Number, TableId, Token};
 
 /// Returns the table `music` with four global indexes: `by_label` (hash `label`, keys only), `by_place` (hash `city`
 /// and `era`, range `grade` and `track`, projects `note`), `coming` (backfilling) and `going` (being deleted).
@@ -97,12 +97,13 @@ fn unsupported_global_index_queries_are_rejected() {
         (json!({"ConsistentRead": true}), "Consistent reads are not supported on global secondary indexes"),
         (
             json!({"ProjectionExpression": "title, label, cover"}),
-            "One or more parameter values were invalid: Global secondary index by_label does not project [cover, title]",
+            "One or more parameter values were invalid: Global secondary index by_label does not project [cover, \
+             title]",
         ),
         (
             json!({"Select": "ALL_ATTRIBUTES"}),
-            "One or more parameter values were invalid: Select type ALL_ATTRIBUTES is not supported for global secondary \
-             index by_label because its projection type is not ALL",
+            "One or more parameter values were invalid: Select type ALL_ATTRIBUTES is not supported for global \
+             secondary index by_label because its projection type is not ALL",
         ),
     ] {
         assert_eq!(by_label(rest), Err(expected.to_owned()));
@@ -118,8 +119,8 @@ fn unsupported_global_index_queries_are_rejected() {
         ("city = :s", "Query condition missed key schema element: era"),
         (
             "city = :s AND era = :n AND track = :m",
-            "Query key condition not supported: every RANGE key attribute before the last one in the conditions must have an \
-             equality condition; RANGE key attribute: grade",
+            "Query key condition not supported: every RANGE key attribute before the last one in the conditions must \
+             have an equality condition; RANGE key attribute: grade",
         ),
         (
             "city = :s AND era > :n",

@@ -1,8 +1,10 @@
 //! Tests the translation and validation of legacy (pre-expression) parameters such as `Expected`.
 
 use super::{accepted, assert_invalid, assert_invalid_request};
-use stator_partition::Command;
-use stator_partition::items::{PageRange, WriteOptions};
+use stator_commands::{
+    Command,
+    items::{PageRange, WriteOptions},
+};
 
 /// Returns a request body with a valid table name and key, followed by the members in `rest`.
 fn keyed(rest: &str) -> String {
@@ -33,7 +35,10 @@ fn legacy_parameters_produce_the_same_commands_as_expressions() {
     let or = expected.to_owned() + r#","ConditionalOperator":"OR""#;
     assert_ne!(options(accepted("DeleteItem", &keyed(&or))), options(accepted("DeleteItem", &keyed(expected))));
 
-    let legacy = r#""AttributeUpdates":{"a":{"Value":{"N":"1"}},"b":{"Action":"DELETE"},"c":{"Action":"ADD","Value":{"N":"1"}}}"#;
+    let legacy = concat!(
+        r#""AttributeUpdates":{"a":{"Value":{"N":"1"}},"b":{"Action":"DELETE"},"c":{"Action":"ADD","#,
+        r#""Value":{"N":"1"}}}"#,
+    );
     let written = r#""UpdateExpression":"SET a = :a REMOVE b ADD c :a","ExpressionAttributeValues":{":a":{"N":"1"}}"#;
     assert_eq!(accepted("UpdateItem", &keyed(legacy)), accepted("UpdateItem", &keyed(written)));
     assert_eq!(
@@ -48,7 +53,10 @@ fn legacy_parameters_produce_the_same_commands_as_expressions() {
 
 #[test]
 fn query_and_scan_accept_legacy_parameters() {
-    let key = r#""KeyConditions":{"artist":{"ComparisonOperator":"EQ","AttributeValueList":[{"S":"x"}]},"track":{"ComparisonOperator":"GT","AttributeValueList":[{"N":"1"}]}}"#;
+    let key = concat!(
+        r#""KeyConditions":{"artist":{"ComparisonOperator":"EQ","AttributeValueList":[{"S":"x"}]},"#,
+        r#""track":{"ComparisonOperator":"GT","AttributeValueList":[{"N":"1"}]}}"#,
+    );
     let filter =
         r#"{"a":{"ComparisonOperator":"NULL"},"b":{"ComparisonOperator":"CONTAINS","AttributeValueList":[{"S":"y"}]}}"#;
     let commands =
@@ -160,12 +168,14 @@ fn legacy_parameters_that_violate_constraints_are_rejected() {
         (
             "Scan",
             r#""ConditionalOperator":"XOR""#,
-            "'XOR' at 'conditionalOperator' failed to satisfy constraint: Member must satisfy enum value set: [OR, AND]",
+            "'XOR' at 'conditionalOperator' failed to satisfy constraint: Member must satisfy enum value set: [OR, \
+             AND]",
         ),
         (
             "GetItem",
             r#""AttributesToGet":[]"#,
-            "'[]' at 'attributesToGet' failed to satisfy constraint: Member must have length greater than or equal to 1",
+            "'[]' at 'attributesToGet' failed to satisfy constraint: Member must have length greater than or equal to \
+             1",
         ),
     ] {
         assert_invalid(operation, &keyed(rest), &format!("{constraint} {text}"));

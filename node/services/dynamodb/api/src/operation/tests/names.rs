@@ -28,7 +28,10 @@ fn requests(name: &str) -> Vec<(&'static str, String)> {
     let (top, inside) = (item(json!({name: {"S": "x"}})), item(json!({"m": map})));
     let deep = item(json!({"l": {"L": [{"NULL": true}, {"M": {"a": map}}]}}));
     let condition = json!({name: {"ComparisonOperator": "NULL"}});
-    let set = |names: Json, values: Json, text: &str| json!({"UpdateExpression": text, "ExpressionAttributeNames": names, "ExpressionAttributeValues": values});
+    let set = |names: Json, values: Json, text: &str| {
+        json!({"UpdateExpression": text,
+        "ExpressionAttributeNames": names, "ExpressionAttributeValues": values})
+    };
     let value = || json!({":v": {"S": "x"}});
     let mut requests = vec![
         ("UpdateItem", keyed(json!({"UpdateExpression": "SET m = :v", "ExpressionAttributeValues": {":v": map}}))),

@@ -11,21 +11,23 @@ fn request_with_two_errors_reports_the_one_from_the_earlier_validation_stage() {
         (
             "DeleteItem",
             format!(r#"{{"TableName":"music",{key},"Expected":{{}},"ReturnValues":"x"}}"#),
-            "ValidationException: 1 validation error detected: Value 'x' at 'returnValues' failed to satisfy constraint: \
-             Member must satisfy enum value set: [ALL_NEW, UPDATED_OLD, ALL_OLD, NONE, UPDATED_NEW]",
+            "ValidationException: 1 validation error detected: Value 'x' at 'returnValues' failed to satisfy \
+             constraint: Member must satisfy enum value set: [ALL_NEW, UPDATED_OLD, ALL_OLD, NONE, UPDATED_NEW]",
         ),
         (
             "DeleteItem",
             format!(
                 r#"{{"TableName":"music",{key},"Expected":{{}},"ConditionExpression":"x","ReturnValues":"ALL_NEW"}}"#
             ),
-            "ValidationException: 1 validation error detected: Can not use both expression and non-expression parameters in the \
-             same request: Non-expression parameters: {Expected} Expression parameters: {ConditionExpression}",
+            "ValidationException: 1 validation error detected: Can not use both expression and non-expression \
+             parameters in the same request: Non-expression parameters: {Expected} Expression parameters: \
+             {ConditionExpression}",
         ),
         (
             "DeleteItem",
             format!(r#"{{"TableName":"music",{key},"ExpressionAttributeNames":{{}},"ReturnValues":"ALL_NEW"}}"#),
-            "ValidationException: 1 validation error detected: ExpressionAttributeNames can only be specified when using expressions",
+            "ValidationException: 1 validation error detected: ExpressionAttributeNames can only be specified when \
+             using expressions",
         ),
         (
             "PutItem",

@@ -6,12 +6,13 @@ use crate::{
     fuzz::vector_table,
     operation::{BatchWriteItem, Tables},
 };
-use stator_partition::{Refusal, Reply, items::WriteReply};
+use stator_commands::{Refusal, Reply, items::WriteReply};
 use std::sync::Arc;
 
 fn query(rest: &str) -> String {
     format!(
-        r#"{{"TableName":"music","KeyConditionExpression":"artist = :a","ExpressionAttributeValues":{{":a":{{"S":"x"}}}}{rest}}}"#
+        "{{\"TableName\":\"music\",\"KeyConditionExpression\":\"artist = :a\",\
+         \"ExpressionAttributeValues\":{{\":a\":{{\"S\":\"x\"}}}}{rest}}}"
     )
 }
 
@@ -37,8 +38,8 @@ fn query_rejects_invalid_key_conditions_index_or_filter() {
         (
             "artist = :a",
             r#"":a":{"S":""}"#,
-            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty \
-             string value. Key: artist",
+            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an \
+             empty string value. Key: artist",
         ),
     ] {
         assert_invalid("Query", &query_on(condition, values), text);
@@ -111,8 +112,8 @@ fn malformed_or_out_of_range_exclusive_start_key_is_rejected() {
     assert_invalid(
         "Query",
         &query(&(start(r#"{"artist":{"S":"x"},"track":{"N":"1"},"title":{"S":""}}"#) + r#","IndexName":"by_title""#)),
-        "The provided starting key is invalid: One or more parameter values are not valid. The AttributeValue for a key \
-         attribute cannot contain an empty string value. Key: title",
+        "The provided starting key is invalid: One or more parameter values are not valid. The AttributeValue for a \
+         key attribute cannot contain an empty string value. Key: title",
     );
     let body = query_on("artist = :a AND track > :n", r#"":a":{"S":"x"},":n":{"N":"5"}"#);
     let body =
@@ -126,33 +127,39 @@ fn parallel_scan_rejects_inconsistent_segment_parameters() {
     for (rest, text) in [
         (
             r#""Segment":0"#,
-            "The TotalSegments parameter is required but was not present in the request when Segment parameter is present",
+            "The TotalSegments parameter is required but was not present in the request when Segment parameter is \
+             present",
         ),
         (
             r#""TotalSegments":1"#,
-            "The Segment parameter is required but was not present in the request when parameter TotalSegments is present",
+            "The Segment parameter is required but was not present in the request when parameter TotalSegments is \
+             present",
         ),
         (
             r#""Segment":4,"TotalSegments":4"#,
-            "The Segment parameter is zero-based and must be less than parameter TotalSegments: Segment: 4 is not less than \
-             TotalSegments: 4",
+            "The Segment parameter is zero-based and must be less than parameter TotalSegments: Segment: 4 is not less \
+             than TotalSegments: 4",
         ),
     ] {
         assert_invalid("Scan", &format!(r#"{{"TableName":"music",{rest}}}"#), text);
     }
     let wrong = (0..2)
         .map(|segment| {
-            super::run("Scan", &format!(
-                r#"{{"TableName":"music","Segment":{segment},"TotalSegments":2,"ExclusiveStartKey":{{"artist":{{"S":"x"}},"track":{{"N":"1"}}}}}}"#
-            ))
+            super::run(
+                "Scan",
+                &format!(
+                    "{{\"TableName\":\"music\",\"Segment\":{segment},\"TotalSegments\":2,\
+                 \"ExclusiveStartKey\":{{\"artist\":{{\"S\":\"x\"}},\"track\":{{\"N\":\"1\"}}}}}}"
+                ),
+            )
         })
         .filter_map(Result::err)
         .map(super::format_error)
         .collect::<Vec<_>>();
     assert_eq!(wrong.len(), 1, "the start key must be valid for exactly one of the two segments");
     assert!(wrong[0].starts_with(
-        "ValidationException: The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey \
-         with correct Segment. TotalSegments: 2 Segment: "
+        "ValidationException: The provided starting key is invalid: Invalid ExclusiveStartKey. Please use \
+         ExclusiveStartKey with correct Segment. TotalSegments: 2 Segment: "
     ));
 }
 

@@ -92,7 +92,8 @@ fn malformed_json_and_request_fields_of_the_wrong_type_are_rejected() {
         assert_invalid(
             "PutItem",
             &put(&format!(r#"{{"a":{open}{closed}}}"#)),
-            "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit",
+            "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported \
+             limit",
         );
     }
 }
@@ -128,7 +129,8 @@ fn all_constraint_violations_are_reported_in_one_error() {
              [ALL_NEW, UPDATED_OLD, ALL_OLD, NONE, UPDATED_NEW]",
                 "Value 'hi' at 'returnConsumedCapacity' C Member must satisfy enum value set: [INDEXES, TOTAL, NONE]",
                 "Value 'hi' at 'returnItemCollectionMetrics' C Member must satisfy enum value set: [SIZE, NONE]",
-                "Value 'hi' at 'returnValuesOnConditionCheckFailure' C Member must satisfy enum value set: [ALL_OLD, NONE]",
+                "Value 'hi' at 'returnValuesOnConditionCheckFailure' C Member must satisfy enum value set: [ALL_OLD, \
+                 NONE]",
             ],
         ),
         (
@@ -184,9 +186,9 @@ fn all_constraint_violations_are_reported_in_one_error() {
             "BatchGetItem",
             r#"{"RequestItems":{"a;":{"Keys":[{}]}}}"#,
             vec![
-                "Value '{a;={Keys=[{}]}}' at 'requestItems' C Map keys must satisfy constraint: \
-                 [Member must have length less than or equal to 255, Member must have length greater than or equal to 3, \
-                 Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+]",
+                "Value '{a;={Keys=[{}]}}' at 'requestItems' C Map keys must satisfy constraint: [Member must have \
+                 length less than or equal to 255, Member must have length greater than or equal to 3, Member must \
+                 satisfy regular expression pattern: [a-zA-Z0-9_.-]+]",
             ],
         ),
         (
@@ -248,17 +250,19 @@ fn unknown_request_fields_are_ignored_and_the_last_duplicate_field_wins() {
 fn put_item_rejects_invalid_values_and_keys() {
     let (detected, wrong) = ("1 validation error detected: ", "One or more parameter values were invalid: ");
     for (item, text) in [
-        (r#"{"a":{}}"#, format!("{detected}Supplied AttributeValue is empty, must contain exactly one of the supported datatypes")),
+        (r#"{"a":{}}"#, format!("{detected}Supplied AttributeValue is empty, must contain exactly one of the supported \
+                                 datatypes")),
         (
             r#"{"a":null}"#,
-            "1 validation error detected: Value null at 'item.a.member' failed to satisfy constraint: Member must not be null"
+            "1 validation error detected: Value null at 'item.a.member' failed to satisfy constraint: Member must not \
+             be null"
                 .into(),
         ),
         (
             r#"{"a":{"S":"x","N":"1"}}"#,
             format!(
-                "{detected}Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported \
-                 datatypes"
+                "{detected}Supplied AttributeValue has more than one datatypes set, must contain exactly one of the \
+                 supported datatypes"
             ),
         ),
         (r#"{"a":{"N":"x"}}"#, format!("{detected}The parameter cannot be converted to a numeric value: x")),
@@ -288,8 +292,8 @@ fn put_item_rejects_invalid_values_and_keys() {
         ),
         (
             r#"{"artist":{"S":""},"track":{"N":"1"}}"#,
-            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty \
-             string value. Key: artist"
+            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an \
+             empty string value. Key: artist"
                 .into(),
         ),
     ] {
@@ -328,8 +332,8 @@ fn key_that_does_not_match_the_table_schema_is_rejected() {
     assert_invalid(
         "GetItem",
         r#"{"TableName":"music","Key":{"artist":{"S":""},"track":{"N":"1"}}}"#,
-        "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty string \
-         value. Key: artist",
+        "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty \
+         string value. Key: artist",
     );
 }
 

@@ -5,11 +5,11 @@ use crate::fuzz::vector_table;
 use crate::operation::{ManyItems, Query, Scan, SearchVectors, VectorSearch};
 use serde_json::{Value as Json, json};
 use stator_catalog::{IndexStatus, TokenRange};
-use stator_item::{Item, KeyPart, Token, Value, row};
-use stator_partition::{
+use stator_commands::{
     Reply,
     vectors::{Neighbour, SearchRange, SearchResult},
 };
+use stator_item::{Item, KeyPart, Token, Value, row};
 
 fn body(index: &str, rest: Json) -> String {
     let vector = json!([{"N": "1"}, {"N": "0.5"}, {"N": "-2"}]);
@@ -150,7 +150,10 @@ fn search_merges_the_nearest_results_of_all_partitions() {
         Some(0.0),
         "later partitions need not return vectors farther away than the current top K"
     );
-    let expected = r#"{"ConsumedCapacity":{"VectorSearchRequestBytes":6022.0},"SearchResults":[{"Item":{"artist":{"S":"a"}},"Score":9.5},{"Item":{"artist":{"S":"c"}},"Score":0.0}]}"#;
+    let expected = concat!(
+        r#"{"ConsumedCapacity":{"VectorSearchRequestBytes":6022.0},"SearchResults":[{"Item":{"artist":{"S":"a"}},"#,
+        r#""Score":9.5},{"Item":{"artist":{"S":"c"}},"Score":0.0}]}"#,
+    );
     assert_eq!(rendered(search), expected);
     assert_eq!(rendered(start_search(&body("near", json!({})))), r#"{"SearchResults":[]}"#);
 }

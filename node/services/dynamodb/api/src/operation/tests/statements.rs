@@ -5,10 +5,12 @@ use crate::fuzz::table;
 use crate::operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables};
 use bytes::Bytes;
 use stator_catalog::TokenRange;
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{Page, PageRange, PageReply, Position, Returns, WriteReply},
+};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key, KeyPart, Number, Value};
-use stator_partition::items::{Page, PageRange, PageReply, Returns, WriteReply};
-use stator_partition::{Command, Refusal, Reply, items::Position};
 use std::sync::Arc;
 
 fn body(statement: &str, rest: &str) -> String {
@@ -92,7 +94,8 @@ fn invalid_statements_are_rejected() {
         ),
         (
             "UPDATE music SET track = 2 WHERE artist = 'x' AND track = 1",
-            "One or more parameter values were invalid: Cannot update attribute track. This attribute is part of the key",
+            "One or more parameter values were invalid: Cannot update attribute track. This attribute is part of the \
+             key",
         ),
         ("SELECT * FROM music.by_none WHERE artist = 'x'", "The table does not have the specified index: by_none"),
     ] {
@@ -151,7 +154,10 @@ fn select_projects_items_and_resumes_from_next_token() {
     let all = read(&body(statement, r#","ReturnConsumedCapacity":"TOTAL""#), &[found(&[1]), found(&[]), found(&[3])]);
     assert_eq!(
         all,
-        r#"{"ConsumedCapacity":{"CapacityUnits":0.5,"TableName":"music"},"Items":[{"name":{"S":"label 1"},"track":{"N":"1"}},{"name":{"S":"label 3"},"track":{"N":"3"}}]}"#
+        concat!(
+            r#"{"ConsumedCapacity":{"CapacityUnits":0.5,"TableName":"music"},"Items":[{"name":{"S":"label 1"},"#,
+            r#""track":{"N":"1"}},{"name":{"S":"label 3"},"track":{"N":"3"}}]}"#,
+        )
     );
     // The second of three queries reaches the limit. The next request resumes that query and then runs the third.
     let first = read(&body(statement, r#","Limit":2"#), &[found(&[1]), stopped(&[2], "x")]);
@@ -241,7 +247,10 @@ fn batch_execute_statement_returns_one_result_per_statement() {
     let response = String::from_utf8(out).expect("the response should be UTF-8");
     for expected in [
         r#""Responses":[{"Item":{"title":{"S":"t"}},"TableName":"music"},{"Error":{"Code":"ValidationError","#,
-        r#"{"Error":{"Code":"ValidationError","Message":"Statement wasn't well formed, can't be processed: Unexpected end of statement"}}"#,
+        concat!(
+            r#"{"Error":{"Code":"ValidationError","#,
+            r#""Message":"Statement wasn't well formed, can't be processed: Unexpected end of statement"}}"#,
+        ),
         r#"{"Error":{"Code":"ResourceNotFound","Message":"Requested resource not found"},"TableName":"nowhere"}"#,
         r#"{"Error":{"Code":"ThrottlingError","#,
         r#"{"ConsumedCapacity":[{"CapacityUnits":0.5,"TableName":"music"}],"Responses""#,

@@ -5,11 +5,13 @@ use crate::ApiError;
 use crate::fuzz::table;
 use crate::operation::{ExecuteTransaction, Tables, TransactGetItems, TransactWriteItems, Transaction};
 use serde_json::{Value as Json, json};
+use stator_commands::{
+    Command,
+    items::GetReply,
+    transactions::{CancellationReason, TransactionWrite},
+};
 use stator_item::KeyType;
 use stator_item::row::item_encoding;
-use stator_partition::Command;
-use stator_partition::items::GetReply;
-use stator_partition::transactions::{CancellationReason, TransactionWrite};
 use std::sync::Arc;
 
 const REPEATED: &str = "Transaction request cannot include multiple operations on one item";
@@ -46,14 +48,16 @@ fn transaction_that_violates_api_model_constraints_is_rejected() {
     assert_invalid(
         "TransactWriteItems",
         r#"{}"#,
-        "1 validation error detected: Value null at 'transactItems' failed to satisfy constraint: Member must not be null",
+        "1 validation error detected: Value null at 'transactItems' failed to satisfy constraint: Member must not be \
+         null",
     );
     assert_invalid(
         "TransactWriteItems",
         r#"{"TransactItems":[{"ConditionCheck":{"TableName":"music"}}]}"#,
         "2 validation errors detected: Value null at 'transactItems.1.member.conditionCheck.key' failed to satisfy \
-         constraint: Member must not be null; Value null at 'transactItems.1.member.conditionCheck.conditionExpression' \
-         failed to satisfy constraint: Member must not be null",
+         constraint: Member must not be null; Value null at \
+         'transactItems.1.member.conditionCheck.conditionExpression' failed to satisfy constraint: Member must not be \
+         null",
     );
     let token = |token: &str| json!({"TransactItems": [put(1)], "ClientRequestToken": token}).to_string();
     assert_invalid(
@@ -136,7 +140,8 @@ fn item_that_does_not_match_the_table_schema_cancels_the_transaction() {
         (
             "TransactWriteItems",
             in_music("Update", key_update),
-            "One or more parameter values were invalid: Cannot update attribute track. This attribute is part of the key",
+            "One or more parameter values were invalid: Cannot update attribute track. This attribute is part of the \
+             key",
         ),
         ("TransactGetItems", in_music("Get", json!({"Key": {"artist": {"S": "a"}}})), mismatch),
     ] {
@@ -161,8 +166,8 @@ fn item_that_does_not_match_the_table_schema_cancels_the_transaction() {
 fn transaction_with_an_empty_or_oversized_key_is_rejected() {
     let empty = |kind: &str, name: &str| {
         format!(
-            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty {kind} \
-             value. Key: {name}"
+            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an \
+             empty {kind} value. Key: {name}"
         )
     };
     let long = |what: &str| format!("One or more parameter values were invalid: {what}");
@@ -277,7 +282,8 @@ fn retried_transaction_counts_as_the_same_request_regardless_of_attribute_order(
     };
     let body = |item: &str, rest: &str| {
         format!(
-            r#"{{"ClientRequestToken":"t","TransactItems":[{{"Put":{{"TableName":"music","Item":{{{item}}}}}}}]{rest}}}"#
+            "{{\"ClientRequestToken\":\"t\",\"TransactItems\":[{{\"Put\":{{\"TableName\":\"music\",\
+             \"Item\":{{{item}}}}}}}]{rest}}}"
         )
     };
     let (artist, track) = (r#""artist":{"S":"a"}"#, r#""track":{"N":"1"}"#);

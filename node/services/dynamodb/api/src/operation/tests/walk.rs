@@ -6,13 +6,12 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::Value as Json;
 use stator_catalog::TokenRange;
+use stator_commands::{
+    Command,
+    items::{PageRange, PageReply, Position},
+};
 use stator_item::json::write_item_json;
 use stator_item::{Item, Key, KeyPart, Number, Token};
-use stator_partition::items::PageReply;
-use stator_partition::{
-    Command,
-    items::{PageRange, Position},
-};
 
 /// A model table: its keys in scan order. Every item has a size of `item_bytes` bytes.
 struct Model {
@@ -114,8 +113,9 @@ proptest! {
                 }
             }
         }
-        let expected: Vec<Json> =
-            model.keys.iter().map(|key| serde_json::from_slice(&Model::json(key)[1..]).expect("the item should be valid JSON")).collect();
+        let expected: Vec<Json> = model.keys.iter()
+            .map(|key| serde_json::from_slice(&Model::json(key)[1..]).expect("the item should be valid JSON"))
+            .collect();
         prop_assert_eq!(found, expected);
     }
 }

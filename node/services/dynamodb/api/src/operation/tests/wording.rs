@@ -94,8 +94,8 @@ fn error_message_for_invalid_expression_depends_on_operation() {
             (json!({"ConditionExpression": "x ="}), format!("Invalid ConditionExpression: {syntax}")),
             (
                 json!({"ConditionExpression": "x = :w"}),
-                "Invalid ConditionExpression: An expression attribute value used in expression is not defined; attribute \
-                 value: :w"
+                "Invalid ConditionExpression: An expression attribute value used in expression is not defined; \
+                 attribute value: :w"
                     .into(),
             ),
             (
@@ -127,7 +127,7 @@ fn update_item_with_invalid_return_values_omits_other_validation_errors() {
     assert_invalid(
         "UpdateItem",
         r#"{"TableName":"x","ReturnValues":"NEW","ReturnConsumedCapacity":"ALL"}"#,
-        "1 validation error detected: Failed to satisfy constraint: Member must satisfy enum value set: [ALL_OLD, UPDATED_OLD, \
-         ALL_NEW, UPDATED_NEW, NONE]",
+        "1 validation error detected: Failed to satisfy constraint: Member must satisfy enum value set: [ALL_OLD, \
+         UPDATED_OLD, ALL_NEW, UPDATED_NEW, NONE]",
     );
 }

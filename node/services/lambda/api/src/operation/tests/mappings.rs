@@ -1,7 +1,8 @@
 //! Tests the requests, responses and errors of the event source mapping operations.
 
 use super::*;
-use stator_catalog::{BillingSpec, MappingChange, StreamView, TableSpec};
+use stator_catalog::{BillingSpec, StreamView, TableSpec};
+use stator_lambda_state::{LambdaCatalog, MappingChange, Mappings};
 
 const CREATE_MAPPING: &str = "POST /2015-03-31/event-source-mappings/";
 const SOURCE: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/orders/stream/1970-01-01T00:00:01.000";
@@ -11,7 +12,7 @@ const FUNCTION_ARN: &str = "arn:aws:lambda:us-east-1:000000000000:function:f";
 fn catalog_with_stream() -> Catalog {
     let mut catalog = cluster();
     let input = create(&body("")).expect("the request should be valid");
-    step(&mut catalog, input.change(code(1), None, 1));
+    step(&mut catalog, input.change(code(1), None), 1);
     let table = TableSpec {
         stream: Some(StreamView::NewAndOldImages),
         ..TableSpec::plain("orders", "id", BillingSpec::OnDemand { throughput: None })
@@ -25,18 +26,14 @@ fn source(more: &str) -> String {
     format!(r#"{{"EventSourceArn":"{SOURCE}","FunctionName":"f","StartingPosition":"LATEST"{more}}}"#)
 }
 
-fn parse_create(body: &str) -> Result<CreateEventSourceMapping, LambdaError> {
-    parse_request(CREATE_MAPPING, body, |request| CreateEventSourceMapping::parse(request, &owner()))
-}
-
 fn change(catalog: &Catalog, body: &str) -> Result<MappingChange, LambdaError> {
-    parse_create(body)?.change(catalog, &owner(), 0x1234, 1_000)
+    create_mapping(&read_input(CREATE_MAPPING, body)?, catalog, &owner(), 0x1234, 1_000)
 }
 
-fn create_mapping(catalog: &mut Catalog, body: &str) -> Value {
+fn add_mapping(catalog: &mut Catalog, body: &str) -> Value {
     let change = change(catalog, body).expect("the request should be valid");
-    match catalog.step(Change::Mapping(Box::new(change)), &Stamp { now_ms: 2_000 }) {
-        Ok(Outcome::Mapping(mapping)) => mapping_json(&mapping, &owner()),
+    match catalog.step(Change::from(change), &Stamp { now_ms: 2_000 }) {
+        Ok(outcome @ Outcome::Mapping(_)) => to_value(describe_mapping(outcome.get::<Mappings>().unwrap(), &owner())),
         other => panic!("{other:?}"),
     }
 }
@@ -65,16 +62,15 @@ fn new_mapping_is_described_with_all_default_settings() {
         "State": "Creating",
         "StateTransitionReason": "User action",
     });
-    assert_eq!(create_mapping(&mut catalog, &source("")), expected);
+    assert_eq!(add_mapping(&mut catalog, &source("")), expected);
 
     let get = format!("GET /2015-03-31/event-source-mappings/{uuid}");
-    let reference = parse_request(&get, "", MappingReference::parse).expect("the request should be valid");
-    assert_eq!(reference.json(&catalog, &owner()), Ok(expected));
+    let id = parse_request(&get, "", read_mapping_id).expect("the request should be valid");
+    assert_eq!(catalog.mappings().get(id).map(|mapping| to_value(describe_mapping(mapping, &owner()))), Some(expected));
     let list = |query: &str| {
         let head = format!("GET /2015-03-31/event-source-mappings?{query}");
-        let actual = parse_request(&head, "", ListEventSourceMappings::parse)
-            .expect("the request should be valid")
-            .json(&catalog, &owner());
+        let input = read_input(&head, "").expect("the request should be valid");
+        let actual = to_value(list_mappings(input, &catalog, &owner()).expect("the request should be valid"));
         actual["EventSourceMappings"].as_array().map(Vec::len)
     };
     for (query, count) in [
@@ -96,7 +92,7 @@ fn mapping_settings_are_stored_on_create_and_merged_on_update() {
         "FunctionResponseTypes":["ReportBatchItemFailures"],"MetricsConfig":{"Metrics":["EventCount"]},
         "FilterCriteria":{"Filters":[{"Pattern":"{\"eventName\":[\"INSERT\"]}"}]},
         "DestinationConfig":{"OnFailure":{"Destination":"arn:aws:dynamodb:us-east-1:000000000000:table/lost"}}"#;
-    let actual = create_mapping(&mut catalog, &source(more));
+    let actual = add_mapping(&mut catalog, &source(more));
     for (member, value) in [
         ("BatchSize", json!(7)),
         ("MaximumBatchingWindowInSeconds", json!(3)),
@@ -117,9 +113,8 @@ fn mapping_settings_are_stored_on_create_and_merged_on_update() {
     let uuid = actual["UUID"].as_str().expect("the response should contain the UUID");
     let put = format!("PUT /2015-03-31/event-source-mappings/{uuid}");
     let body = r#"{"MaximumRetryAttempts":-1,"DestinationConfig":{"OnFailure":{}},"FilterCriteria":{},"Enabled":true}"#;
-    let update = parse_request(&put, body, |request| UpdateEventSourceMapping::parse(request, &owner()))
-        .expect("the request should be valid");
-    let Ok(MappingChange::Update { settings, enabled, .. }) = update.change(&catalog, &owner()) else {
+    let update = read_input(&put, body).expect("the request should be valid");
+    let Ok(MappingChange::Update { settings, enabled, .. }) = update_mapping(update, &catalog, &owner()) else {
         panic!("updating an existing mapping should succeed")
     };
     assert_eq!((settings.retries_max, settings.on_failure, settings.filters.len()), (None, None, 0));
@@ -138,8 +133,8 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
         (
             format!(r#"{{"EventSourceArn":"{SOURCE}","FunctionName":"f"}}"#),
             invalid,
-            "1 validation error detected: Value null at 'startingPosition' failed to satisfy constraint: Member must not be \
-             null.",
+            "1 validation error detected: Value null at 'startingPosition' failed to satisfy constraint: Member must \
+             not be null.",
         ),
         (
             r#"{"EventSourceArn":"arn:aws:sqs:us-east-1:000000000000:q","FunctionName":"f"}"#.to_owned(),
@@ -165,8 +160,8 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
         (
             source(r#","BatchSize":0"#),
             "ValidationException",
-            "1 validation error detected: Value '0' at 'batchSize' failed to satisfy constraint: Member must have value \
-             greater than or equal to 1",
+            "1 validation error detected: Value '0' at 'batchSize' failed to satisfy constraint: Member must have \
+             value greater than or equal to 1",
         ),
     ] {
         let (status, actual_type, actual_message) = error_parts(change(&catalog, &body));
@@ -175,31 +170,31 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
     for body in [
         source(r#","MaximumRecordAgeInSeconds":59"#),
         source(r#","TumblingWindowInSeconds":10,"ParallelizationFactor":2"#),
+        source(r#","DestinationConfig":{"OnSuccess":{}}"#),
         source(r#","KMSKeyArn":"arn:aws:kms:us-east-1:000000000000:key/k""#),
         source(r#","DestinationConfig":{"OnFailure":{"Destination":"arn:aws:sqs:us-east-1:000000000000:q"}}"#),
     ] {
         assert_eq!(error_parts(change(&catalog, &body)).0, 400, "{body}");
     }
-    create_mapping(&mut catalog, &source(""));
-    let again = parse_create(&source("")).expect("the request should be valid");
-    let change = again.change(&catalog, &owner(), 9, 1_000).expect("the request should be valid");
+    add_mapping(&mut catalog, &source(""));
+    let again = read_input(CREATE_MAPPING, &source("")).expect("the request should be valid");
+    let change = create_mapping(&again, &catalog, &owner(), 9, 1_000).expect("the request should be valid");
     let refusal = catalog
-        .step(Change::Mapping(Box::new(change)), &Stamp { now_ms: 3_000 })
+        .step(Change::from(change), &Stamp { now_ms: 3_000 })
         .expect_err("a duplicate mapping should be rejected");
-    let response = LambdaErrorResponse::from_error(again.refusal(refusal), &owner());
-    assert_eq!((response.status, response.type_name.as_str()), (409, "ResourceConflictException"));
+    let response = LambdaError::into_response(create_mapping_error(&again, refusal), &owner());
+    assert_eq!((response.status, response.type_name), (409, "ResourceConflictException"));
     assert_eq!(
-        response.message,
+        response.message.unwrap_or_default(),
         format!(
-            "The event source arn (\" {SOURCE} \") and function (\" f \") provided mapping already exists. Please update or \
-             delete the existing mapping with UUID 00000000-0000-4000-8000-000000001234"
+            "The event source arn (\" {SOURCE} \") and function (\" f \") provided mapping already exists. Please \
+             update or delete the existing mapping with UUID 00000000-0000-4000-8000-000000001234"
         )
     );
     let gone = "GET /2015-03-31/event-source-mappings/00000000-0000-4000-8000-000000000000";
-    let reference = parse_request(gone, "", MappingReference::parse).expect("the request should be valid");
-    assert_eq!(error_parts(reference.json(&catalog, &owner())).0, 404);
-    assert_eq!(
-        error_parts(parse_request("GET /2015-03-31/event-source-mappings/x", "", MappingReference::parse)).0,
-        404
-    );
+    let id = parse_request(gone, "", read_mapping_id).expect("the request should be valid");
+    assert!(catalog.mappings().get(id).is_none());
+    let update = read_input(&gone.replace("GET", "PUT"), "").expect("the request should be valid");
+    assert_eq!(error_parts(update_mapping(update, &catalog, &owner())).0, 404);
+    assert_eq!(error_parts(parse_request("GET /2015-03-31/event-source-mappings/x", "", read_mapping_id)).0, 404);
 }

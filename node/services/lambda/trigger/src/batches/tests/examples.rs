@@ -2,11 +2,11 @@
 
 use super::super::*;
 use serde_json::{Value, json};
+use stator_aws::arn::Owner;
 use stator_catalog::{MappingId, StreamLabel, StreamView};
 use stator_changelog::{ChangeKind, HOPS_MAX};
-use stator_dynamodb_api::arn::Owner;
+use stator_commands::streams::StreamRecord;
 use stator_item::{Item, TableId, row};
-use stator_partition::streams::StreamRecord;
 
 pub(super) const SHARD: ShardId = ShardId { created_ms: 5, tail: 3 };
 

@@ -154,10 +154,10 @@ impl Harness {
     }
 
     /// Completes the first function call and the first discard report that are in flight, as `turn` specifies.
-    fn turn(&mut self, ctx: Turn) {
+    fn turn(&mut self, turn: Turn) {
         if let Some((lane, records)) = self.calls.pop_first() {
             let state = if self.settings.tumbling_window_s > 0 { r#""state": {}"# } else { r#""none": 0"# };
-            let (answer, done) = match ctx {
+            let (answer, done) = match turn {
                 Turn::Fail => (CallResult::Failed, 0),
                 Turn::NotCalled => (CallResult::NotCalled, 0),
                 Turn::FailRecord(index) if !records.is_empty() => {
@@ -173,7 +173,7 @@ impl Harness {
             self.batches.call_finished(lane, answer, &self.now);
         }
         if let Some((lane, records)) = self.reports.pop_first() {
-            let is_accepted = !matches!(ctx, Turn::RejectReport);
+            let is_accepted = !matches!(turn, Turn::RejectReport);
             if is_accepted {
                 self.complete(&records);
             }
@@ -204,8 +204,8 @@ impl Harness {
         self.batches = Batches::new(self.settings.clone(), self.filter.clone(), Arc::new(source()), position);
     }
 
-    fn act(&mut self, ctx: Turn) {
-        match ctx {
+    fn act(&mut self, turn: Turn) {
+        match turn {
             Turn::Save => self.save(),
             Turn::Crash => self.crash(),
             Turn::Wait(ms) => {
@@ -213,7 +213,7 @@ impl Harness {
                 self.now.wall_ms += ms;
             }
             Turn::Read(count) => self.read(count),
-            _ => self.turn(ctx),
+            _ => self.turn(turn),
         }
         self.poll();
     }
@@ -225,11 +225,11 @@ impl Harness {
             if self.batches.is_done() {
                 break;
             }
-            let ctx = turns.pop_front().unwrap_or_else(|| {
+            let turn = turns.pop_front().unwrap_or_else(|| {
                 turns.extend([Turn::Succeed, Turn::Wait(500), Turn::Succeed]);
                 Turn::Read(30)
             });
-            self.act(ctx);
+            self.act(turn);
         }
         assert!(self.batches.is_done(), "the shard must be finished once failures stop");
         self.save();
@@ -246,8 +246,8 @@ proptest! {
         turns in proptest::collection::vec(turns(), 0..150),
     ) {
         let mut harness = Harness::new(settings, records);
-        for ctx in turns {
-            harness.act(ctx);
+        for turn in turns {
+            harness.act(turn);
         }
         harness.finish();
         for sequence in (1..=harness.records.len() as u64).map(SequenceNumber) {

@@ -143,7 +143,10 @@ fn replica_overrides_accumulate_and_are_reset_when_the_replica_is_recreated() {
     let (infrequent, limit) = (Some(TableClass::StandardInfrequentAccess), reads(None, None, Some(Units(5))));
     let class = |class| ReplicaSettings { reads: BTreeMap::new(), class };
     let overrides = |home: &Catalog| {
-        home.global_tables[&table_id(home)].settings.replica(own(&away)).map(|(_, settings)| settings.clone())
+        home.replication.global_tables[&table_id(home)]
+            .settings
+            .replica(own(&away))
+            .map(|(_, settings)| settings.clone())
     };
     for settings in [class(Some(TableClass::Standard)), class(infrequent), limit.clone()] {
         done(&mut home, override_in_away(settings));
@@ -191,7 +194,7 @@ fn replicated_settings_keep_tombstones_only_for_the_most_recently_deleted_indexe
         fill_up(&mut home, lifecycle.into_iter().chain([Change::IndexDeleted { table, index }]));
     }
     create_table(&mut home, spec("checks-the-invariants"));
-    let settings = &home.global_tables[&table].settings.0;
+    let settings = &home.replication.global_tables[&table].settings.0;
     for (index, is_known) in [("i200", false), ("i199", true), ("i100", true)] {
         let value = |name| settings.get(&name).map(|setting| setting.value.clone());
         assert_eq!(value(SettingName::Index(index.into())), is_known.then_some(SettingValue::Index(None)));

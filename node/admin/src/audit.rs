@@ -1,0 +1,163 @@
+//! Records every admin socket call in the audit log. Only the request fields listed here are logged, and never an error
+//! message, because other fields and error messages may contain secrets.
+
+use super::{join_secrets, remote::read};
+use crate::remote::ADMIN_REQUEST_BYTES_MAX;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use prost::Message;
+use serde_json::{Value, json};
+use stator_audit::{Audit, Event, Identity, OUTCOME_UNKNOWN, truncate_text};
+use stator_backup_service::admin::export::decode_export;
+use stator_catalog::Catalog;
+use stator_cluster::Node;
+use stator_proto::{
+    admin as calls,
+    backups::{self, restore_table_request::RestorePoint},
+};
+use std::{convert::Infallible, mem, sync::Arc, time::Duration};
+use tonic::{Code, Status, body::Body};
+use tower::{Service, ServiceExt};
+
+const REQUEST_BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A response extension that carries the `responseElements` of the audit event.
+#[derive(Clone)]
+pub(super) struct ResponseElements(pub Value);
+
+/// Serves a call if its token check (`checked`) succeeded, and records the call in the audit log either way.
+pub(super) async fn serve_audited(
+    (node, audit): (Arc<Node>, Arc<Audit>),
+    server: impl Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    checked: Result<(), Status>,
+    call: Request<Body>,
+) -> Result<Response<Body>, Status> {
+    let (head, body) = call.into_parts();
+    let name = stator_proto::method_name(head.uri.path());
+    if let Err(refusal) = checked {
+        let (identity, error_code) = (Identity::Unauthenticated(None), Some(format!("{:?}", refusal.code())));
+        audit.record(Event { identity, error_code, ..Event::internal(name, Value::Null) });
+        return Err(refusal);
+    }
+    let body = tokio::time::timeout(REQUEST_BODY_TIMEOUT, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
+    let body = body.map_err(|_| Status::deadline_exceeded("timed out reading the request"))?;
+    let body = body.map_err(Status::from_error)?.to_bytes();
+    let event =
+        Event { identity: Identity::Operator, ..Event::internal(name, parameters(&node.catalog(), name, &body)) };
+    let mut recorded = AuditGuard::start(&audit, event);
+    let Ok(mut reply) = server.oneshot(Request::from_parts(head, Body::new(Full::new(body)))).await;
+    recorded.event.response =
+        reply.extensions_mut().remove().map_or(Value::Null, |ResponseElements(elements)| elements);
+    let code = Status::from_header_map(reply.headers()).map(|status| status.code());
+    recorded.end(code.filter(|code| *code != Code::Ok).map(|code| format!("{code:?}")));
+    Ok(reply)
+}
+
+pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
+    fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
+        read(body).map_or(Value::Null, to_json)
+    }
+    // Log only ids that exist, because the caller may have passed a secret instead of its id.
+    let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
+    let secret = |id: String| json!({ "id": join_secrets::find(catalog, &id).as_ref().map(join_secrets::id) });
+    let mut fields = match name {
+        "CreateKey" => of(body, |call: calls::CreateKeyRequest| json!({ "description": call.description })),
+        "DisableKey" => of(body, |call: calls::DisableKeyRequest| key(call.access_key_id)),
+        "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
+        "RemoveNode" => of(body, |call: calls::RemoveNodeRequest| json!({ "node": call.id })),
+        "Recover" => of(body, |call: calls::RecoverRequest| json!({ "lost": call.lost })),
+        "JoinSecret" => {
+            of(body, |call: calls::JoinSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "uses": call.nodes_max }))
+        }
+        "RevokeJoinSecret" => of(body, |call: calls::RevokeJoinSecretRequest| secret(call.id)),
+        "RegionSecret" => of(
+            body,
+            |call: calls::RegionSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "withKeys": call.with_keys }),
+        ),
+        "AddRegion" => {
+            of(body, |call: calls::AddRegionRequest| json!({ "address": call.address, "withKeys": call.with_keys }))
+        }
+        "RemoveRegion" => of(body, |call: calls::RemoveRegionRequest| json!({ "region": call.name })),
+        "AccelerateTable" => of(body, |call: calls::AccelerateTableRequest| {
+            let consistency = call.consistency.map(|_| call.consistency().as_str_name());
+            json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
+        }),
+        "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
+        "StartVerification" => of(body, start_verification),
+        "DescribeVerification" | "ListDifferences" => {
+            of(body, |call: calls::TableRequest| json!({ "tableName": call.table }))
+        }
+        "ResolveDifferences" => of(body, resolve_differences),
+        "StartExport" => of(body, |call: calls::StartExportRequest| json!({ "tableName": call.table })),
+        "ReadExport" => of(body, |call| json!({ "tableName": decode_export(&call).ok().map(|of| of.request.table) })),
+        "Insights" => of(body, |call: calls::InsightsRequest| json!({ "tableName": call.table })),
+        "Tail" => of(body, |call: calls::TailRequest| json!({ "tableName": call.table })),
+        "FindLogs" => of(body, |call: calls::FindLogsRequest| json!({ "functionName": call.function })),
+        "CreateBackup" => {
+            of(body, |call: backups::CreateBackupRequest| json!({ "tableName": call.table, "backupName": call.name }))
+        }
+        "DeleteBackup" => of(body, |call: backups::BackupRequest| json!({ "backupId": call.id })),
+        "ScheduleBackups" => of(body, |call: backups::ScheduleBackupsRequest| {
+            json!({
+                "tableName": call.table,
+                "intervalMs": call.interval_ms,
+                "keepMs": call.keep_ms,
+            })
+        }),
+        "RestoreTable" => of(body, restore),
+        "CancelRestore" => of(body, |call: backups::CancelRestoreRequest| json!({ "targetTableName": call.target })),
+        "StartTestRestore" => of(body, |call: backups::StartTestRestoreRequest| json!({ "tableName": call.table })),
+        "EndTestRestore" => of(body, |call: backups::EndTestRestoreRequest| json!({ "tableName": call.table })),
+        _ => Value::Null,
+    };
+    for member in fields.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
+        if let Value::String(text) = member {
+            text.truncate(truncate_text(text).len());
+        }
+    }
+    fields
+}
+
+fn start_verification(call: calls::StartVerificationRequest) -> Value {
+    json!({ "tableName": call.table, "resolution": call.resolution().as_str_name() })
+}
+
+fn resolve_differences(call: calls::ResolveDifferencesRequest) -> Value {
+    let resolution = call.resolution().as_str_name();
+    json!({ "tableName": call.table, "resolution": resolution, "ids": call.ids.join(" "), "all": call.all })
+}
+
+fn restore(call: backups::RestoreTableRequest) -> Value {
+    let (backup, at_ms) = match call.restore_point {
+        Some(RestorePoint::Backup(id)) => (Some(id), None),
+        Some(RestorePoint::AtMs(at_ms)) => (None, Some(at_ms)),
+        None => (None, None),
+    };
+    json!({
+        "tableName": call.table, "targetTableName": call.target, "backupId": backup, "atMs": at_ms,
+        "archive": call.archive, "chain": call.chain,
+    })
+}
+
+/// Records an audit event when dropped, so that a call is logged even if the caller disconnects before it finishes.
+pub(crate) struct AuditGuard {
+    audit: Arc<Audit>,
+    pub event: Event,
+}
+
+impl AuditGuard {
+    pub fn start(audit: &Arc<Audit>, event: Event) -> AuditGuard {
+        AuditGuard { audit: audit.clone(), event: Event { error_code: Some(OUTCOME_UNKNOWN.to_owned()), ..event } }
+    }
+
+    /// Records the call's outcome. `error` is the error code if the call failed.
+    pub fn end(mut self, error: Option<String>) {
+        self.event.error_code = error;
+    }
+}
+
+impl Drop for AuditGuard {
+    fn drop(&mut self) {
+        self.audit.record(mem::take(&mut self.event));
+    }
+}

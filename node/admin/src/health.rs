@@ -1,0 +1,274 @@
+//! Health problems that only one node can see. Each node reports its own, and the node that serves a status request
+//! merges all reports, so the result is the same on every node.
+//!
+//! To add such a problem, push a warning in [`own_warnings`]. A problem that is visible in the catalog needs no report
+//! and belongs in `Administration::warnings`.
+
+#[cfg(test)]
+mod tests;
+
+use super::{Administration, NODE_DOWN_TIMEOUT, work};
+use prost::Message;
+use stator_admin_common::Size;
+use stator_backup_service::admin::health::own_failure;
+use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes};
+use stator_cluster::{
+    NoMajority,
+    health::{self, STREAM_QUOTA_WARN_PERCENT},
+    progress::{WorkKind, WorkReport},
+};
+use stator_environment::Environment;
+use stator_item::{NodeId, PartitionId, TableId};
+use stator_partition::streams::stream_bytes;
+use stator_proto::admin::{NodeHealth, Streams};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+/// Interval between checks of whether any node is running the background work that this node's work depends on.
+const DEPENDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The health reports of all live nodes.
+#[derive(Default)]
+pub(super) struct ClusterHealth {
+    reports: BTreeMap<NodeId, NodeHealth>,
+    /// Nodes that did not return a health report.
+    missing: BTreeSet<NodeId>,
+}
+
+/// Starts this node's periodic health checks and begins serving its health report to other nodes.
+pub fn serve_health(admin: &Arc<Administration>) {
+    admin.links.watch_replicas();
+    // Use a weak reference to avoid a cycle: the node owns the health check, and the admin service owns the node.
+    let weak = Arc::downgrade(admin);
+    let check: health::HealthCheck = Box::new(move |probe| {
+        let admin = weak.upgrade();
+        Box::pin(async move {
+            let admin = admin?;
+            Some(own_health(&admin, probe).await.encode_to_vec().into())
+        })
+    });
+    health::serve(&admin.node, check);
+    admin.node.run("work dependencies", check_dependencies(Arc::downgrade(admin), admin.environment.clone()));
+}
+
+/// Periodically finds the kinds of background work that no node is running, so that work waiting for them can be
+/// reported as stalled. Contacts other nodes only while some work is waiting.
+async fn check_dependencies(admin: Weak<Administration>, environment: Environment) {
+    loop {
+        environment.sleep(DEPENDENCY_CHECK_INTERVAL).await;
+        let Some(admin) = admin.upgrade() else { return };
+        let idle_kinds = if admin.node.progress.is_waiting_for_work() {
+            let cluster = cluster_health(&admin, false).await;
+            cluster.idle_kinds(&admin.node.alive())
+        } else {
+            BTreeSet::new()
+        };
+        admin.node.progress.set_idle_kinds(idle_kinds);
+    }
+}
+
+/// Collects the health reports of all live nodes. With `probe`, each node tests its archive. Otherwise it reports only
+/// recent failures.
+pub(super) async fn cluster_health(admin: &Administration, probe: bool) -> ClusterHealth {
+    let mut cluster = ClusterHealth::default();
+    for (node, report) in health::gather(&admin.node, probe).await {
+        if let Some(report) = report.and_then(|bytes| NodeHealth::decode(bytes).ok()) {
+            cluster.reports.insert(node, report);
+        } else {
+            cluster.missing.insert(node);
+        }
+    }
+    cluster
+}
+
+async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
+    let (catalog, alive) = (admin.node.catalog(), admin.node.alive());
+    let unresponsive = admin.node.last_seen_ago().into_iter().filter(|(node, _)| !alive.contains(node));
+    let streams = admin.node.replicas().into_iter().filter_map(|replica| {
+        let bytes = replica.applied(stream_bytes).filter(|bytes| *bytes > 0)?;
+        Some((replica.description().id.0, bytes))
+    });
+    let without_majority = NoMajority::seen_by(&admin.node).unwrap_or_default().groups;
+    NodeHealth {
+        warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog)].concat(),
+        lacks_archive: AcceleratorView(&catalog).is_storage_node(admin.node.id()).then_some(admin.archive.is_default),
+        unreachable_regions: admin.links.unreachable().into_iter().collect(),
+        unresponsive_nodes_ms: unresponsive.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
+        without_majority: without_majority.iter().map(|group| group.0).collect(),
+        stream_bytes: streams.collect(),
+        stream_quota_bytes: health::stream_quota_bytes(&admin.node),
+        work: work::encode(&admin.node.progress.reports()),
+        archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
+    }
+}
+
+/// Returns this node's warnings, each in the form "problem on node N: advice".
+fn own_warnings(admin: &Administration) -> Vec<String> {
+    let (node, mut warnings) = (admin.node.id(), Vec::new());
+    if admin.audit.is_behind() {
+        warnings
+            .push(format!("the audit log of node {node} is not being written: check the node's disk and server log"));
+    }
+    let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
+    warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));
+    warnings
+}
+
+impl ClusterHealth {
+    /// Returns one message for each distinct archive error, naming the affected nodes.
+    pub fn archive_failures(&self) -> Vec<String> {
+        let is_configured = self.reports.values().any(|report| report.lacks_archive == Some(false));
+        let mut failures: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+        for (node, report) in &self.reports {
+            // The prefix comes from `ArchiveError`. Nodes of every release send it, so it must not change.
+            let reason = match report.archive_failure.trim_start_matches("the archive fails: ") {
+                _ if is_configured && report.lacks_archive == Some(true) => {
+                    "started without --archive. Give every node the same --archive"
+                }
+                "" => continue,
+                reason => reason,
+            };
+            failures.entry(reason).or_default().insert(*node);
+        }
+        failures
+            .iter()
+            .map(|(reason, nodes)| format!("the archive fails on {}: {reason}", format_nodes(nodes)))
+            .collect()
+    }
+
+    /// Returns the warnings of all nodes, except those about the archive and streams. `alive` is the set of nodes that
+    /// respond to this node.
+    pub fn warnings(&self, alive: &BTreeSet<NodeId>) -> Vec<String> {
+        let mut warnings: Vec<String> = self.reports.values().flat_map(|report| report.warnings.clone()).collect();
+        // Several nodes may report the same replica of a global table.
+        let mut seen = BTreeSet::new();
+        warnings.retain(|warning| seen.insert(warning.clone()));
+        let mut regions: BTreeMap<&String, (BTreeSet<NodeId>, &String)> = BTreeMap::new();
+        for (node, report) in &self.reports {
+            for (region, error) in &report.unreachable_regions {
+                regions.entry(region).or_insert((BTreeSet::new(), error)).0.insert(*node);
+            }
+            // Skip nodes that this node cannot reach either, because they get their own warning.
+            let unresponsive =
+                report.unresponsive_nodes_ms.iter().filter(|(_, ms)| u128::from(**ms) > NODE_DOWN_TIMEOUT.as_millis());
+            let unresponsive: BTreeSet<NodeId> =
+                unresponsive.map(|(id, _)| NodeId(*id)).filter(|id| alive.contains(id)).collect();
+            if !unresponsive.is_empty() {
+                warnings.push(format!("node {node} cannot reach {}: check the network", format_nodes(&unresponsive)));
+            }
+        }
+        warnings.extend(regions.iter().map(|(region, (nodes, error))| {
+            let (nodes, page) = (format_nodes(nodes), "docs/operations.md#statorregionunreachable");
+            format!("region {region} is unreachable from {nodes}: {error}. {page}")
+        }));
+        let missing: BTreeSet<NodeId> = self.missing.intersection(alive).copied().collect();
+        if !missing.is_empty() {
+            let nodes = format_nodes(&missing);
+            warnings.push(format!(
+                "there is no health report from {nodes}: this is normal during startup; otherwise check the server log"
+            ));
+        }
+        warnings
+    }
+
+    /// Returns the Raft groups without a majority, according to the nodes that have the same set of unreachable peers
+    /// as `observer`. Their reports are needed because only a node with a replica of a group knows whether a membership
+    /// change has started.
+    pub fn without_majority(&self, observer: NodeId) -> BTreeSet<u64> {
+        let unresponsive =
+            |report: &NodeHealth| report.unresponsive_nodes_ms.keys().copied().collect::<BTreeSet<u64>>();
+        let own = self.reports.get(&observer).map(unresponsive);
+        let agreeing = self.reports.values().filter(|report| Some(unresponsive(report)) == own);
+        agreeing.flat_map(|report| report.without_majority.iter().copied()).collect()
+    }
+
+    /// Returns the unfinished background work of all nodes.
+    pub fn work(&self) -> Vec<WorkReport> {
+        work::decode(self.reports.values().flat_map(|report| &report.work))
+    }
+
+    /// Returns the kinds of background work that no node is running. The set is empty unless all nodes in `alive` have
+    /// reported.
+    fn idle_kinds(&self, alive: &BTreeSet<NodeId>) -> BTreeSet<WorkKind> {
+        if !alive.iter().all(|node| self.reports.contains_key(node)) {
+            return BTreeSet::new();
+        }
+        work::idle_kinds(self.reports.values().map(|report| report.work.as_slice()))
+    }
+
+    /// Returns the sizes of all streams, counting one replica of each partition.
+    pub fn streams(&self, catalog: &Catalog) -> StreamSizes {
+        let mut partitions: BTreeMap<u64, u64> = BTreeMap::new();
+        for (partition, bytes) in self.reports.values().flat_map(|report| &report.stream_bytes) {
+            let largest = partitions.entry(*partition).or_default();
+            *largest = (*largest).max(*bytes);
+        }
+        // Any storage node may become a partition's leader, so use the lowest quota.
+        let storing = self.reports.iter().filter(|(node, _)| AcceleratorView(catalog).is_storage_node(**node));
+        let quota_bytes = storing.map(|(_, report)| report.stream_quota_bytes).min().unwrap_or(0);
+        let mut sizes = StreamSizes { all: Streams { quota_bytes, ..Streams::default() }, ..StreamSizes::default() };
+        for (partition, bytes) in partitions {
+            sizes.all.bytes += bytes;
+            let table = catalog.partition(PartitionId(partition)).and_then(|one| catalog.table_by_id(one.table));
+            let Some(table) = table else {
+                sizes.all.deleted_tables_bytes += bytes;
+                continue;
+            };
+            *sizes.by_table.entry(table.id).or_default() += bytes;
+            // The quota throttles only a table whose stream is enabled.
+            if table.stream().is_none() {
+                continue;
+            }
+            sizes.all.max_partition_bytes = sizes.all.max_partition_bytes.max(bytes);
+            if bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
+                let max_bytes = sizes.near_quota.entry(table.name.clone()).or_default();
+                *max_bytes = (*max_bytes).max(bytes);
+            }
+        }
+        sizes
+    }
+}
+
+#[derive(Default)]
+pub(super) struct StreamSizes {
+    pub all: Streams,
+    pub by_table: BTreeMap<TableId, u64>,
+    /// For each table near its stream quota, by name: the stream size of its fullest partition, in bytes.
+    near_quota: BTreeMap<String, u64>,
+}
+
+impl StreamSizes {
+    pub fn warnings(&self) -> Vec<String> {
+        let quota = Size(self.all.quota_bytes);
+        let warning = |(table, bytes): (&String, &u64)| {
+            let state = if *bytes >= quota.0 { "has reached its quota" } else { "is near its quota" };
+            format!(
+                "the stream of table {table} {state}: writes are throttled while a partition holds {quota} of records. \
+                 Raise --stream-quota; see docs/operations.md#statorstreamnearquota"
+            )
+        };
+        self.near_quota.iter().map(warning).collect()
+    }
+}
+
+/// Returns a warning for each global table replica whose status is `CREATION_FAILED`.
+pub(super) fn failed_replicas(catalog: &Catalog) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (id, global) in catalog.regions().tables() {
+        let Some(table) = catalog.table_by_id(id) else { continue };
+        for replica in global.replicas.values() {
+            if let ReplicaStatus::Failed(reason) = &replica.status {
+                let reason = reason.trim_end_matches('.');
+                warnings.push(format!(
+                    "the replica of table {} in region {} is CREATION_FAILED: {reason}. Fix the cause, then delete the \
+                     replica and create it again with `aws dynamodb update-table --replica-updates`",
+                    table.name, replica.region
+                ));
+            }
+        }
+    }
+    warnings
+}

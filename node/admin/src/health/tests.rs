@@ -1,0 +1,74 @@
+use super::*;
+
+/// Builds healthy reports for nodes 1 to 3, each with an archive, and applies `change` to the report of node 3.
+fn health(change: impl FnOnce(&mut NodeHealth)) -> ClusterHealth {
+    let healthy = NodeHealth { lacks_archive: Some(false), ..NodeHealth::default() };
+    let mut third = healthy.clone();
+    change(&mut third);
+    let reports = (1..).map(NodeId).zip([healthy.clone(), healthy, third]).collect();
+    ClusterHealth { reports, missing: BTreeSet::new() }
+}
+
+fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+#[test]
+fn node_without_archive_is_reported_only_if_another_node_has_one() {
+    let mut cluster = health(|report| report.lacks_archive = Some(true));
+    assert!(cluster.archive_failures()[0].starts_with("the archive fails on node 3: started without --archive"));
+    cluster.reports.values_mut().for_each(|report| report.lacks_archive = Some(true));
+    assert!(cluster.archive_failures().is_empty());
+    assert!(
+        health(|report| report.lacks_archive = None).archive_failures().is_empty(),
+        "an accelerator node needs no archive"
+    );
+}
+
+#[test]
+fn nodes_with_the_same_archive_failure_share_one_warning() {
+    let mut cluster = health(|_| ());
+    cluster.reports.values_mut().skip(1).for_each(|report| report.archive_failure = "the archive fails: full".into());
+    assert_eq!(cluster.archive_failures(), ["the archive fails on nodes 2 and 3: full"]);
+}
+
+#[test]
+fn problems_reported_by_one_node_become_cluster_warnings() {
+    let all = nodes(&[1, 2, 3]);
+    assert!(health(|_| ()).warnings(&all).is_empty());
+    let mut cluster = health(|report| {
+        report.warnings.push("own".into());
+        report.unreachable_regions.insert("eu-west-1".into(), "refused".into());
+        report.unresponsive_nodes_ms.extend([(1, 1_500), (2, 60_000), (5, 60_000)]);
+    });
+    cluster.missing = nodes(&[4, 5]);
+    let warnings = cluster.warnings(&nodes(&[1, 2, 3, 4]));
+    let summaries: Vec<&str> = warnings.iter().filter_map(|warning| warning.split(": ").next()).collect();
+    let (region, missing) = ("region eu-west-1 is unreachable from node 3", "there is no health report from node 4");
+    assert_eq!(summaries, ["own", "node 3 cannot reach node 2", region, missing]);
+}
+
+#[test]
+fn warning_reported_by_several_nodes_is_listed_once() {
+    let mut cluster = health(|report| report.warnings.push("own".into()));
+    cluster.reports.values_mut().for_each(|report| report.warnings.push("replica".into()));
+    assert_eq!(cluster.warnings(&nodes(&[1, 2, 3])), ["replica", "own"]);
+}
+
+#[test]
+fn report_of_lost_raft_majority_is_used_only_if_both_nodes_miss_the_same_peers() {
+    let mut cluster = health(|report| {
+        report.unresponsive_nodes_ms.insert(4, 2_000);
+        report.without_majority.push(7);
+    });
+    assert!(cluster.without_majority(NodeId(1)).is_empty());
+    cluster.reports.get_mut(&NodeId(1)).unwrap().unresponsive_nodes_ms.insert(4, 2_100);
+    assert_eq!(cluster.without_majority(NodeId(1)), [7].into());
+}
+
+#[test]
+fn background_work_is_not_considered_idle_until_all_live_nodes_have_reported() {
+    let cluster = health(|_| ());
+    assert_eq!(cluster.idle_kinds(&nodes(&[1, 2, 3])).len(), WorkKind::ALL.len());
+    assert!(cluster.idle_kinds(&nodes(&[1, 2, 3, 4])).is_empty());
+}

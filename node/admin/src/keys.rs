@@ -1,0 +1,71 @@
+//! Generates access keys and adds them to the catalog.
+
+use crate::audit;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status};
+use stator_catalog::{AccessKey, Change, Secret};
+use stator_cluster::{ChangeError, Node};
+use stator_environment::Random;
+use stator_proto::admin::{CreateKeyReply, Key, key};
+use std::sync::Arc;
+use tonic::{Response, Status};
+
+/// Access key ids imitate those of AWS: 20 characters, starting with a four-letter type prefix.
+const ID_PREFIX: &str = "STTR";
+const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+const ID_RANDOM_LENGTH: usize = 16;
+const SECRET_RANDOM_BYTES: usize = 30;
+
+/// Maximum length of an access key's description, in characters.
+const KEY_DESCRIPTION_MAX: usize = 256;
+
+/// An access key id and its secret.
+#[derive(Clone)]
+pub struct KeyPair {
+    pub id: String,
+    pub secret: Secret<Arc<str>>,
+}
+
+impl KeyPair {
+    /// Generates a key pair with 80 random bits in the id and 240 in the secret.
+    pub fn generate(random: &dyn Random) -> KeyPair {
+        let mut bytes = [0; ID_RANDOM_LENGTH];
+        random.fill(&mut bytes);
+        let characters = bytes.iter().map(|byte| char::from(ID_ALPHABET[usize::from(byte % 32)]));
+        let id = ID_PREFIX.chars().chain(characters).collect();
+        let mut bytes = [0; SECRET_RANDOM_BYTES];
+        random.fill(&mut bytes);
+        KeyPair { id, secret: Secret(STANDARD.encode(bytes).into()) }
+    }
+
+    /// Adds this access key to the catalog.
+    pub async fn register(&self, node: &Node, description: String, is_root: bool) -> Result<(), ChangeError> {
+        let change = Change::CreateAccessKey { id: self.id.clone(), secret: self.secret.clone(), description, is_root };
+        node.change(change, node.deadline(CATALOG_TIMEOUT)).await.map(|_| ())
+    }
+}
+
+pub(crate) async fn create(node: &Node, description: String) -> RpcResult<CreateKeyReply> {
+    let pair = KeyPair::generate(&*node.environment().random);
+    if description.chars().count() > KEY_DESCRIPTION_MAX {
+        return Err(Status::invalid_argument(format!(
+            "the description must not exceed {KEY_DESCRIPTION_MAX} characters"
+        )));
+    }
+    pair.register(node, description, false).await.map_err(|error| change_error_status(&error))?;
+    let key = node.catalog().access_keys().get(&pair.id).map(key_to_proto);
+    let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });
+    reply.extensions_mut().insert(audit::ResponseElements(serde_json::json!({ "accessKeyId": pair.id })));
+    Ok(reply)
+}
+
+pub(crate) fn key_to_proto(access_key: &AccessKey) -> Key {
+    let status = if access_key.disabled { key::Status::Disabled } else { key::Status::Active };
+    Key {
+        access_key_id: access_key.id.clone(),
+        status: status.into(),
+        created_ms: access_key.created_ms,
+        description: access_key.description.clone(),
+        root: access_key.is_root,
+    }
+}

@@ -1,0 +1,259 @@
+//! Builds the cluster status from the catalog and from the report of each live node.
+
+use super::{
+    Administration,
+    health::{cluster_health, failed_replicas},
+    work,
+};
+use crate::readiness;
+use futures::future::join_all;
+use stator_admin_common::text;
+use stator_backup_service::admin::health as archive_health;
+use stator_catalog::{
+    AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
+    decommission::is_leaving,
+};
+use stator_cluster::{Impairments, ReplicaReport, Report};
+use stator_dax_service::AcceleratorStats;
+use stator_global_tables_service::admin::anti_entropy;
+use stator_item::{NodeId, PartitionId, TableId};
+use stator_proto::admin::{CacheStats, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// How long a node may be unresponsive before operators see it as down. A node that has just started or joined may need
+/// a few seconds to reach its peers.
+pub const NODE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The liveness and reports of all nodes at one point in time.
+struct ClusterSnapshot {
+    alive: BTreeSet<NodeId>,
+    last_seen_ago: BTreeMap<NodeId, Duration>,
+    reports: BTreeMap<NodeId, Report>,
+    /// For each partition, the node and report of each replica.
+    replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>>,
+}
+
+fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms }: AcceleratorStats) -> CacheStats {
+    CacheStats { hits, misses, entries, bytes, age_ms }
+}
+
+impl Administration {
+    pub(super) async fn report(&self, request: StatusRequest) -> StatusReply {
+        let catalog = self.node.catalog();
+        let (snapshot, node_health) = tokio::join!(self.collect_snapshot(&catalog), cluster_health(self, true));
+        let archive_warnings = archive_health::warnings(
+            &catalog,
+            &node_health.archive_failures(),
+            self.environment.clock.wall_ms(),
+            &self.data,
+        );
+        let (streams, unfinished) = (node_health.streams(&catalog), node_health.work());
+        let table = |description: &TableDescription, partitions: &[Partition]| Table {
+            stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
+            ..snapshot.table(&catalog, description, partitions)
+        };
+        let answering = snapshot.reports.keys().copied().collect();
+        let cluster = catalog.identity();
+        let own = snapshot.reports.get(&self.node.id());
+        let catalog_group = snapshot.reports_of(PartitionId::CATALOG).find(|(_, report)| report.leads);
+        let partitions: Vec<Partition> = catalog
+            .partitions()
+            .filter(|partition| partition.id != PartitionId::CATALOG)
+            .map(|partition| snapshot.partition(&catalog, partition))
+            .collect();
+        let verifications = anti_entropy::verifications(&catalog, self.environment.clock.wall_ms());
+        let region_warnings = anti_entropy::warnings(&verifications, &self.data);
+        StatusReply {
+            cluster_id: cluster.map(|cluster| crate::cluster_name(cluster.cluster_id)).unwrap_or_default(),
+            region: cluster.map(|cluster| cluster.region.clone()).unwrap_or_default(),
+            account_id: cluster.map(|cluster| cluster.account_id.clone()).unwrap_or_default(),
+            node_id: self.node.id().0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            format: catalog.format(),
+            catalog_leader: catalog_group.map_or(0, |(node, _)| node.0),
+            catalog_applied_index: catalog_group.map_or(0, |(_, report)| report.applied_index),
+            catalog_replicas: catalog
+                .partition(PartitionId::CATALOG)
+                .map_or_else(Vec::new, |group| snapshot.replicas(group)),
+            uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
+            nodes: catalog.joined_nodes().map(|node| snapshot.node(&catalog, node, &self.node.impairments)).collect(),
+            tables: catalog.tables().map(|description| table(description, &partitions)).collect(),
+            warnings: [
+                region_warnings,
+                archive_warnings,
+                node_health.warnings(&answering),
+                streams.warnings(),
+                self.warnings(&catalog),
+                work::warnings(&unfinished),
+            ]
+            .concat(),
+            streams: Some(streams.all),
+            work: work::encode(&unfinished),
+            verifications,
+            archive: archive_health::archive_location(&self.archive, &catalog),
+            failing_functions: readiness::failing_functions(&catalog),
+            without_majority: node_health.without_majority(self.node.id()).into_iter().collect(),
+            storage: Some(self.storage(own)),
+            cache: Some(cache_stats_to_proto(self.accelerator.stats())),
+            partitions: if request.without_partitions { Vec::new() } else { partitions },
+        }
+    }
+
+    async fn collect_snapshot(&self, catalog: &Catalog) -> ClusterSnapshot {
+        let alive = self.node.alive();
+        let requests = catalog.joined_nodes().filter(|node| alive.contains(&node.id)).map(|node| async {
+            let id = node.id;
+            self.node.report_of(id).await.map(|report| (id, report))
+        });
+        let reports: BTreeMap<NodeId, Report> = join_all(requests).await.into_iter().flatten().collect();
+        let mut replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
+        for (node, report) in &reports {
+            for replica in &report.replicas {
+                replicas.entry(replica.partition).or_default().push((*node, replica.clone()));
+            }
+        }
+        ClusterSnapshot { alive, last_seen_ago: self.node.last_seen_ago(), reports, replicas }
+    }
+
+    /// Returns the warnings that are derived from the catalog and are therefore the same on every node. Node-local
+    /// problems come from the health reports.
+    fn warnings(&self, catalog: &Catalog) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if TrustedAuthorities::of(catalog).rotation().is_some() {
+            let ca_command = text::command("ca", &self.data);
+            warnings.push(format!(
+                "the certificate authority is being rotated: {ca_command} shows which nodes and regions are pending"
+            ));
+        }
+        warnings.extend(self.links.warnings(catalog));
+        warnings.extend(failed_replicas(catalog));
+        warnings
+    }
+
+    fn storage(&self, own: Option<&Report>) -> Storage {
+        let memory = self.rows.memory();
+        Storage {
+            log_bytes: own.map_or(0, |report| report.log_bytes),
+            rows_bytes: own.map_or(0, |report| report.rows_bytes),
+            free_bytes: readiness::free_bytes(&self.data),
+            memory_max_bytes: self.memory_bytes,
+            cache_bytes: memory.cache_bytes,
+            write_buffers_bytes: memory.write_buffer_bytes,
+        }
+    }
+}
+
+impl ClusterSnapshot {
+    fn reports_of(&self, partition: PartitionId) -> impl Iterator<Item = &(NodeId, ReplicaReport)> {
+        self.replicas.get(&partition).into_iter().flatten()
+    }
+
+    fn node(&self, catalog: &Catalog, node: &stator_catalog::NodeDescription, impairments: &Impairments) -> Node {
+        let report = self.reports.get(&node.id);
+        let replicas = report.map(|report| report.replicas.as_slice()).unwrap_or_default();
+        Node {
+            id: node.id.0,
+            address: node.info.peer_address.clone(),
+            client_address: node.info.client_address.clone(),
+            zone: node.info.zone.clone(),
+            version: node.info.version.clone(),
+            alive: self.alive.contains(&node.id) && report.is_some(),
+            last_seen_ms_ago: self.last_seen_ago.get(&node.id).map_or(0, |ago| ago.as_millis() as u64),
+            replicas: replicas.len() as u64,
+            leaders: replicas.iter().filter(|replica| replica.leads).count() as u64,
+            start_counter: node.info.start_counter,
+            accelerator: !AcceleratorView(catalog).is_storage_node(node.id),
+            impairments: impairments.of(node.id).into_iter().map(|impairment| impairment.name().to_owned()).collect(),
+            leaving: is_leaving(catalog, node.id),
+        }
+    }
+
+    fn partition(&self, catalog: &Catalog, partition: &PartitionDescription) -> Partition {
+        let reports: Vec<_> = self.reports_of(partition.id).collect();
+        let leader = leader(&reports);
+        let best_report = leader.or(reports.first().copied());
+        Partition {
+            id: partition.id.0,
+            table_id: partition.table.0,
+            table: table_name(catalog, partition.table),
+            first_token: partition.tokens.first.0,
+            last_token: partition.tokens.last.0,
+            epoch: partition.epoch,
+            leader: leader.map_or(0, |(node, _)| node.0),
+            items: best_report.map_or(0, |(_, report)| report.items),
+            bytes: best_report.map_or(0, |(_, report)| report.bytes),
+            quiescent: best_report.is_some_and(|(_, report)| report.quiescent),
+            replicas: self.replicas(partition),
+        }
+    }
+
+    fn table(&self, catalog: &Catalog, description: &TableDescription, partitions: &[Partition]) -> Table {
+        let sources = catalog.routing().partitions(description.id);
+        let mut summary = table(description, partitions);
+        for partition in sources {
+            let reports: Vec<_> = self.reports_of(partition.id).collect();
+            let Some((_, report)) = leader(&reports) else { continue };
+            for (consumer, lag_ms) in &report.lags_ms {
+                let longest_ms = summary.lags_ms.entry(consumer.clone()).or_default();
+                *longest_ms = (*longest_ms).max(*lag_ms);
+            }
+        }
+        summary
+    }
+
+    fn replicas(&self, partition: &PartitionDescription) -> Vec<Replica> {
+        let reports: Vec<_> = self.reports_of(partition.id).collect();
+        let leader = leader(&reports);
+        let replicas = partition.members.iter().map(|member| {
+            let report = reports.iter().find(|(_, report)| report.replica == member.replica).map(|(_, report)| report);
+            let is_leader = leader.is_some_and(|(_, leader)| leader.replica == member.replica);
+            let role = match member.role {
+                _ if is_leader => replica::Role::Leader,
+                Role::Voter => replica::Role::Voter,
+                Role::Learner => replica::Role::Learner,
+            };
+            Replica {
+                id: member.replica.0,
+                node: member.node.0,
+                role: role.into(),
+                applied_index: report.map(|report| report.applied_index),
+                last_log_index: report.map(|report| report.last_index),
+                lag: report
+                    .zip(leader)
+                    .map(|(report, (_, leader))| leader.last_index.saturating_sub(report.applied_index)),
+            }
+        });
+        replicas.collect()
+    }
+}
+
+/// Returns `TABLE`, or `TABLE/INDEX` if `table_id` belongs to a global index.
+fn table_name(catalog: &Catalog, table_id: TableId) -> String {
+    let Some(table) = catalog.owning_table(table_id) else { return String::new() };
+    match table.global_index_by_id(table_id) {
+        Some(index) => format!("{}/{}", table.name, index.name),
+        None => table.name.clone(),
+    }
+}
+
+/// Returns the leader's report. If two replicas briefly both claim leadership, the one with the higher term wins.
+fn leader<'a>(reports: &[&'a (NodeId, ReplicaReport)]) -> Option<&'a (NodeId, ReplicaReport)> {
+    reports.iter().copied().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
+}
+
+fn table(table: &TableDescription, partitions: &[Partition]) -> Table {
+    let own = || partitions.iter().filter(|partition| partition.table_id == table.id.0);
+    Table {
+        id: table.id.0,
+        name: table.name.clone(),
+        status: table.status.name().to_owned(),
+        partitions: own().count() as u64,
+        items: own().map(|partition| partition.items).sum(),
+        bytes: own().map(|partition| partition.bytes).sum(),
+        lags_ms: Default::default(),
+        stream_bytes: 0,
+    }
+}

@@ -1,0 +1,118 @@
+//! Converts unfinished background work to and from its form in health reports and the cluster status.
+
+use stator_admin_common::text;
+use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
+use stator_proto::admin::{BackgroundWork, background_work::State};
+use std::{collections::BTreeSet, time::Duration};
+
+/// Maximum number of work entries in a node's report and in the status. Stalled work comes first.
+const ENTRIES_MAX: usize = 100;
+/// Maximum number of individual warnings about stalled work.
+const WARNINGS_MAX: usize = 10;
+
+pub(super) fn encode(reports: &[WorkReport]) -> Vec<BackgroundWork> {
+    let entries = reports.iter().take(ENTRIES_MAX).map(|report| {
+        let state = match report.state {
+            WorkState::Paused => State::Paused,
+            WorkState::Waiting => State::Waiting,
+            WorkState::Running => State::Running,
+            WorkState::Stalled => State::Stalled,
+        };
+        BackgroundWork {
+            kind: report.kind.name().to_owned(),
+            name: report.name.clone(),
+            state: state.into(),
+            age_ms: report.age.as_millis() as u64,
+            idle_ms: report.idle.as_millis() as u64,
+        }
+    });
+    entries.collect()
+}
+
+/// Decodes and merges the work entries of all nodes. Skips kinds that only a newer release knows.
+pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> Vec<WorkReport> {
+    merge(entries.filter_map(|entry| {
+        let state = match entry.state() {
+            State::Paused => WorkState::Paused,
+            State::Waiting => WorkState::Waiting,
+            State::Running => WorkState::Running,
+            State::Stalled => WorkState::Stalled,
+        };
+        Some(WorkReport {
+            kind: WorkKind::ALL.into_iter().find(|kind| kind.name() == entry.kind)?,
+            name: entry.name.clone(),
+            state,
+            age: Duration::from_millis(entry.age_ms),
+            idle: Duration::from_millis(entry.idle_ms),
+        })
+    }))
+}
+
+/// Returns the kinds of work that no node is running, given each node's entries. The set is empty if any node's list
+/// may be truncated.
+pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) -> BTreeSet<WorkKind> {
+    let mut idle = BTreeSet::from(WorkKind::ALL);
+    for entries in nodes {
+        if entries.len() >= ENTRIES_MAX {
+            return BTreeSet::new();
+        }
+        for entry in entries.iter().filter(|entry| entry.state() == State::Running) {
+            idle.retain(|kind| kind.name() != entry.kind);
+        }
+    }
+    idle
+}
+
+/// Returns warnings about stalled work. They state the stall limit rather than the elapsed time, so that the text is
+/// the same on every node and in every call.
+pub(super) fn warnings(reports: &[WorkReport]) -> Vec<String> {
+    let mut stalled: Vec<&WorkReport> = reports.iter().filter(|report| report.state == WorkState::Stalled).collect();
+    stalled.sort_by_key(|report| (report.kind, report.name.clone()));
+    let named = stalled.iter().take(WARNINGS_MAX).map(|report| {
+        let (limit, advice) = (text::duration(report.kind.stall_limit().as_millis() as u64), report.kind.advice());
+        let page = "docs/operations.md#statorworkstalled";
+        format!("{} has not advanced for more than {limit}: {advice}. See {page}", report.name)
+    });
+    let more = "more background work is stalled: `stator status --json` lists it under `work`";
+    named.chain((stalled.len() > WARNINGS_MAX).then(|| more.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(name: &str, state: WorkState) -> WorkReport {
+        let time = Duration::from_secs(700);
+        WorkReport { kind: WorkKind::IndexBackfill, name: name.to_owned(), state, age: time, idle: time }
+    }
+
+    #[test]
+    fn work_that_is_stalled_on_one_node_gives_one_warning_with_its_name() {
+        let first = encode(&[report("backfill of index t/a", WorkState::Running), report("b", WorkState::Paused)]);
+        let second = encode(&[report("backfill of index t/a", WorkState::Stalled), report("c", WorkState::Waiting)]);
+        assert!(warnings(&decode(first.iter())).is_empty());
+        let merged = decode(first.iter().chain(&second));
+        assert_eq!(merged.len(), 3);
+        assert_eq!(merged, decode(second.iter().chain(&first)));
+        let found = warnings(&merged);
+        assert_eq!(found.len(), 1);
+        assert!(found[0].starts_with("backfill of index t/a has not advanced for more than 10m: check "), "{found:?}");
+    }
+
+    #[test]
+    fn background_work_is_considered_idle_only_if_no_node_could_be_running_it() {
+        let is_idle = |reports: &[WorkReport]| {
+            let nodes = [Vec::new(), encode(reports)];
+            idle_kinds(nodes.iter().map(Vec::as_slice)).contains(&WorkKind::IndexBackfill)
+        };
+        assert!(is_idle(&[report("a", WorkState::Waiting), report("b", WorkState::Stalled)]));
+        assert!(!is_idle(&[report("a", WorkState::Running)]));
+        assert!(!is_idle(&vec![report("a", WorkState::Stalled); ENTRIES_MAX]));
+    }
+
+    #[test]
+    fn status_lists_a_limited_number_of_background_work_entries_and_warnings() {
+        let many: Vec<WorkReport> = (0..500).map(|number| report(&format!("t{number}"), WorkState::Stalled)).collect();
+        assert_eq!((encode(&many).len(), warnings(&many).len()), (ENTRIES_MAX, WARNINGS_MAX + 1));
+    }
+}

@@ -1,0 +1,70 @@
+//! The list of services that a node's gateway serves.
+
+mod other_services;
+#[cfg(test)]
+mod tests;
+
+use other_services::OtherServices;
+use stator_auto_scaling_service::handler::AutoScaling;
+use stator_backup_service::{Archive, handler::BackupOperations};
+use stator_cluster::{Accelerators, PartitionClient};
+use stator_dax_service::handler::DaxControl;
+use stator_dynamodb_service::handler::{DynamoDb, DynamoDbEndpoint};
+use stator_gateway::{Gateway, GatewayDeps, Services};
+use stator_global_tables_service::Links;
+use stator_lambda_service::{Functions, handler::Lambda};
+use stator_logs_service::{Logs, handler::LogsService};
+use stator_transactions::Coordinator;
+use std::sync::Arc;
+
+/// The parts of a node that execute the services' requests.
+pub struct Backends {
+    pub partition_client: Arc<dyn PartitionClient>,
+    /// The partition client for PartiQL statements, whose reads bypass the cache.
+    pub statement_partition_client: Arc<dyn PartitionClient>,
+    pub accelerators: Arc<Accelerators>,
+    /// The Lambda backend. If `None`, every Lambda operation is reported as unknown.
+    pub functions: Option<Arc<Functions>>,
+    /// The CloudWatch Logs backend. If `None`, every Logs operation is reported as unknown.
+    pub logs: Option<Arc<Logs>>,
+    /// The links to other regions, or `None` if there are no other regions.
+    pub links: Option<Arc<Links>>,
+    /// The backup archive. If `None`, backups, exports and imports are unavailable.
+    pub archive: Option<Arc<Archive>>,
+}
+
+impl Backends {
+    /// Returns backends with one partition client and none of the optional parts.
+    pub fn new(partition_client: Arc<dyn PartitionClient>, accelerators: Arc<Accelerators>) -> Backends {
+        Backends {
+            statement_partition_client: partition_client.clone(),
+            partition_client,
+            accelerators,
+            functions: None,
+            logs: None,
+            links: None,
+            archive: None,
+        }
+    }
+}
+
+/// Creates a gateway with all AWS services. `extend` adds the caller's own services, such as the admin API.
+pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services) -> Services) -> DynamoDbEndpoint {
+    let Backends { partition_client, statement_partition_client, accelerators, functions, logs, links, archive } =
+        backends;
+    let dynamodb = Arc::new(DynamoDb {
+        coordinator: Coordinator::new(partition_client.clone(), deps.tables.clone(), deps.environment.clone()),
+        partition_client,
+        statement_partition_client,
+        links,
+        extensions: vec![Box::new(BackupOperations(archive)), Box::new(AutoScaling)],
+    });
+    let services = Services::new(dynamodb.clone())
+        .with(Arc::new(DaxControl(accelerators)))
+        .with(Arc::new(AutoScaling))
+        .with(Arc::new(LogsService(logs)))
+        .with(Arc::new(Lambda(functions)));
+    let services = extend(services);
+    let others = Arc::new(OtherServices { served: services.signing_names().to_vec() });
+    DynamoDbEndpoint { gateway: Gateway::new(deps, services.with(others)), service: dynamodb }
+}

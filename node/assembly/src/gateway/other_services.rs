@@ -1,0 +1,103 @@
+//! Rejects requests for AWS services that Stator does not implement. AWS tools send them here when `AWS_ENDPOINT_URL`
+//! is set, and could not parse an error in DynamoDB's format.
+
+use http::{HeaderValue, Response, header, request};
+use serde_json::json;
+use stator_aws::Error;
+use stator_gateway::{
+    Call, ErrorReply, Gateway, Handler, ReplyBody, Service,
+    reply::{self, JSON_1_1},
+    target,
+};
+use std::borrow::Cow;
+
+const ERROR: &str = "UnknownOperationException";
+const XML: HeaderValue = HeaderValue::from_static("text/xml");
+const SERVICE_BYTES_MAX: usize = 64;
+
+/// Claims the requests that are signed for a service other than the `served` ones.
+pub(super) struct OtherServices {
+    pub served: Vec<&'static str>,
+}
+
+/// A request signed for an AWS service that Stator does not implement.
+pub(super) struct OtherRequest {
+    /// The service name from the signature's scope: lowercase letters, digits and `-`.
+    name: String,
+    protocol: Protocol,
+}
+
+/// The error format that the service's clients expect.
+enum Protocol {
+    Json,
+    /// The AWS Query protocol, used by STS, IAM and other services with form-encoded requests.
+    Query,
+    S3,
+}
+
+impl Handler for OtherServices {
+    const NAME: &'static str = "other";
+    type Request = OtherRequest;
+    type Reply = Response<ReplyBody>;
+    type Error = Error;
+
+    fn operation(_: &OtherRequest) -> Option<Cow<'static, str>> {
+        None
+    }
+
+    fn authorize(&self, _: &OtherRequest, _: &Call<'_>) -> Result<(), Error> {
+        Err(Error::UnknownOperation)
+    }
+
+    async fn answer(&self, _: &mut OtherRequest, _: &Call<'_>) -> Result<Self::Reply, Error> {
+        Err(Error::UnknownOperation)
+    }
+}
+
+impl Service for OtherServices {
+    /// No request that is claimed here has this name, so its body is discarded and its failure is audited.
+    const SIGNING_NAME: &'static str = "dynamodb";
+
+    fn claim(&self, head: &request::Parts) -> Option<OtherRequest> {
+        // DynamoDB has its own error for a request that is signed for the wrong service.
+        if target(head).is_some_and(|target| target.starts_with("DynamoDB")) {
+            return None;
+        }
+        let name = signed_service(head)?;
+        if self.served.contains(&name) {
+            return None;
+        }
+        let content_type = head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+        let protocol = match name {
+            "s3" => Protocol::S3,
+            _ if content_type.starts_with(b"application/x-www-form-urlencoded") => Protocol::Query,
+            _ => Protocol::Json,
+        };
+        Some(OtherRequest { name: name.to_owned(), protocol })
+    }
+
+    fn refuse(request: &OtherRequest, _: &Gateway, _: Error) -> ErrorReply {
+        let text = format!(
+            "Stator does not serve {}. Set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL, so that \
+             requests for other services go to AWS.",
+            request.name
+        );
+        let xml = format!("<Error><Code>{ERROR}</Code><Message>{text}</Message></Error>");
+        let response = match request.protocol {
+            Protocol::Json => reply::typed(400, json!({ "__type": ERROR, "message": text }).to_string(), JSON_1_1),
+            Protocol::Query => reply::typed(400, format!("<ErrorResponse>{xml}</ErrorResponse>"), XML),
+            Protocol::S3 => reply::typed(400, xml, XML),
+        };
+        (ERROR.into(), response)
+    }
+}
+
+/// Returns the service name from the signature's scope, `access key/date/region/service/aws4_request`. The signature is
+/// not verified.
+fn signed_service(head: &request::Parts) -> Option<&str> {
+    let authorization = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let credential = authorization.split_once("Credential=")?.1.split([',', ' ']).next()?;
+    let name = credential.strip_suffix("/aws4_request")?.rsplit('/').next()?;
+    let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    ((1..=SERVICE_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_name)).then_some(name)
+}

@@ -1,0 +1,21 @@
+//! End-to-end tests of the gateway on a real listener, backed by in-memory partitions.
+
+mod api;
+mod authentication;
+mod bodies;
+mod browsers;
+mod client;
+mod connections;
+mod dax;
+mod events;
+mod fixture;
+mod forwarding;
+mod functions;
+mod logs;
+mod owners;
+mod replies;
+mod resource_policies;
+mod services;
+mod transactions;
+mod unauthenticated;
+mod wire_format;

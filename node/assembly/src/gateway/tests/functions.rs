@@ -1,0 +1,388 @@
+//! End-to-end tests of the Lambda API, with a fake runner in place of real function execution.
+
+use super::{
+    client::{Client, Reply, plain, set},
+    fixture::{Edge, FakeCluster, no_auth, with_timeout},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http::Request;
+use http_body_util::Full;
+use prometheus_client::registry::Registry;
+use serde_json::{Value as Json, json};
+use stator_catalog::Change;
+use stator_cluster::{Deadline, Tables};
+use stator_environment::{BoxFuture, Environment};
+use stator_functions::{Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
+use stator_gateway::Port;
+use stator_lambda_service::{FunctionRunner, Functions, FunctionsDeps, Settings, StoredCode};
+use stator_lambda_state::{FunctionChange, FunctionChangeKind, LambdaCatalog};
+use std::{
+    io::{Cursor, Write},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+use zip::{ZipWriter, write::SimpleFileOptions};
+
+pub const FUNCTIONS: &str = "/2015-03-31/functions";
+const ROLE: &str = "arn:aws:iam::000000000000:role/any";
+/// A runtime for which the fake runner reports that no sandbox is available.
+const NO_SANDBOX_RUNTIME: &str = "nodejs18.x";
+
+/// A fake function runner that echoes the event. The event `"fail"` makes the function fail, `"never"` reports no
+/// capacity, and `"hang"` never returns.
+#[derive(Default)]
+struct EchoRunner {
+    runs: AtomicUsize,
+    /// Counts hanging invocations: each invocation with the event `"hang"` holds a clone.
+    hanging: Arc<()>,
+}
+
+impl FunctionRunner for EchoRunner {
+    fn run(
+        &self,
+        _deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>> {
+        self.runs.fetch_add(1, Ordering::Relaxed);
+        let payload = invocation.payload;
+        let outcome = match &payload[..] {
+            b"\"never\"" => return Box::pin(async { Err(RunError::NoCapacity) }),
+            b"\"hang\"" => {
+                let held = self.hanging.clone();
+                return Box::pin(async move {
+                    let _held = held;
+                    std::future::pending().await
+                });
+            }
+            text if text == b"\"fail\"" || text.starts_with(b"[\"fail\"") => {
+                let payload = Bytes::from_static(b"{\"errorType\":\"Any\"}");
+                Outcome::Failed { kind: FailureKind::Unhandled, payload }
+            }
+            _ => Outcome::Succeeded { payload },
+        };
+        let took = Duration::from_millis(1);
+        let log_tail = b"START".to_vec();
+        let invoked =
+            InvocationResult { outcome, log_tail, duration: took, billed: took, init: None, max_memory_mb: 1 };
+        Box::pin(async { Ok(invoked) })
+    }
+
+    fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>> {
+        Box::pin(async move { (runtime == NO_SANDBOX_RUNTIME).then(|| RunError::Sandbox("namespaces".to_owned())) })
+    }
+
+    fn retire(&self, _arn: &str) {}
+
+    fn forget(&self, _function: &str) {}
+}
+
+pub struct Node {
+    pub edge: Edge,
+    pub client: Client,
+    pub registry: Registry,
+    echo: Arc<EchoRunner>,
+    invoker: Arc<dyn stator_lambda_service::Invoker>,
+    tasks: Vec<stator_environment::Task>,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(stator_environment::Task::stop);
+        self.edge.shutdown.cancel();
+    }
+}
+
+impl Node {
+    pub async fn start() -> Node {
+        Node::start_in(Environment::system()).await
+    }
+
+    /// Starts a node whose Lambda backend uses `environment`. The gateway still uses the system environment.
+    pub async fn start_in(environment: Environment) -> Node {
+        let (cluster, echo) = (FakeCluster::new(), Arc::new(EchoRunner::default()));
+        let quick = Duration::from_millis(5);
+        let deps = FunctionsDeps {
+            environment,
+            partition_client: cluster.clone(),
+            tables: cluster.clone(),
+            runner: echo.clone(),
+            settings: Settings {
+                retry_delays: [quick, quick],
+                throttle_waits: [quick, quick],
+                event_poll_interval: quick,
+                ..Settings::default()
+            },
+        };
+        let mut registry = Registry::default();
+        let functions = Functions::new(deps, &mut registry);
+        let tasks = functions.start();
+        let invoker = functions.clone();
+        let edge = Edge::serve(cluster, Some(functions), no_auth(), Port::Clients(None)).await;
+        let client = Client::connect(&edge).await;
+        Node { edge, client, registry, echo, invoker, tasks }
+    }
+
+    /// Returns the number of invocations that have reached the function runner.
+    pub fn runs(&self) -> usize {
+        self.echo.runs.load(Ordering::Relaxed)
+    }
+
+    pub async fn send(&mut self, method: &str, path: &str, body: impl Into<Bytes>) -> Reply {
+        self.client.send(request(method, path, body)).await
+    }
+
+    pub async fn create(&mut self, name: &str, more: Json) -> Reply {
+        let mut body = json!({
+            "FunctionName": name,
+            "Role": ROLE,
+            "Runtime": "python3.12",
+            "Handler": "app.handle",
+            "Code": { "ZipFile": STANDARD.encode(zipped(name)) },
+        });
+        if let (Some(members), Some(more)) = (body.as_object_mut(), more.as_object()) {
+            members.extend(more.clone());
+        }
+        self.send("POST", FUNCTIONS, body.to_string()).await
+    }
+
+    pub async fn event(&mut self, name: &str, payload: impl Into<Bytes>) -> String {
+        let mut request = request("POST", &format!("{FUNCTIONS}/{name}/invocations"), payload);
+        set(&mut request, "x-amz-invocation-type", "Event");
+        let reply = self.client.send(request).await;
+        assert_eq!(reply.status, 202, "{}", reply.text());
+        reply.header("x-amzn-requestid").to_owned()
+    }
+
+    /// Creates a destination table for invocation records, and returns its ARN.
+    pub async fn create_records_table(&mut self) -> String {
+        let reply = self
+            .client
+            .ok(
+                "CreateTable",
+                json!({
+                    "TableName": "records",
+                    "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
+                    "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
+                    "BillingMode": "PAY_PER_REQUEST",
+                }),
+            )
+            .await;
+        reply["TableDescription"]["TableArn"].as_str().expect("the reply should contain the table ARN").to_owned()
+    }
+
+    /// Waits until the destination table has the invocation record for a request id, and returns it.
+    pub async fn wait_for_record(&mut self, request: &str) -> Json {
+        let key = json!({ "TableName": "records", "Key": { "id": { "S": request } } });
+        with_timeout(async {
+            loop {
+                let reply = self.client.ok("GetItem", key.clone()).await;
+                if let Some(record) = reply["Item"]["record"]["S"].as_str() {
+                    return serde_json::from_str(record).expect("the record should be JSON");
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await
+    }
+}
+
+#[tokio::test]
+async fn dropping_an_event_source_invocation_cancels_the_execution() {
+    let mut node = Node::start().await;
+    node.create("slow", json!({})).await;
+    let deadline = Deadline(Environment::system().clock.elapsed() + Duration::from_secs(600));
+    let hanging = || Arc::strong_count(&node.echo.hanging) - 1;
+    let has_started = async {
+        while hanging() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        outcome = node.invoker.invoke("slow", Bytes::from_static(b"\"hang\""), 1, deadline) => panic!("{outcome:?}"),
+        () = has_started => {}
+    }
+    assert_eq!(hanging(), 0);
+}
+
+pub fn request(method: &str, path: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
+    let mut request = plain(method, path);
+    *request.body_mut() = Full::new(body.into());
+    request
+}
+
+fn zipped(text: &str) -> Vec<u8> {
+    let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+    writer.start_file("app.py", SimpleFileOptions::default()).expect("adding a file to the zip should succeed");
+    writer.write_all(text.as_bytes()).expect("writing to memory cannot fail");
+    writer.finish().expect("writing to memory cannot fail").into_inner()
+}
+
+fn json_of(reply: &Reply) -> Json {
+    serde_json::from_slice(&reply.body).expect("the body should be JSON")
+}
+
+#[tokio::test]
+async fn function_can_be_created_invoked_and_deleted() {
+    let mut node = Node::start().await;
+    let created = node.create("f", json!({})).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    assert_eq!(created.header("content-type"), "application/json");
+    assert_eq!(created.header("x-amzn-requestid").len(), 36);
+
+    let description = json_of(&node.send("GET", &format!("{FUNCTIONS}/f/"), "").await);
+    let location =
+        description["Code"]["Location"].as_str().expect("the reply should contain the code location").to_owned();
+    let path = location
+        .strip_prefix(&format!("http://{}", node.client.host()))
+        .expect("the code location should point to this node")
+        .to_owned();
+    let zip = node.client.get(&path).await;
+    assert_eq!((zip.status.as_u16(), zip.body.to_vec()), (200, zipped("f")));
+    assert_eq!(node.client.get(&path[..path.len() - 3]).await.status, 403);
+
+    let mut invocation = request("POST", &format!("{FUNCTIONS}/f/invocations"), "{\"a\":1}");
+    set(&mut invocation, "x-amz-log-type", "Tail");
+    let reply = node.client.send(invocation).await;
+    assert_eq!((reply.status.as_u16(), reply.text()), (200, "{\"a\":1}"));
+    assert_eq!(reply.header("x-amz-executed-version"), "$LATEST");
+    assert_eq!(reply.header("x-amz-log-result"), STANDARD.encode("START"));
+    let failed = node.send("POST", &format!("{FUNCTIONS}/f/invocations"), "\"fail\"").await;
+    assert_eq!((failed.status.as_u16(), failed.header("x-amz-function-error")), (200, "Unhandled"));
+    let throttled = node.send("POST", &format!("{FUNCTIONS}/f/invocations"), "\"never\"").await;
+    assert_eq!((throttled.status.as_u16(), throttled.header("x-amzn-errortype")), (429, "TooManyRequestsException"));
+    assert_eq!(throttled.header("retry-after"), "1");
+
+    assert_eq!(node.send("DELETE", &format!("{FUNCTIONS}/f"), "").await.status, 204);
+    let gone = node.send("GET", &format!("{FUNCTIONS}/f"), "").await;
+    assert_eq!((gone.status.as_u16(), gone.header("x-amzn-errortype")), (404, "ResourceNotFoundException"));
+    let unknown = node.send("GET", "/2015-03-31/nothing", "").await;
+    assert_eq!((unknown.status.as_u16(), unknown.header("x-amzn-errortype")), (403, "AccessDeniedException"));
+}
+
+#[tokio::test]
+async fn runtime_missing_from_the_build_is_rejected_and_named_in_the_error() {
+    let mut node = Node::start().await;
+    let wasm = json!({ "Runtime": "provided.wasm", "Handler": "main.wasm" });
+    let refused = node.create("f", wasm.clone()).await;
+    assert_eq!((refused.status.as_u16(), refused.header("x-amzn-errortype")), (400, "InvalidParameterValueException"));
+    assert!(refused.text().contains("provided.wasm") && refused.text().contains("make release"), "{}", refused.text());
+    assert_eq!(node.create("f", json!({})).await.status, 201);
+    let updated = node.send("PUT", &format!("{FUNCTIONS}/f/configuration"), wasm.to_string()).await;
+    assert_eq!(updated.status, 400, "{}", updated.text());
+}
+
+#[tokio::test]
+async fn function_is_rejected_if_no_sandbox_is_available_and_the_error_names_the_override_flag() {
+    let mut node = Node::start().await;
+    let refused = node.create("f", json!({ "Runtime": NO_SANDBOX_RUNTIME })).await;
+    assert_eq!((refused.status.as_u16(), refused.header("x-amzn-errortype")), (400, "InvalidParameterValueException"));
+    let text = refused.text();
+    assert!(text.contains("namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
+}
+
+#[tokio::test]
+async fn system_tables_are_hidden_from_clients() {
+    let mut node = Node::start().await;
+    node.create("f", json!({})).await;
+    let list = node.client.ok("ListTables", json!({})).await;
+    assert_eq!(list["TableNames"], json!([]));
+    let statement = json!({ "Statement": "SELECT * FROM \"stator:function-code\"" });
+    let reply = node.client.call("ExecuteStatement", statement).await;
+    assert_ne!(reply.status, 200, "{}", reply.text());
+    for name in ["stator:function-code", "arn:aws:dynamodb:eu-central-1:000000000000:table/stator:function-code"] {
+        for operation in ["DescribeTable", "Scan", "DeleteTable"] {
+            let reply = node.client.call(operation, json!({ "TableName": name })).await;
+            assert_ne!(reply.status, 200, "{operation} {name}: {}", reply.text());
+        }
+    }
+}
+
+#[tokio::test]
+async fn async_event_outcome_is_delivered_to_its_destination() {
+    let mut node = Node::start().await;
+    let arn = node.create_records_table().await;
+    node.create("f", json!({ "DeadLetterConfig": { "TargetArn": arn } })).await;
+    let config = json!({ "DestinationConfig": { "OnSuccess": { "Destination": arn } } });
+    let path = "/2019-09-25/functions/f/event-invoke-config";
+    let configured = node.send("PUT", path, config.to_string()).await;
+    assert_eq!(configured.status, 200, "{}", configured.text());
+
+    let good = node.event("f", "[1]").await;
+    let record = node.wait_for_record(&good).await;
+    assert_eq!(record["requestContext"]["condition"], "Success");
+    assert_eq!((&record["requestPayload"], &record["responsePayload"]), (&json!([1]), &json!([1])));
+    let runs = node.echo.runs.load(Ordering::Relaxed);
+    let bad = node.event("f", "\"fail\"").await;
+    assert_eq!(node.wait_for_record(&bad).await, json!("fail"), "a dead letter should be the original event");
+    assert_eq!(node.echo.runs.load(Ordering::Relaxed) - runs, 3, "expected one attempt and two retries");
+
+    let config = json!({
+        "MaximumRetryAttempts": 0,
+        "DestinationConfig": { "OnSuccess": { "Destination": "" }, "OnFailure": { "Destination": arn } },
+    });
+    node.send("POST", path, config.to_string()).await;
+    let update = json!({ "DeadLetterConfig": { "TargetArn": "" } });
+    let updated = node.send("PUT", &format!("{FUNCTIONS}/f/configuration"), update.to_string()).await;
+    assert_eq!(updated.status, 200, "{}", updated.text());
+    let bad = node.event("f", "\"fail\"").await;
+    let record = node.wait_for_record(&bad).await;
+    assert_eq!(record["requestContext"]["condition"], "RetriesExhausted");
+    assert_eq!(record["requestContext"]["approximateInvokeCount"], 1);
+    assert_eq!(record["responseContext"]["functionError"], "Unhandled");
+}
+
+#[tokio::test]
+async fn large_body_is_accepted_only_for_code_uploads() {
+    let mut node = Node::start().await;
+    let large = Bytes::from(vec![b'x'; 7 << 20]);
+    let reply = node.send("POST", &format!("{FUNCTIONS}/f/versions"), large.clone()).await;
+    assert_eq!((reply.status.as_u16(), reply.header("x-amzn-errortype")), (413, "RequestEntityTooLargeException"));
+    let mut client = Client::connect(&node.edge).await;
+    let reply = client.send(request("POST", &format!("{FUNCTIONS}/f/invocations"), large.clone())).await;
+    assert_eq!(reply.status, 413);
+    let mut client = Client::connect(&node.edge).await;
+    let reply = client.send(request("POST", FUNCTIONS, large)).await;
+    assert_eq!(
+        reply.header("x-amzn-errortype"),
+        "InvalidRequestContentException",
+        "the body should be read in full and fail only at parsing"
+    );
+}
+
+pub fn test_deadline() -> Deadline {
+    Deadline(Environment::system().clock.elapsed() + Duration::from_secs(20))
+}
+
+#[tokio::test]
+async fn garbage_collection_keeps_function_code_that_is_in_use_or_recently_uploaded() {
+    let mut node = Node::start().await;
+    node.create("f", json!({})).await;
+    let (cluster, environment) = (node.edge.cluster.clone(), Environment::system());
+    let code = StoredCode::new(cluster.clone(), cluster.clone(), environment.clone());
+    let used = cluster.catalog().functions().get("f").expect("the function should exist").latest.code.sha256;
+    let large = Bytes::from(vec![7; 1_000_000]);
+    let unused = code.write(large.clone(), test_deadline()).await.expect("storing the code should succeed").code.sha256;
+    assert_eq!(code.read(unused, test_deadline()).await, Ok(Some(large.clone())));
+
+    let now_ms = environment.clock.wall_ms();
+    let hour = Duration::from_secs(3_600);
+    assert_eq!(
+        code.sweep(hour, now_ms).await,
+        Ok(0),
+        "recent unused code should be kept, because its upload may still be in progress"
+    );
+    let later_ms = now_ms + 2 * 3_600_000;
+    assert_eq!(code.sweep(hour, later_ms).await, Ok(1));
+    assert_eq!(code.read(unused, test_deadline()).await, Ok(None));
+    assert!(code.read(used, test_deadline()).await.is_ok_and(|zip| zip.is_some()));
+
+    let kind = FunctionChangeKind::Delete { version: None };
+    let change = FunctionChange { function: "f".into(), kind, revision: 0, expected_revision: None };
+    cluster.change(Change::from(change), test_deadline()).await.expect("deleting the function should succeed");
+    assert_eq!(code.sweep(hour, later_ms).await, Ok(1));
+    assert_eq!(code.read(used, test_deadline()).await, Ok(None));
+}

@@ -1,0 +1,94 @@
+//! The `stator` subcommands. Some run a node, and the others query, administer or benchmark one.
+
+mod anti_entropy;
+mod audit;
+mod backups;
+mod ca;
+pub mod check;
+mod clone;
+pub mod connection;
+pub mod demo;
+mod dev;
+pub mod export;
+pub mod import;
+mod insights;
+mod join_secret;
+mod keys;
+mod logs;
+mod meter;
+mod nodes;
+mod recover;
+mod regions;
+mod start;
+mod status;
+mod tables;
+mod tail;
+mod temporary;
+
+use crate::{
+    args::{Cli, Command},
+    output,
+};
+use stator_server::error::ServerError;
+use std::{future::Future, process::ExitCode};
+
+/// Runs the subcommand to completion. Fails if the command's output could not be written.
+pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
+    // Ignore output errors for a node: it may outlive its terminal, and it prints only a startup banner.
+    let is_node = matches!(cli.command, Command::Dev(_) | Command::Start(_) | Command::Accelerator(_));
+    let code = dispatch(cli.command)?;
+    if !is_node {
+        output::check_output()?;
+    }
+    Ok(code)
+}
+
+fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
+    match command {
+        Command::Demo(arguments) => return run_client(demo::run(arguments)),
+        Command::Dev(settings) => dev::run(*settings),
+        Command::Start(settings) => start::run(*settings, false),
+        Command::Accelerator(settings) => start::run(*settings, true),
+        Command::Keys { command, target } => run_client(keys::run(command, target)),
+        Command::Nodes { command, target } => run_client(nodes::run(command, target)),
+        Command::Recover(settings) => run_client(recover::run(settings)),
+        Command::Clone(settings) => clone::run(&settings),
+        Command::Regions { command, target } => return run_client(regions::run(command, target)),
+        Command::JoinSecret { command, options, target } => run_client(join_secret::run(command, options, target)),
+        Command::Ca { command, target, json } => run_client(ca::run(command, target, json)),
+        Command::Status(settings) => return run_client(status::run(settings)),
+        Command::Backups(command) => run_client(backups::run(command)),
+        Command::Audit(command) => audit::run(command),
+        Command::Insights { table, index, target, top, json } => {
+            run_client(insights::run(target, table, index, top, json))
+        }
+        Command::Logs { function, target, follow, since, filter } => {
+            run_client(logs::run(target, logs::LogsOptions { function, filter, since: since.0, follow }))
+        }
+        Command::Export(arguments) => run_client(export::run(*arguments)),
+        Command::Tables { command, target } => run_client(tables::run(command, target)),
+        Command::Tail { table, target, from, limit } => {
+            run_client(tail::run(target, tail::TailOptions { table, from, limit }))
+        }
+        Command::Import(arguments) => return run_client(import::run(arguments)),
+        Command::Check(arguments) => return check::run(&arguments),
+        Command::Bench(arguments) => return Ok(stator_client::bench::run(*arguments)),
+    }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs a client command on a single-threaded runtime, which is enough for calls to a running node.
+fn run_client<T>(command: impl Future<Output = Result<T, ServerError>>) -> Result<T, ServerError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(ServerError::io("cannot start the runtime"))?.block_on(command)
+}
+
+/// Maximum number of blocking threads, which limits how many disk reads run concurrently.
+const BLOCKING_THREADS_MAX: usize = 64;
+
+/// Builds the multi-threaded runtime of a node.
+fn serving_runtime(threads: usize) -> Result<tokio::runtime::Runtime, ServerError> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("stator").enable_all();
+    builder.build().map_err(ServerError::io("cannot start the runtime"))
+}

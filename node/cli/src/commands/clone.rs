@@ -1,0 +1,180 @@
+//! `stator clone`: creates the data directory of a new single-node cluster from the data directory of a node in another
+//! cluster.
+//!
+//! The command copies the Raft log and the rows, and runs a node on the copy without a network and without background
+//! jobs. It writes the identity file last, so `stator start` refuses the result of an interrupted run.
+
+mod files;
+mod summary;
+
+use super::serving_runtime;
+use crate::{args::cluster::CloneSettings, output};
+use bytes::Bytes;
+use prometheus_client::registry::Registry;
+use rustix::{fs::Mode, process::umask};
+use stator_admin_common::text;
+use stator_assembly::AllSettings;
+use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity};
+use stator_cluster::{Node, NodeDeps, clone};
+use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Rows, Service};
+use stator_format::CLUSTER_FORMAT;
+use stator_item::NodeId;
+use stator_server::{
+    credentials::CredentialFiles,
+    error::ServerError,
+    identity::{Identity, IdentityFile, Membership, State},
+    shutdown::failed,
+};
+use stator_storage::{DataDirectory, FileLog, LogMetrics, RocksRows};
+use stator_transport::TonicNetwork;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::sync::{oneshot, watch};
+
+const THREADS: usize = 2;
+/// How long the node may take to start once it is the only voter of every Raft group.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError> {
+    umask(Mode::RWXG | Mode::RWXO);
+    let _source_lock = files::lock_source(from)?;
+    let Some(Identity { directory, starts, member: Some(original @ Membership { state: State::Joined, .. }) }) =
+        IdentityFile::of(from).load()?
+    else {
+        return Err(ServerError::Usage(format!("--from {}: not a node's data directory", from.display())));
+    };
+    let target = DataDirectory::open(to)?;
+    if !target.is_new() {
+        return Err(ServerError::Usage(format!(
+            "--to {}: the directory already contains data. Specify an empty directory",
+            to.display()
+        )));
+    }
+    let cluster = Environment::system().random.next_u128();
+    let member = Membership { cluster, contacts: BTreeMap::new(), ..original };
+    let identity = Identity { directory, starts: starts + 1, member: Some(member.clone()) };
+
+    output::line(&format!("copying {} to {}", text::path(from), text::path(to)));
+    let cloned = files::copy_data(from, &target).and_then(|()| {
+        output::line("giving the copy a new identity");
+        serving_runtime(THREADS)?.block_on(convert(&target, &identity, &member))
+    });
+    let original = cloned.inspect_err(|_| files::remove_data(&target))?;
+    IdentityFile::of(to).save(&identity)?;
+    summary::print(&original, &member, to);
+    Ok(())
+}
+
+/// Runs the copied node until it has become an independent cluster. Returns the original cluster's catalog.
+async fn convert(
+    target: &DataDirectory,
+    identity: &Identity,
+    member: &Membership,
+) -> Result<Arc<Catalog>, ServerError> {
+    let credentials = CredentialFiles::of(target.path());
+    credentials.bootstrap(&member.cluster_name(), member.node())?;
+    let new_identity = NewIdentity { cluster_id: member.cluster, authority: credentials.read_ca()? };
+    let mut registry = Registry::default();
+    let deps = open(target, identity, member, &mut registry)?;
+    let (rows, mut failure) = (deps.rows.clone(), deps.failure.subscribe());
+    let work = async {
+        let node = start_as_sole_voter(deps, &mut registry).await?;
+        let original = clone::reset_identity(&node, new_identity).await?;
+        node.close().await;
+        Ok::<_, ServerError>(original)
+    };
+    let original = tokio::select! {
+        biased;
+        reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
+        original = work => original?,
+    };
+    // Flush the rows, so that the next start never sees the original cluster's catalog, even before it has replayed its
+    // log.
+    tokio::task::block_in_place(|| Rows::flush(&*rows))?;
+    credentials.remove_ca_key()?;
+    Ok(original)
+}
+
+fn open(
+    target: &DataDirectory,
+    identity: &Identity,
+    member: &Membership,
+    registry: &mut Registry,
+) -> Result<NodeDeps, ServerError> {
+    let (environment, storage) = (Environment::system(), stator_storage::Settings::default().for_disk(target.path()));
+    let log = FileLog::open(&target.log_path(), &storage, LogMetrics::new(registry))?;
+    let rows = RocksRows::open(&target.rows_path(), &storage)?;
+    let transport_identity = stator_transport::Identity {
+        cluster: member.cluster_name(),
+        node: member.node(),
+        start: identity.starts,
+        process: 0,
+        history: Vec::new(),
+        address: String::new(),
+    };
+    let credentials = CredentialFiles::of(target.path()).read()?;
+    let network = Arc::new(TonicNetwork::new(transport_identity, environment.clone(), credentials, registry)?);
+    let start = NodeInfo {
+        directory: identity.directory,
+        start_counter: identity.starts,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        format: CLUSTER_FORMAT,
+        ..NodeInfo::default()
+    };
+    let settings = AllSettings::default();
+    Ok(NodeDeps {
+        node: member.node(),
+        start,
+        bootstrap_identity: None,
+        contacts: Vec::new(),
+        environment,
+        network: Arc::new(IsolatedNetwork(network.clone())),
+        regions: network,
+        rows: Arc::new(rows),
+        log: Arc::new(log),
+        settings: settings.cluster,
+        replica_settings: settings.replica,
+        consensus_settings: settings.consensus,
+        failure: Arc::new(watch::Sender::new(None)),
+    })
+}
+
+async fn start_as_sole_voter(deps: NodeDeps, registry: &mut Registry) -> Result<Arc<Node>, ServerError> {
+    let (send_node, waiting_node) = oneshot::channel::<Arc<Node>>();
+    let (send_done, done) = oneshot::channel();
+    let take_over = async {
+        // If startup fails before it creates the node, let the startup error be reported instead.
+        if let Ok(node) = waiting_node.await {
+            clone::take_over_groups(&node).await?;
+            let late = ServerError::Stopped("the catalog of the copy did not elect a leader in time".to_owned());
+            tokio::time::timeout(START_TIMEOUT, done).await.map(drop).map_err(|_| late)?;
+        }
+        Ok::<_, ServerError>(())
+    };
+    let start = async {
+        let node = Node::start(deps, registry, |node| drop(send_node.send(node.clone()))).await?;
+        let _ = send_done.send(());
+        Ok::<_, ServerError>(node)
+    };
+    Ok(tokio::try_join!(start, take_over)?.0)
+}
+
+/// A network that never learns an address, so the copy cannot even connect to the original's nodes.
+struct IsolatedNetwork(Arc<TonicNetwork>);
+
+impl Network for IsolatedNetwork {
+    fn call(
+        &self,
+        to: NodeId,
+        service: Service,
+        body: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
+        Network::call(&*self.0, to, service, body, deadline)
+    }
+
+    fn serve(&self, service: Service, handler: Arc<dyn Handler>) {
+        Network::serve(&*self.0, service, handler);
+    }
+
+    fn register_peer(&self, _node: NodeId, _address: &str) {}
+}

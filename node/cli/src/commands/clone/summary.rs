@@ -1,0 +1,46 @@
+//! Prints how a clone differs from its original.
+
+use crate::output;
+use stator_admin_common::text;
+use stator_backup_state::BackupCatalog;
+use stator_catalog::{Catalog, SystemTable, global_table::is_backfilling, loading::is_loading};
+use stator_lambda_state::LambdaCatalog;
+use stator_server::identity::Membership;
+use std::path::Path;
+
+pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
+    output::line(&format!("created cluster {}, with node {} as its only node", clone.cluster_name(), clone.node));
+    let archive = &original.archive;
+    let jobs = original.exports().in_progress().count()
+        + original.imports().in_progress().count()
+        + original.bulk_operations().in_progress().count();
+    for (change, count) in [
+        ("region links removed", original.regions().linked().len()),
+        (
+            "backups that stay with the original cluster",
+            archive.backups.values().filter(|backup| backup.is_kept()).count(),
+        ),
+        ("backup schedules removed", archive.schedules.len()),
+        ("tables with point-in-time recovery turned off", archive.recovery_days.len()),
+        ("event source mappings disabled", original.mappings().iter().filter(|mapping| mapping.enabled).count()),
+        ("exports, imports and bulk operations aborted", jobs),
+    ] {
+        if count > 0 {
+            output::line(&format!("  - {change}: {count}"));
+        }
+    }
+    if original.system_table(SystemTable::FunctionEvents).is_some() {
+        output::line("  - queued asynchronous invocations discarded");
+    }
+    for table in original.tables() {
+        if is_loading(original, table.id) {
+            output::line(&format!("  - table {} deleted: it was being restored or imported", table.name));
+        } else if is_backfilling(original, table.id) {
+            output::line(&format!("  - table {} is INCOMPLETE: it was being copied from another region", table.name));
+        }
+    }
+    output::line(&format!(
+        "\nStart it with {}. The original cluster's access keys also work in the clone.",
+        text::command("start", data)
+    ));
+}

@@ -1,0 +1,72 @@
+//! Connects CLI commands to a running node, through the admin socket in its data directory or through its client port.
+
+pub mod dynamodb;
+mod remote;
+
+pub use remote::metrics;
+
+use crate::args::{AnyTarget, Target, status::endpoint_from_env};
+use stator_admin::client::{self, CALL_TIMEOUT, Channel, client, endpoint, open_socket};
+use stator_proto::admin::admin_client::AdminClient;
+use stator_server::{error::ServerError, settings::data_directory};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// Connects to a node through its client port if an endpoint is set, and through the local admin socket otherwise.
+pub async fn connect_any(target: &AnyTarget) -> Result<AdminClient<Channel>, ServerError> {
+    match target.endpoint() {
+        Some(url) => remote::channel(&url).map(client),
+        None => connect(&target.local).await,
+    }
+}
+
+/// Connects to the admin socket of the node that runs on the target's data directory.
+pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerError> {
+    socket_channel(target, CALL_TIMEOUT).await.map(client)
+}
+
+pub async fn socket_channel(target: &Target, call_timeout: Duration) -> Result<Channel, ServerError> {
+    let data = data_directory(target.data.clone())?;
+    // Other commands follow the AWS endpoint variables. If these point to a different cluster, the user does not mean
+    // the `stator dev` that also runs here.
+    if let Some(configured) = endpoint_from_env().filter(|_| target.data.is_none()) {
+        let (served, _) = endpoint(&mut client::connect(&data).await?).await?;
+        if configured.trim_end_matches('/').replace("//localhost:", "//127.0.0.1:") != served {
+            return Err(ServerError::Usage(format!(
+                "the AWS environment variables point to {configured}, but this command would use the node at {served}: \
+                 choose a node by passing its data directory to --data. The data directory of this node is {}",
+                data.display()
+            )));
+        }
+    }
+    Ok(open_socket(&data, call_timeout).await?)
+}
+
+/// Converts a failed admin call into an error that carries the node's message unchanged.
+pub fn call_failed(status: Status) -> ServerError {
+    ServerError::Administration(status.message().to_owned())
+}
+
+/// Like [`call_failed`], but for a call that changes the cluster. After a timeout or a lost connection, adds a warning
+/// that the change may have been applied.
+pub fn change_failed(status: Status) -> ServerError {
+    match status.code() {
+        Code::Unknown | Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal => {
+            let advice = "The change may have been made, or may still be made: check before you repeat the command";
+            ServerError::Administration(format!("{}\n{advice}", status.message()))
+        }
+        _ => call_failed(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timed_out_change_is_reported_as_uncertain_but_rejected_change_is_not() {
+        let is_uncertain = |status| change_failed(status).to_string().contains("may still be made");
+        assert!(is_uncertain(Status::unavailable("no majority")) && is_uncertain(Status::unknown("no answer")));
+        assert!(!is_uncertain(Status::not_found("no such key")));
+    }
+}

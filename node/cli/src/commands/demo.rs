@@ -1,0 +1,160 @@
+//! `stator demo`: runs three nodes and a simulated shop that places orders continuously, while the user injects faults
+//! from the keyboard.
+//!
+//! Nothing is mocked: the nodes are `stator start` processes, the shop sends signed requests, and the screen shows the
+//! real responses. The whole demo runs in one task, so its parts share the [`Board`] without locks.
+
+mod board;
+mod check;
+mod client;
+mod cluster;
+mod faults;
+mod json;
+mod regions;
+mod screen;
+mod shop;
+mod terminal;
+mod watch;
+
+use super::temporary::TemporaryDirectory;
+use crate::output;
+use board::Board;
+use check::Findings;
+use clap::Args;
+use cluster::{Cluster, SharedResources};
+use faults::{Fault, Faults};
+use futures::future::{join_all, try_join_all};
+use stator_admin::KeyPair;
+use stator_admin_common::text;
+use stator_environment::Environment;
+use stator_links::Links;
+use stator_server::{access_key::aws_env_commands, error::ServerError, shutdown::Signals};
+use std::{cell::RefCell, fs, process::ExitCode, time::Duration};
+use terminal::{Keys, Terminal};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+/// The name and node count of each region. Node faults are injected only in the first region.
+const REGIONS: [(&str, usize); 2] = [("us-east-1", 3), ("eu-west-1", 1)];
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// The demo stops after this long, so that a forgotten demo does not fill the disk.
+const DEMO_TIME_LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
+
+const KEYS: &str = "Keys:
+  k  kill the node that leads the most partitions (kill -9)
+  p  pause that node (SIGSTOP)
+  c  isolate that node from the other nodes
+  s  slow down the link between the two regions
+  l  cut that link
+  r  heal all faults
+  q  check that no order was lost, then quit";
+
+#[derive(Args, Debug)]
+#[command(after_help = KEYS)]
+pub struct DemoArgs {
+    /// Number of regions. 2 adds a second cluster with the same tables and shows write conflicts between the two
+    #[arg(long, default_value = "1", value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=2))]
+    regions: u8,
+    /// One-way latency that the s key adds between the regions, in milliseconds
+    #[arg(long, default_value = "80", value_name = "MILLISECONDS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=2_000))]
+    delay: u64,
+    /// Print one JSON object per line instead of drawing the screen. Keys are read from standard input
+    #[arg(long)]
+    json: bool,
+}
+
+pub async fn run(arguments: DemoArgs) -> Result<ExitCode, ServerError> {
+    let mut signals = Signals::listen()?;
+    let folder = TemporaryDirectory::create("demo")?;
+    let findings = tokio::select! {
+        findings = Box::pin(run_demo(&arguments, &folder)) => findings?,
+        () = signals.next() => return Ok(ExitCode::SUCCESS),
+    };
+    output::line(&if arguments.json { json::findings(&findings) } else { findings.to_string() });
+    Ok(if findings.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs the demo. Dropping the future at any point kills the nodes and restores the terminal.
+async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<Findings, ServerError> {
+    eprintln!("Starting the nodes");
+    let random = Environment::system().random;
+    let shared = SharedResources {
+        folder: folder.path(),
+        key: KeyPair::generate(&*random),
+        links: Links::new(random.next_u64()),
+        address_seed: random.next_u64(),
+    };
+    let selected = REGIONS.iter().take(arguments.regions.into()).zip(0..);
+    let clusters = selected.map(|(&(name, nodes), number)| Cluster::start(&shared, (number, name), nodes));
+    let clusters = try_join_all(clusters).await?;
+    let home = &clusters[0];
+    shop::create_tables(home).await?;
+    if let [_, away] = &*clusters {
+        regions::link(home, away).await?;
+    }
+    let access = folder.path().join("access");
+    let lines = aws_env_commands(&home.nodes[0].url, home.region, &shared.key.id, &shared.key.secret.0);
+    fs::write(&access, lines + "\n").map_err(ServerError::io(format!("cannot write {}", access.display())))?;
+
+    let board = RefCell::new(Board::new(clusters.iter().map(|at| (at.region, at.nodes.len())), text::path(&access)));
+    let faults = Faults::new(&clusters, &board, Duration::from_millis(arguments.delay));
+    let terminal = if arguments.json { None } else { Terminal::enter() };
+    let workload = async {
+        let orders = try_join_all(clusters.iter().map(|cluster| shop::run(cluster, &board)));
+        let prices = try_join_all(clusters.iter().map(|cluster| regions::change_prices(cluster, &board)));
+        tokio::try_join!(orders, prices, handle_keys(faults, &board))?;
+        let findings = check::run(&clusters, &board).await?;
+        if arguments.json {
+            output::line(&json::snapshot(&mut board.borrow_mut()));
+        }
+        Ok(findings)
+    };
+    let watching = async {
+        let clusters_watched = join_all(clusters.iter().map(|cluster| watch::run(cluster, &board)));
+        tokio::join!(clusters_watched, regions::watch(&clusters, &board));
+    };
+    tokio::select! {
+        findings = workload => findings,
+        () = watching => unreachable!("the cluster watchers never return"),
+        () = render_loop(&board, terminal.as_ref(), arguments.json) => {
+            Err(ServerError::Administration("standard output was closed".to_owned()))
+        }
+    }
+}
+
+/// Handles key presses until `q`, then heals all faults and stops the shop's orders.
+async fn handle_keys(faults: Faults<'_>, board: &RefCell<Board>) -> Result<(), ServerError> {
+    let mut keys = Keys::listen();
+    let key_loop = async {
+        // Wait until the clusters are healthy. Before that, a fault could hit the only voter of a Raft group.
+        watch::until_healthy(board).await;
+        loop {
+            match keys.next().await {
+                b'q' => return Ok(()),
+                b'r' => faults.heal_all()?,
+                key => Fault::of_key(key).into_iter().for_each(|fault| faults.inject(fault)),
+            }
+        }
+    };
+    timeout(DEMO_TIME_LIMIT, key_loop).await.unwrap_or(Ok(())).and_then(|()| faults.heal_all())?;
+    board.borrow_mut().close();
+    Ok(())
+}
+
+/// Renders the demo's state periodically, until writing to standard output fails.
+async fn render_loop(board: &RefCell<Board>, terminal: Option<&Terminal>, is_json: bool) {
+    let mut ticks = interval(if terminal.is_some() || is_json { REFRESH_INTERVAL } else { Duration::from_secs(1) });
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        let board = &mut *board.borrow_mut();
+        let text = match terminal {
+            Some(terminal) => terminal.frame(&screen::lines(board)),
+            None if is_json => json::snapshot(board) + "\n",
+            None => screen::log(board),
+        };
+        if terminal::write(&text).is_err() {
+            return;
+        }
+    }
+}

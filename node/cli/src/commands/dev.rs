@@ -1,0 +1,86 @@
+//! `stator dev`: one node on one machine, for development.
+
+use super::{serving_runtime, temporary::TemporaryDirectory};
+use crate::output;
+use stator_format::CLUSTER_FORMAT;
+use stator_gateway::Authentication;
+use stator_server::{
+    access_key::aws_env_commands,
+    assembly::{self, RunningNode},
+    error::ServerError,
+    logging,
+    node_settings::{ClientSettings, NodeSettings, TableSettings},
+    objects::ObjectStores,
+    settings::{DevSettings, data_directory},
+};
+use std::time::Duration;
+
+const THREADS: usize = 2;
+/// A small Raft log segment size, so that an empty table does not take 64 MB of a developer's disk.
+const SEGMENT_BYTES: u64 = 16 << 20;
+/// A short archive interval, so that a developer who tries a restore does not have to wait a minute.
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+pub fn run(settings: DevSettings) -> Result<(), ServerError> {
+    logging::start(&settings.logs, "warn")?;
+    let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
+    for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
+        if !address.ip().is_loopback() {
+            return Err(ServerError::Usage(format!(
+                "{flag} {address}: `stator dev` does not authenticate clients, so it listens only on loopback \
+                 addresses such as 127.0.0.1; for other addresses, use `stator start`"
+            )));
+        }
+    }
+    let temporary = settings.ephemeral.then(|| TemporaryDirectory::create("dev")).transpose()?;
+    let data = match &temporary {
+        Some(temporary) => temporary.path().to_owned(),
+        None => data_directory(settings.data)?,
+    };
+    let stores = ObjectStores::new(&settings.archive, &data, ARCHIVE_INTERVAL)?;
+    let node_settings = NodeSettings {
+        data,
+        clients: ClientSettings {
+            listen: settings.listen,
+            advertise: None,
+            metrics_listen: None,
+            authentication: Authentication::Anyone,
+            root_key: None,
+            allowed_origins: settings.browsers.allow_origin,
+            allowed_hosts: settings.allow_host,
+            localnodes: false,
+            tls: None,
+        },
+        accelerator: settings.accelerator,
+        peers: None,
+        zone: String::new(),
+        is_accelerator: false,
+        format: CLUSTER_FORMAT,
+        arn: settings.arn,
+        audit: settings.audit,
+        memory: settings.memory,
+        storage: stator_storage::Settings { segment_bytes: SEGMENT_BYTES, ..Default::default() },
+        tables: TableSettings {
+            partitions: None,
+            tables_max: None,
+            throttling: settings.capacity.throttling.into(),
+            stream_quota: settings.capacity.stream_quota,
+            ttl_changes: settings.expiry.ttl_changes,
+        },
+        anti_entropy: Default::default(),
+        functions: settings.functions.with_hidden_paths(&stores.secrets),
+        stores,
+    };
+    // The runtime is dropped before the temporary directory is deleted.
+    serving_runtime(THREADS)?
+        .block_on(assembly::run(node_settings, |running| print_startup_banner(running, settings.ephemeral)))
+}
+
+fn print_startup_banner(running: &RunningNode, is_ephemeral: bool) {
+    let data_note = if is_ephemeral { "data is deleted on exit".to_owned() } else { running.data() };
+    output::welcome(&running.url);
+    running.accelerator_url.iter().for_each(|url| output::accelerator(url));
+    output::announce(&format!("Press Ctrl-C to stop; {data_note}"));
+    output::announce("\nPaste this into another terminal to point AWS tools at this node:\n");
+    output::announce(&aws_env_commands(&running.endpoint_url, &running.region, "any", "any"));
+}

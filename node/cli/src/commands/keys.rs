@@ -1,0 +1,55 @@
+//! `stator keys`: manages the access keys for the API.
+
+use super::connection::{call_failed, change_failed, connect};
+use crate::{
+    args::{Target, cluster::KeysCommand},
+    output,
+};
+use stator_admin::client::endpoint;
+use stator_admin_common::text;
+use stator_proto::admin::{CreateKeyRequest, DeleteKeyRequest, DisableKeyRequest, ListKeysRequest, key::Status};
+use stator_server::{access_key::aws_env_commands, error::ServerError};
+
+pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError> {
+    let mut admin = connect(&target).await?;
+    match command {
+        KeysCommand::Create { description } => {
+            // Look up the endpoint before creating the key. The secret is shown only once, so a later failure would
+            // lose it.
+            let (endpoint_url, region) = endpoint(&mut admin).await?;
+            let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(change_failed)?.into_inner();
+            let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
+            // Print this line as a shell comment, so that `eval "$(stator keys create)"` works.
+            output::line("# Paste this into a terminal to configure AWS tools. The secret is shown only once.");
+            output::line(&aws_env_commands(&endpoint_url, &region, &id, &reply.secret_access_key));
+            output::check_output().map_err(|_| {
+                ServerError::Administration(format!(
+                    "the access key {id} was created, but its secret could not be written to the standard output: \
+                     delete it with `stator keys delete {id}`, and create another one"
+                ))
+            })?;
+        }
+        KeysCommand::List => {
+            let keys = admin.list_keys(ListKeysRequest {}).await.map_err(call_failed)?.into_inner().keys;
+            let rows = keys.iter().map(|key| {
+                let status = if key.status() == Status::Disabled { "disabled" } else { "active" };
+                let root = if key.root { "root" } else { "" };
+                let created = text::date(key.created_ms);
+                vec![key.access_key_id.clone(), status.to_owned(), created, root.to_owned(), key.description.clone()]
+            });
+            output::table(&["ACCESS KEY ID", "STATUS", "CREATED", "ROOT", "DESCRIPTION"], rows.collect());
+        }
+        KeysCommand::Disable { access_key_id } => {
+            admin
+                .disable_key(DisableKeyRequest { access_key_id: access_key_id.clone() })
+                .await
+                .map_err(change_failed)?;
+            output::line(&format!("{access_key_id} is disabled"));
+        }
+        KeysCommand::Delete { access_key_id } => {
+            admin.delete_key(DeleteKeyRequest { access_key_id: access_key_id.clone() }).await.map_err(change_failed)?;
+            output::line(&format!("{access_key_id} is deleted"));
+        }
+    }
+    Ok(())
+}

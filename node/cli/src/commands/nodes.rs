@@ -1,0 +1,81 @@
+//! `stator nodes`: lists and removes the nodes of the cluster.
+
+use super::connection::{call_failed, change_failed, connect_any};
+use crate::{
+    args::{AnyTarget, cluster::NodesCommand},
+    output,
+};
+use stator_admin::client::Channel;
+use stator_proto::admin::{ListNodesRequest, Node, RemoveNodeRequest, admin_client::AdminClient};
+use stator_server::error::ServerError;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The command stops waiting if no replica has moved for this long. The node's removal continues in the background.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+pub async fn run(command: NodesCommand, target: AnyTarget) -> Result<(), ServerError> {
+    let mut admin = connect_any(&target).await?;
+    match command {
+        NodesCommand::List => {
+            let nodes = admin.list_nodes(ListNodesRequest {}).await.map_err(call_failed)?.into_inner().nodes;
+            output::nodes(&nodes);
+        }
+        NodesCommand::Remove { id, no_wait } => remove(&mut admin, id, no_wait).await?,
+    }
+    Ok(())
+}
+
+async fn remove(admin: &mut AdminClient<Channel>, id: u64, no_wait: bool) -> Result<(), ServerError> {
+    let reply = admin.remove_node(RemoveNodeRequest { id }).await.map_err(change_failed)?.into_inner();
+    let (mut last_message, mut since) = (String::new(), Instant::now());
+    loop {
+        let nodes = match admin.list_nodes(ListNodesRequest {}).await {
+            Err(_) if reply.is_self => {
+                output::line(&format!(
+                    "node {id} has stopped; run `stator nodes list` on another node to check that it was removed"
+                ));
+                return Ok(());
+            }
+            listed => listed.map_err(call_failed)?.into_inner().nodes,
+        };
+        let Some(node) = nodes.iter().find(|node| node.id == id) else {
+            print_removed(id, &nodes, last_message.is_empty() && reply.replicas_lost > 0);
+            return Ok(());
+        };
+        let message = progress(node, &nodes);
+        if message != last_message {
+            output::line(&message);
+            (last_message, since) = (message, Instant::now());
+        }
+        if no_wait {
+            return Ok(());
+        }
+        if since.elapsed() > STALL_TIMEOUT {
+            return Err(ServerError::Administration(format!(
+                "node {id} is still leaving and has made no progress: run `stator status` to see why"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn progress(leaving: &Node, nodes: &[Node]) -> String {
+    let Node { id, replicas, .. } = leaving;
+    match nodes.iter().find(|node| !node.alive && !node.accelerator) {
+        Some(unresponsive) => {
+            format!("node {id} is leaving; this may be blocked until node {} is restarted or removed", unresponsive.id)
+        }
+        None => format!("node {id} is leaving, and will stop once its replicas ({replicas}) have moved to other nodes"),
+    }
+}
+
+fn print_removed(id: u64, nodes: &[Node], has_lost_replicas: bool) {
+    let more = match nodes.iter().filter(|node| !node.accelerator && !node.leaving).count() {
+        1 => "; all data is on one node now",
+        2 => "; two nodes are left, and the cluster stops if either fails: add a third node",
+        _ if has_lost_replicas => "; its replicas will be rebuilt on other nodes",
+        _ => "",
+    };
+    output::line(&format!("node {id} is removed{more}"));
+}

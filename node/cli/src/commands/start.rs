@@ -1,0 +1,149 @@
+//! `stator start`: runs a cluster node.
+
+use super::serving_runtime;
+use crate::output;
+use stator_admin_common::text;
+use stator_gateway::{Authentication, TlsSettings};
+use stator_server::{
+    access_key::{RootKey, aws_env_commands},
+    assembly::{self, RunningNode},
+    error::ServerError,
+    logging,
+    node_settings::{ClientSettings, JoinSettings, NodeSettings, PeerSettings, TableSettings},
+    objects::ObjectStores,
+    settings::{StartSettings, memory_default, secret},
+    shutdown,
+};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    thread,
+    time::Duration,
+};
+
+/// The default cluster address of DAX clients.
+const DAX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8111);
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs a node. `is_accelerator` is `true` for `stator accelerator`.
+pub fn run(mut settings: StartSettings, is_accelerator: bool) -> Result<(), ServerError> {
+    logging::start(&settings.logs, "info")?;
+    settings.cluster.parent.map(shutdown::end_with_parent).transpose()?;
+    if is_accelerator {
+        // An accelerator node exists to serve DAX clients, so its DAX port is enabled by default.
+        settings.accelerator.accelerator.get_or_insert(DAX_ADDRESS);
+    }
+    let cores = || thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
+    let threads = settings.threads.map_or_else(cores, usize::from);
+    let node_settings = NodeSettings { is_accelerator, ..node_settings(settings)? };
+    serving_runtime(threads)?.block_on(assembly::run(node_settings, print_startup_banner))
+}
+
+fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
+    let secrets =
+        [&settings.clients.tls_key, &settings.cluster.join_secret_file, &settings.clients.root_secret_key_file];
+    let secrets = secrets.into_iter().flatten().cloned().collect();
+    let tls = tls(settings.clients.tls_cert, settings.clients.tls_key)?;
+    let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
+    for (flag, address) in [Some(("--listen", settings.clients.listen)), accelerator].into_iter().flatten() {
+        if tls.is_none() && !address.ip().is_loopback() && !settings.clients.insecure_http {
+            return Err(ServerError::Usage(format!(
+                "{flag} {address} without TLS: anyone who can see the traffic can read all data and replay signed \
+                 requests. Pass --tls-cert and --tls-key, or pass --insecure-http if the network is private or a proxy \
+                 terminates TLS"
+            )));
+        }
+    }
+    let join_secret = secret::read(settings.cluster.join_secret_file.as_deref(), "STATOR_JOIN_SECRET")?;
+    let join_secret = join_secret.map(|text| text.parse()).transpose()?;
+    let join = settings.cluster.join.map(|address| JoinSettings { address, secret: join_secret });
+    let memory = settings.memory.unwrap_or_else(memory_default);
+    let stores = ObjectStores::new(&settings.archive, &settings.data, ARCHIVE_INTERVAL)?;
+    Ok(NodeSettings {
+        data: settings.data,
+        clients: ClientSettings {
+            listen: settings.clients.listen,
+            advertise: settings.clients.advertise,
+            metrics_listen: settings.clients.metrics_listen,
+            authentication: Authentication::Verify,
+            root_key: secret::root_key(
+                settings.clients.root_access_key,
+                settings.clients.root_secret_key_file.as_deref(),
+            )?,
+            allowed_origins: settings.browsers.allow_origin,
+            allowed_hosts: Vec::new(),
+            localnodes: settings.clients.localnodes,
+            tls,
+        },
+        accelerator: settings.accelerator,
+        peers: Some(PeerSettings {
+            listen: settings.cluster.peer_listen,
+            advertise: settings.cluster.peer_advertise,
+            join,
+        }),
+        zone: settings.cluster.zone,
+        is_accelerator: false,
+        format: settings.cluster.format,
+        arn: settings.arn,
+        audit: settings.audit,
+        memory,
+        storage: stator_storage::Settings {
+            reserve_bytes: settings.disk_reserve.map(|size| size.0),
+            durability: settings.durability.into(),
+            ..Default::default()
+        },
+        tables: TableSettings {
+            partitions: settings.partitions,
+            tables_max: settings.tables_max,
+            throttling: settings.capacity.throttling.into(),
+            stream_quota: settings.capacity.stream_quota,
+            ttl_changes: settings.expiry.ttl_changes,
+        },
+        anti_entropy: settings.anti_entropy.into(),
+        functions: settings.functions.hardened(secrets).with_hidden_paths(&stores.secrets),
+        stores,
+    })
+}
+
+fn tls(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<TlsSettings>, ServerError> {
+    match (certificate, key) {
+        (None, None) => Ok(None),
+        (Some(certificate), Some(key)) => Ok(Some(TlsSettings { certificate, key })),
+        _ => Err(ServerError::Usage("--tls-cert and --tls-key must be used together: pass both or neither".to_owned())),
+    }
+}
+
+fn print_startup_banner(running: &RunningNode) {
+    output::welcome(&running.url);
+    running.accelerator_url.iter().for_each(|url| output::accelerator(url));
+    output::announce(&running.data());
+    if let Some(peers) = &running.peer_address {
+        output::announce(&format!("Other nodes join with --join {peers}"));
+    }
+    match &running.root_key {
+        RootKey::Generated(pair) => {
+            output::announce(
+                "\nPaste this into another terminal to configure AWS tools. The secret is shown only once:\n",
+            );
+            output::announce(&aws_env_commands(&running.endpoint_url, &running.region, &pair.id, &pair.secret.0));
+            if running.endpoint_url.starts_with("https:") {
+                output::announce(
+                    "\nIf the certificate is self-signed, also set AWS_CA_BUNDLE to the path of the certificate file",
+                );
+            }
+        }
+        RootKey::Written(path) => {
+            output::announce(&format!(
+                "The root access key was written to {} as shell commands: copy it, then delete the file",
+                path.display()
+            ));
+        }
+        RootKey::Given => output::announce("Using the root access key from the configuration"),
+        RootKey::NotNeeded => {
+            let create = text::command("keys create", running.directory.path());
+            output::announce(&format!(
+                "Clients use the cluster's existing access keys; run {create} to create another"
+            ));
+        }
+    }
+}

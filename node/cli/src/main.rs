@@ -1,0 +1,43 @@
+//! The `stator` binary: the command line, its subcommands and their output. The daemon is in `stator-server`.
+
+mod args;
+mod commands;
+mod output;
+
+use stator_server::{error::ServerError, logging};
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
+
+fn main() -> ExitCode {
+    // A server re-executes this binary as the sandbox helper for a function. Check for that first, while the process
+    // has only one thread.
+    if let Some(code) = stator_functions::sandbox::entry() {
+        return code;
+    }
+    // Raft groups allocate large queues and touch little of them. With huge pages each touch would cost 2 MiB, adding
+    // up to 80% of the memory of a node with many partitions. If the kernel refuses, the only cost is higher memory
+    // use.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    stator_assembly::register_catalog_sections();
+    let error = match args::read(std::env::args_os()).and_then(commands::run) {
+        Ok(code) => return code,
+        Err(error) => error,
+    };
+    match &error {
+        // clap also reports `--help` and `--version` this way. They go to stdout and are not failures.
+        ServerError::CommandLine(clap_error) => {
+            if clap_error.print().is_err() && !clap_error.use_stderr() {
+                return ExitCode::FAILURE;
+            }
+        }
+        ServerError::OutputClosed => {}
+        error if logging::is_json() => tracing::error!("{}", error.explain()),
+        error => {
+            // If this fails too, the exit status still reports the error.
+            let _ = writeln!(io::stderr(), "{}", error.explain());
+        }
+    }
+    ExitCode::from(error.exit_code())
+}

@@ -1,0 +1,96 @@
+//! Formatting and printing of command output on stdout.
+
+use comfy_table::{Table, presets};
+use stator_admin::NODE_DOWN_TIMEOUT;
+use stator_proto::admin::Node;
+use stator_server::{error::ServerError, logging};
+use std::{
+    io::{self, Write},
+    sync::OnceLock,
+};
+
+/// The first error that occurred while writing to stdout.
+static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+/// Prints one line. An error does not interrupt the command's work: [`check_output`] reports it later.
+pub fn line(text: &str) {
+    let mut out = io::stdout().lock();
+    record(writeln!(out, "{text}").and_then(|()| out.flush()));
+}
+
+/// Records the result of a write to the standard output, for [`check_output`].
+pub fn record(written: io::Result<()>) {
+    if let Err(error) = written {
+        OUTPUT_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Fails if any write to stdout has failed. Commands that print indefinitely must call it to know when to stop.
+pub fn check_output() -> Result<(), ServerError> {
+    match OUTPUT_ERROR.get() {
+        None => Ok(()),
+        Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ServerError::OutputClosed),
+        Some(error) => Err(ServerError::Io {
+            action: "the output is incomplete; any change that the command has made stays in effect".to_owned(),
+            source: io::Error::new(error.kind(), error.to_string()),
+        }),
+    }
+}
+
+/// Prints a table. Each column is as wide as its widest cell, and columns are two spaces apart.
+pub fn table(heads: &[&str], rows: Vec<Vec<String>>) {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(heads).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    line(&table.trim_fmt());
+}
+
+pub fn nodes(nodes: &[Node]) {
+    let rows = nodes.iter().map(|node| {
+        // Replica and leader counts are known only for nodes that respond.
+        let counted = |count: u64| if node.alive && !node.accelerator { count.to_string() } else { "-".to_owned() };
+        vec![
+            node.id.to_string(),
+            [state(node).to_owned()].into_iter().chain(node.impairments.iter().cloned()).collect::<Vec<_>>().join(", "),
+            node.client_address.clone(),
+            node.address.clone(),
+            if node.zone.is_empty() { "-".to_owned() } else { node.zone.clone() },
+            node.version.clone(),
+            if node.accelerator { "accelerator".to_owned() } else { counted(node.replicas) },
+            counted(node.leaders),
+        ]
+    });
+    table(&["NODE", "STATE", "CLIENTS", "PEERS", "ZONE", "VERSION", "REPLICAS", "LEADERS"], rows.collect());
+}
+
+fn state(node: &Node) -> &'static str {
+    if node.alive && node.leaving {
+        "leaving"
+    } else if node.alive {
+        "up"
+    } else if u128::from(node.last_seen_ms_ago) > NODE_DOWN_TIMEOUT.as_millis() {
+        "DOWN"
+    } else {
+        "unresponsive"
+    }
+}
+
+/// Prints the node's startup message, with its URL on the first line.
+pub fn welcome(url: &str) {
+    announce(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
+    if cfg!(debug_assertions) {
+        announce("This is a debug build, several times slower than a release (`make release`)");
+    }
+}
+
+/// Prints the URL at which the node serves DAX clients.
+pub fn accelerator(url: &str) {
+    announce(&format!("Serving DynamoDB Accelerator (DAX) clients at {url}"));
+}
+
+/// Prints a startup message for the operator, or logs it if logs are JSON.
+pub fn announce(text: &str) {
+    if logging::is_json() { tracing::info!("{}", text.trim()) } else { line(text) }
+}

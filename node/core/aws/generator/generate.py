@@ -1,0 +1,397 @@
+"""Generates the wire layer of AWS APIs from botocore's models. Run it with `make generate`.
+
+Each `api.toml` under node/services selects a model and its operations. The output goes to `src/generated/` beside it.
+docs/design/aws-apis.md describes the settings. botocore is used only as the source of the model files.
+"""
+
+import gzip
+import importlib.util
+import json
+import re
+import sys
+import textwrap
+import tomllib
+from pathlib import Path
+
+from patterns import Untranslatable, translate
+
+ROOT = Path(__file__).resolve().parents[4]
+WIDTH = 120
+SETTINGS = {"model", "operations", "errors", "unsupported", "ignored", "substitutes", "overrides"}
+KEYWORDS = {"type", "match", "ref", "use", "in", "loop", "move", "where", "async", "static", "final", "override"}
+# regex-lite has no Unicode classes, so a function implements the pattern that all services use for tags.
+TAG_PATTERN = re.compile(r"\^?\(?" + re.escape(r"[\p{L}\p{Z}\p{N}_.:/=+\-@]") + r"([*+])\)?\$?")
+SCALARS = {
+    "boolean": ("bool", "Shape::Boolean"),
+    "double": ("f64", "Shape::Double"),
+    "float": ("f64", "Shape::Double"),
+    "timestamp": ("Timestamp", "Shape::Timestamp"),
+    "blob": ("Blob", "Shape::Binary"),
+}
+
+
+class ModelError(Exception):
+    """The settings do not fit the model, or the model uses a feature that the generator lacks."""
+
+
+def snake(name):
+    name = re.sub(r"([A-Z]{2,})s(?![a-z])", lambda found: found[1] + "S", name)
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()
+
+
+def constant(name):
+    return snake(name).upper()
+
+
+def field(name):
+    return f"r#{snake(name)}" if snake(name) in KEYWORDS else snake(name)
+
+
+def string(text):
+    """Returns a Rust string expression, which spans several lines if the text is long."""
+    parts = [json.dumps(text[start : start + 80], ensure_ascii=False) for start in range(0, len(text), 80)] or ['""']
+    return parts[0] if len(parts) == 1 else "concat!(\n" + "".join(f"        {part},\n" for part in parts) + "    )"
+
+
+def block(opening, lines, closing, indent=""):
+    """Joins the parts on one line if they fit, and otherwise puts each of `lines` on its own line."""
+    space = "" if opening[-1] in "([" or not lines else " "
+    items = " ".join(lines) if closing == "}" else " ".join(lines).removesuffix(",")
+    short = indent + opening + space + items + space + closing
+    if len(short) <= WIDTH and "\n" not in short:
+        return short
+    return "\n".join([indent + opening, *(f"{indent}    {line}" for line in lines), indent + closing])
+
+
+def merge(model, overrides):
+    """Applies overrides to the model. Tables are merged, `false` deletes a key, and `key+` appends to a list."""
+    for key, value in overrides.items():
+        if isinstance(value, dict):
+            merge(model.setdefault(key, {}), value)
+        elif value is False:
+            del model[key]
+        elif key.endswith("+"):
+            model[key[:-1]] += value
+        else:
+            model[key] = value
+
+
+def substitute(node, substitutes):
+    """Redirects each reference to a shape that is a key of `substitutes`."""
+    for key, value in node.items():
+        if isinstance(value, dict):
+            substitute(value, substitutes)
+        elif key == "shape":
+            node[key] = substitutes.get(value, value)
+
+
+def load_model(name):
+    folder = Path(importlib.util.find_spec("botocore").origin).parent / "data" / name
+    return json.loads(gzip.decompress(max(folder.glob("*/service-2.json.gz")).read_bytes()))
+
+
+class Api:
+    """The selected operations of a model, with the shapes that they reach."""
+
+    def __init__(self, settings):
+        if unknown := settings.keys() - SETTINGS:
+            raise ModelError(f"unknown settings: {sorted(unknown)}")
+        model = load_model(settings["model"])
+        merge(model, settings.get("overrides", {}))
+        substitutes = settings.get("substitutes", {})
+        if unknown := {*substitutes, *substitutes.values()} - model["shapes"].keys():
+            raise ModelError(f"unknown shapes in substitutes: {sorted(unknown)}")
+        substitute(model, substitutes)
+        self.metadata, self.shapes = model["metadata"], model["shapes"]
+        self.protocol = self.metadata["protocol"]
+        if self.protocol not in PROTOCOLS:
+            raise ModelError(f"the protocol {self.protocol} is not supported")
+        self.operations = {name: model["operations"][name] for name in settings["operations"]}
+        self.unsupported, self.ignored = settings.get("unsupported", {}), settings.get("ignored", {})
+        for shape, members in [*self.unsupported.items(), *self.ignored.items()]:
+            if unknown := set(members) - self.shapes[shape]["members"].keys():
+                raise ModelError(f"{shape} has no members {sorted(unknown)}")
+        self.inputs, self.outputs = self.roots("input"), self.roots("output")
+        self.written = self.reach(self.outputs, self.accepted_members)
+        self.read = self.reach(self.inputs, self.accepted_members)
+        errors = {error["shape"] for operation in self.operations.values() for error in operation.get("errors", [])}
+        self.errors = sorted(errors.union(settings.get("errors", [])))
+
+    def roots(self, side):
+        return sorted({operation[side]["shape"] for operation in self.operations.values() if side in operation})
+
+    def members(self, name):
+        """Returns a structure's members, without the ignored ones and without a request's raw payload."""
+        shape = self.shapes[name]
+        skipped = [*self.ignored.get(name, []), shape.get("payload") if name in self.inputs else None]
+        return {key: member for key, member in shape["members"].items() if key not in skipped}
+
+    def accepted_members(self, name):
+        return {key: member for key, member in self.members(name).items() if key not in self.unsupported.get(name, [])}
+
+    def reach(self, roots, members):
+        """Returns the names of the shapes that `roots` contain, including the roots."""
+        found, pending = set(), list(roots)
+        while pending:
+            if (name := pending.pop()) in found:
+                continue
+            found.add(name)
+            shape = self.shapes[name]
+            if shape.keys() & {"document", "eventstream", "union", "timestampFormat"}:
+                raise ModelError(f"the shape {name} needs a feature that is not supported; list its members as ignored")
+            if "payload" in shape and self.shapes[shape["members"][shape["payload"]]["shape"]]["type"] != "blob":
+                raise ModelError(f"the payload of {name} is not a blob")
+            inner = members(name).values() if "members" in shape else map(shape.get, ("member", "key", "value"))
+            pending += [reference["shape"] for reference in inner if reference]
+        return found
+
+    def rust_type(self, name):
+        shape = self.shapes[name]
+        match shape["type"]:
+            case "structure":
+                return name
+            case "list":
+                return f"Vec<{self.rust_type(shape['member']['shape'])}>"
+            case "map":
+                return f"BTreeMap<String, {self.rust_type(shape['value']['shape'])}>"
+            case "string":
+                return "String"
+            case "integer" | "long":
+                return "u64" if shape.get("min", -1) >= 0 else "i64"
+            case other:
+                return SCALARS[other][0]
+
+    def inline_shape(self, name):
+        """Returns the expression for a shape that needs no `static` of its own, or None."""
+        shape = self.shapes[name]
+        if shape["type"] == "structure":
+            return f"Shape::Structure(&{constant(name)})"
+        if shape["type"] == "string" and not shape.keys() & {"min", "max", "pattern", "enum"}:
+            return "Shape::TEXT"
+        return SCALARS[shape["type"]][1] if shape["type"] in SCALARS else None
+
+    def reference(self, member):
+        return "&" + (self.inline_shape(member["shape"]) or constant(member["shape"]))
+
+
+def matcher(name, shape):
+    """Returns the Rust function that implements a shape's pattern."""
+    if "matches" in shape:
+        return shape["matches"]
+    if found := TAG_PATTERN.fullmatch(shape["pattern"]):
+        function = "stator_aws::tags::is_tag_text"
+        return function if found[1] == "*" else f"|text| !text.is_empty() && {function}(text)"
+    try:
+        expressions = translate(shape["pattern"])
+    except Untranslatable as error:
+        raise ModelError(f"the pattern of {name} uses {error}; override its `matches` with a Rust function") from None
+    return f"stator_aws::matcher!({shape.get('max', 'usize::MAX')}, {', '.join(map(string, expressions))})"
+
+
+def shape_static(api, name):
+    shape = api.shapes[name]
+    head = f"pub static {constant(name)}: Shape = Shape::"
+    low, high = shape.get("min", 0), shape.get("max", "usize::MAX")
+    bounds = f"min: {low}, max: {high},"
+    match shape["type"]:
+        case "list":
+            return block(head + "List {", [f"of: {api.reference(shape['member'])},", bounds], "};")
+        case "map":
+            parts = [f"keys: {api.reference(shape['key'])},", f"of: {api.reference(shape['value'])},", bounds]
+            return block(head + "Map {", parts, "};")
+        case "integer" | "long":
+            parts = [f"{key}: {f'Some({shape[key]})' if key in shape else None}," for key in ("min", "max")]
+            return block(f"{head}{shape['type'].title()} {{", parts, "};")
+    if "enum" in shape:
+        values = textwrap.wrap(" ".join(f'"{value}",' for value in shape["enum"]), WIDTH - 4, break_on_hyphens=False)
+        return block(head + "String(StringRule::Enum(&[", values, "]));")
+    if "pattern" in shape:
+        parts = [f"regex: {string(shape['pattern'])},", f"matches: {matcher(name, shape)},", bounds]
+        return block(head + "String(StringRule::Pattern {", parts, "});")
+    return f"{head}String(StringRule::Length({low}, {high}));"
+
+
+def structure_static(api, name):
+    lines = []
+    for key, member in api.members(name).items():
+        if key in api.unsupported.get(name, []):
+            lines.append(f'Member::not_yet("{key}"),')
+        else:
+            support = "required" if key in api.shapes[name].get("required", []) else "optional"
+            lines.append(block(f"Member::{support}(", [f'"{key}",', api.reference(member)], "),", "    ").lstrip())
+    head = f'pub static {constant(name)}: Structure = Structure {{ name: "{name}", members: &['
+    if len(head) > WIDTH:
+        head = head.replace("{ ", "{\n    ")
+    return block(head, lines, "] };")
+
+
+def shapes_file(api):
+    names = sorted(api.read)
+    statics = [structure_static(api, name) for name in names if api.shapes[name]["type"] == "structure"]
+    statics += [shape_static(api, name) for name in names if not api.inline_shape(name)]
+    patterns = [f"&{constant(name)}," for name in names if "pattern" in api.shapes[name]]
+    lines = ["use stator_aws::reader::{Member, Shape, StringRule, Structure};", "", *statics]
+    if patterns:
+        lines += ["", "#[test]", "fn patterns_compile() {", block("for shape in [", patterns, "] {", "    ")]
+        lines += ['        if let Shape::String(StringRule::Pattern { matches, .. }) = shape { matches(""); }']
+        lines += ["    }", "}"]
+    return "The types and constraints against which requests are validated.", lines
+
+
+def structure_type(api, name):
+    shape = api.shapes[name]
+    members = api.accepted_members(name)
+    lines = []
+    # Responses list their members in alphabetical order, as AWS's do.
+    for key, member in sorted(members.items()):
+        rust = api.rust_type(member["shape"])
+        if key == shape.get("payload"):
+            rust = "Vec<u8>"
+        elif key not in shape.get("required", []):
+            rust = f"Option<{rust}>"
+        if "locationName" in member and "location" not in member and member["locationName"] != key:
+            raise ModelError(f"{name}.{key} has another name in JSON, which is not supported")
+        is_json = name in api.inputs or not ("location" in member or key == shape.get("payload"))
+        line = f'{field(key)}: {rust} = "{key}",' if is_json else f"{field(key)}: {rust},"
+        lines.append(line if len(line) + 8 <= WIDTH else line.replace(" = ", "\n            = "))
+    modes = ["read"] * (name in api.read) + ["write"] * (name in api.written)
+    return block(f"{name}({', '.join(modes)}) {{", lines, "}", "    ")
+
+
+def types_file(api):
+    names = [name for name in sorted(api.read | api.written) if api.shapes[name]["type"] == "structure"]
+    lines = ["use super::shapes;", "use stator_aws::model::{Blob, Input, Output, Timestamp};"]
+    lines += ["use stator_aws::{reader::Structure, rest::{Location, Response}};", "use std::collections::BTreeMap;", ""]
+    lines += ["stator_aws::structures! {", *(structure_type(api, name) for name in names), "}", ""]
+    protocol = PROTOCOLS[api.protocol]
+    for name in api.inputs:
+        structure = f"const STRUCTURE: &'static Structure = &shapes::{constant(name)};"
+        lines.append(block(f"impl Input for {name} {{", [structure, *protocol.input_items(api, name)], "}"))
+    return "The structures of requests and responses.", lines + protocol.output_impls(api)
+
+
+class Json:
+    """The JSON 1.0 and 1.1 protocols: the operation is in `X-Amz-Target`, and all members are in the body."""
+
+    def content_type(self, api):
+        return f"application/x-amz-json-{api.metadata['jsonVersion']}"
+
+    def routes(self, api):
+        return [f'json "{api.metadata["targetPrefix"]}.";', *(f"{name}," for name in api.operations)]
+
+    def input_items(self, api, name):
+        return []
+
+    def output_impls(self, api):
+        return []
+
+
+class RestJson:
+    """The REST-JSON protocol: the method and path select the operation, and members may be outside the body."""
+
+    def content_type(self, api):
+        return "application/json"
+
+    def routes(self, api):
+        lines = ["rest_json;"]
+        for name, operation in api.operations.items():
+            http = operation["http"]
+            # A constant query string, as in `?find=Version`, would have to take part in routing.
+            if "?" in http["requestUri"]:
+                raise ModelError(f"the URI of {name} has a query string, which is not supported")
+            route = f'"{http["method"]}" "{http["requestUri"].rstrip("/")}" => {http.get("responseCode", 200)},'
+            lines += [f"{name}: {route}"] if len(name + route) + 6 <= WIDTH else [f"{name}:", f"    {route}"]
+        return lines
+
+    def input_items(self, api, name):
+        kinds = {"uri": "Path", "querystring": "Query", "header": "Header"}
+        members, located = api.members(name), []
+        for key, member in members.items():
+            if location := member.get("location"):
+                label = member["locationName"].lower() if location == "header" else member["locationName"]
+                located.append(f'("{key}", Location::{kinds[location]}("{label}")),')
+        items = [block("const LOCATIONS: &'static [(&'static str, Location)] = &[", located, "];", "    ").lstrip()]
+        return items + ["const HAS_JSON_BODY: bool = false;"] * (len(located) == len(members))
+
+    def output_impls(self, api):
+        return [block(f"impl Output for {name} {{", self.output_items(api, name), "}") for name in api.outputs]
+
+    def output_items(self, api, name):
+        shape, members = api.shapes[name], api.members(name)
+        located = {key: member for key, member in members.items() if "location" in member}
+        if not located and "payload" not in shape:
+            return []
+        lines = ["let mut response = Response::empty(status);"]
+        if "payload" not in shape and len(located) < len(members):
+            lines.append("response.body = stator_aws::model::ToJson::to_json(&self);")
+        for key, member in located.items():
+            value = f"Some(self.{field(key)})" if key in shape.get("required", []) else f"self.{field(key)}"
+            if member["location"] == "statusCode":
+                lines.append(f"response.status = {value}.map_or(status, |code| code as u16);")
+            else:
+                text = "value" if api.rust_type(member["shape"]) == "String" else "value.to_string()"
+                pair = f'("{member["locationName"].lower()}", {text})'
+                lines.append(f"response.headers.extend({value}.map(|value| {pair}));")
+        if "payload" in shape:
+            lines.append(f"response.body = self.{field(shape['payload'])};")
+        return [block("fn into_response(self, status: u16) -> Response {", [*lines, "response"], "}", "    ").lstrip()]
+
+
+PROTOCOLS = {"json": Json(), "rest-json": RestJson()}
+
+
+def errors_file(api):
+    lines = ["use stator_aws::{Spelling, model::Exception};", ""]
+    for name in api.errors:
+        shape = api.shapes[name]
+        status = shape.get("error", {}).get("httpStatusCode", 500 if shape.get("fault") else 400)
+        spelling = "Upper" if "Message" in shape["members"] else "Lower"
+        has_type = str("Type" in shape["members"]).lower()
+        fields = [f'name: "{name}",', f"status: {status}, spelling: Spelling::{spelling}, has_type: {has_type},"]
+        short = constant(name).removesuffix("_EXCEPTION").removesuffix("_FAULT")
+        lines += [f"/// `{name}`.", block(f"pub const {short}: Exception = Exception {{", fields, "};")]
+    return "The exceptions of the API.", lines
+
+
+def module_file(api):
+    protocol = PROTOCOLS[api.protocol]
+    lines = ["pub mod errors;", "mod shapes;", "mod types;", "", "pub use types::*;", ""]
+    lines += ["/// The service's name in the credential scope of a signature."]
+    lines += [f'pub const SIGNING_NAME: &str = "{api.metadata.get("signingName", api.metadata["endpointPrefix"])}";']
+    lines += ["/// The content type of requests and responses."]
+    lines += [f'pub const CONTENT_TYPE: &str = "{protocol.content_type(api)}";', ""]
+    lines += ["stator_aws::operations! {", *(f"    {line}" for line in protocol.routes(api)), "}"]
+    return f"The operations, structures and exceptions of the {api.metadata['serviceId']} API.", lines
+
+
+def generate(settings_path):
+    """Returns the text of each generated file, by path."""
+    api = Api(tomllib.loads(settings_path.read_text()))
+    files = {}
+    for name, write in [("mod", module_file), ("shapes", shapes_file), ("types", types_file), ("errors", errors_file)]:
+        summary, lines = write(api)
+        header = [f"// @generated by `make generate` from api.toml and the model {api.metadata['uid']}. Do not edit."]
+        header += [f"//! {summary}", "", "#![cfg_attr(rustfmt, rustfmt_skip)]", "#![allow(unused_imports)]", ""]
+        files[settings_path.parent / "src" / "generated" / f"{name}.rs"] = "\n".join([*header, *lines, ""])
+    return files
+
+
+def all_settings():
+    return sorted(ROOT.glob("node/services/*/*/api.toml"))
+
+
+def main():
+    for settings_path in [Path(argument) for argument in sys.argv[1:]] or all_settings():
+        try:
+            files = generate(settings_path)
+        except ModelError as error:
+            sys.exit(f"{settings_path}: {error}")
+        for path, text in files.items():
+            # Leave unchanged files alone, so that Cargo does not rebuild their crate.
+            if not path.exists() or path.read_text() != text:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(text)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,84 @@
+//! Client-side SigV4 signing, used by Stator's own client and by tests.
+
+use super::{ALGORITHM, SignedRequest, SigningKey, TERMINATOR, canonical, claims::Form, date};
+use std::fmt;
+
+/// The signing name. Stator's own clients call only DynamoDB.
+pub(super) const SERVICE: &str = "dynamodb";
+
+/// Signs DynamoDB requests with one access key for one region. Caches the signing key of the current day.
+pub struct Signer {
+    access_key: String,
+    secret: String,
+    region: String,
+    session_token: Option<String>,
+    today: Option<(String, SigningKey)>,
+}
+
+impl fmt::Debug for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Signer")
+            .field("access_key", &self.access_key)
+            .field("region", &self.region)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The headers that the caller must add to a request after signing it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SignerHeaders {
+    /// Value of the `Authorization` header.
+    pub authorization: String,
+    /// Value of the `x-amz-date` header.
+    pub date: String,
+}
+
+impl Signer {
+    /// Creates a signer for an access key and region, without a session token.
+    pub fn new(access_key: impl Into<String>, secret: impl Into<String>, region: impl Into<String>) -> Signer {
+        Signer {
+            access_key: access_key.into(),
+            secret: secret.into(),
+            region: region.into(),
+            session_token: None,
+            today: None,
+        }
+    }
+
+    /// Sets the session token of temporary credentials. The token is signed as `x-amz-security-token`, and the caller
+    /// must also send that header.
+    pub fn with_session_token(self, token: impl Into<String>) -> Signer {
+        Signer { session_token: Some(token.into()), ..self }
+    }
+
+    /// Signs the request, with all of its headers, at time `now_ms`. The headers must include `host` and must not
+    /// include `x-amz-date`.
+    pub fn sign(&mut self, request: &SignedRequest<'_>, now_ms: u64) -> SignerHeaders {
+        let date = date::basic(now_ms);
+        let day = date.get(..8).unwrap_or_default();
+        let mut headers: Vec<(&str, &[u8])> = request.headers.to_vec();
+        headers.push(("x-amz-date", date.as_bytes()));
+        if let Some(token) = &self.session_token {
+            headers.push(("x-amz-security-token", token.as_bytes()));
+        }
+        let mut names: Vec<String> = headers.iter().map(|(name, _)| name.to_ascii_lowercase()).collect();
+        names.sort_unstable();
+        names.dedup();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+
+        if self.today.as_ref().is_none_or(|(of, _)| of != day) {
+            self.today = SigningKey::of_day(&self.secret, day, &self.region).map(|key| (day.to_owned(), key));
+        }
+        let (_, key) =
+            self.today.as_ref().expect("signing key derivation cannot fail, because the scope has five parts");
+        let scope = format!("{day}/{}/{SERVICE}/{TERMINATOR}", self.region);
+        let request = SignedRequest { headers: &headers, ..*request };
+        let signature = key.sign(&canonical::string_to_sign(&request, &names, &scope, &date, Form::Header));
+        let authorization = format!(
+            "{ALGORITHM} Credential={}/{scope}, SignedHeaders={}, Signature={signature}",
+            self.access_key,
+            names.join(";")
+        );
+        SignerHeaders { authorization, date }
+    }
+}

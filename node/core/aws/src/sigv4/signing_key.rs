@@ -1,0 +1,114 @@
+//! SigV4 signing keys, and a bounded cache for them.
+
+use super::{ALGORITHM, TERMINATOR, canonical::Hexadecimal, signer::SERVICE};
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// A SigV4 signing key, derived from a secret for one day, region and service. Stores the keyed HMAC state, so that
+/// signing need not process the key again.
+#[derive(Clone)]
+pub struct SigningKey(Hmac<Sha256>);
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SigningKey")
+    }
+}
+
+impl SigningKey {
+    /// Derives the key for a credential scope, `access key/date/region/service/aws4_request`. Returns `None` if the
+    /// scope has fewer than five parts.
+    pub fn derive(credential_scope: &str, secret: &str) -> Option<SigningKey> {
+        let mut parts = credential_scope.rsplitn(5, '/');
+        let (terminator, service, region, date) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+        parts.next()?;
+        let seed = [b"AWS4", secret.as_bytes()].concat();
+        let mut key = keyed(&seed);
+        for part in [date, region, service, terminator] {
+            key.update(part.as_bytes());
+            key = keyed(&key.finalize().into_bytes());
+        }
+        Some(SigningKey(key))
+    }
+
+    /// Derives the DynamoDB signing key of `secret` for a day (`YYYYMMDD`) and region.
+    pub(super) fn of_day(secret: &str, day: &str, region: &str) -> Option<SigningKey> {
+        SigningKey::derive(&format!("-/{day}/{region}/{SERVICE}/{TERMINATOR}"), secret)
+    }
+
+    /// Returns the signature of `string_to_sign` in lowercase hexadecimal.
+    pub(super) fn sign(&self, string_to_sign: &str) -> String {
+        debug_assert!(string_to_sign.starts_with(ALGORITHM), "the input must be a SigV4 string to sign");
+        let mut mac = self.0.clone();
+        mac.update(string_to_sign.as_bytes());
+        Hexadecimal::of(&mac.finalize().into_bytes().into()).as_str().to_owned()
+    }
+}
+
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length")
+}
+
+/// A cache of signing keys by credential scope. Holds at most `keys_max` entries, and is cleared when it is full.
+///
+/// A lookup must present the secret that the entry was derived from. An access key that is recreated with the same id
+/// therefore never gets a stale signing key.
+#[derive(Debug)]
+pub struct SigningKeyCache {
+    keys: BTreeMap<String, (Arc<str>, SigningKey)>,
+    keys_max: usize,
+}
+
+impl SigningKeyCache {
+    /// Creates an empty cache that holds at most `keys_max` signing keys.
+    pub fn new(keys_max: usize) -> SigningKeyCache {
+        SigningKeyCache { keys: BTreeMap::new(), keys_max }
+    }
+
+    /// Returns the cached key for the scope, if it was derived from `secret`.
+    pub fn find(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
+        let (of, key) = self.keys.get(credential_scope)?;
+        (of == secret).then(|| key.clone())
+    }
+
+    /// Caches a signing key. Clears the cache first if it is full.
+    pub fn insert(&mut self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
+        if self.keys.len() >= self.keys_max {
+            self.keys.clear();
+        }
+        self.keys.insert(credential_scope.to_owned(), (secret.clone(), key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCOPE: &str = "AKIDEXAMPLE/20150830/us-east-1/iam/aws4_request";
+
+    /// Uses the worked example from AWS's documentation ("Deriving a signing key").
+    #[test]
+    fn derived_signing_key_matches_the_aws_example() {
+        let key = SigningKey::derive(SCOPE, "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY")
+            .expect("the credential scope should have five parts");
+        let text = "AWS4-HMAC-SHA256\n20150830T123600Z\n20150830/us-east-1/iam/aws4_request\n\
+                    f536975d06c0309214f805bb90ccff089219ecd68b2577efef23edd43b7e1a59";
+        assert_eq!(key.sign(text), "5d672d79c15b13162d9279b0855cfba6789a8edb4c82c400e06b5924a6f2b5d7");
+        assert!(SigningKey::derive("a/b/c/d", "secret").is_none());
+    }
+
+    #[test]
+    fn signing_key_cache_is_bounded_and_misses_after_a_secret_change() {
+        let mut cache = SigningKeyCache::new(2);
+        let (old, new): (Arc<str>, Arc<str>) = ("old".into(), "new".into());
+        let key = SigningKey::derive(SCOPE, &old).expect("the credential scope should have five parts");
+        assert!(cache.find(SCOPE, &old).is_none());
+        cache.insert(SCOPE, &old, key.clone());
+        assert!(cache.find(SCOPE, &old).is_some() && cache.find(SCOPE, &new).is_none());
+        for number in 0..10 {
+            cache.insert(&format!("{number}{SCOPE}"), &old, key.clone());
+            assert!(cache.keys.len() <= 2);
+        }
+    }
+}

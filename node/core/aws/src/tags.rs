@@ -1,0 +1,53 @@
+//! Resource tags: the rules that all services share. Each service has its own error messages and limits.
+//!
+//! Source: "Tagging AWS Resources", tag naming limits and requirements.
+
+use std::collections::BTreeMap;
+
+/// The tags of a resource, by key.
+pub type Tags = BTreeMap<String, String>;
+
+/// The reason why a tag in a request is rejected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TagError {
+    /// The key starts with `aws:`, which is reserved for AWS.
+    ReservedKey,
+    /// An earlier tag in the request has the same key.
+    DuplicateKey,
+}
+
+/// Returns whether a key or value matches AWS's pattern for tags, `[\p{L}\p{Z}\p{N}_.:/=+\-@]*`.
+pub fn is_tag_text(text: &str) -> bool {
+    let is_separator = |character: char| character.is_whitespace() && !character.is_control();
+    text.chars()
+        .all(|character| character.is_alphanumeric() || is_separator(character) || "_.:/=+-@".contains(character))
+}
+
+/// Adds a tag from a request's list of keys and values to the tags that precede it.
+pub fn insert(tags: &mut Tags, key: &str, value: &str) -> Result<(), TagError> {
+    if key.starts_with("aws:") {
+        return Err(TagError::ReservedKey);
+    }
+    tags.insert(key.to_owned(), value.to_owned()).map_or(Ok(()), |_| Err(TagError::DuplicateKey))
+}
+
+/// The effect of a TagResource or UntagResource request.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TagChange {
+    /// The tags to add or overwrite.
+    pub set: Tags,
+    /// The keys of the tags to remove.
+    pub remove: Vec<String>,
+}
+
+impl TagChange {
+    /// Returns the change of a TagResource request.
+    pub fn tag(set: Tags) -> TagChange {
+        TagChange { set, remove: Vec::new() }
+    }
+
+    /// Returns the change of an UntagResource request.
+    pub fn untag(remove: Vec<String>) -> TagChange {
+        TagChange { set: Tags::new(), remove }
+    }
+}

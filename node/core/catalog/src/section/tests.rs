@@ -1,0 +1,77 @@
+//! Tests the section mechanism with a section that a new service might add.
+
+use super::*;
+use crate::{
+    ChangeId, SystemTable, TableSpec, TableUpdate,
+    change::IndexUpdate,
+    decode_change, encode_change,
+    testing::{Bookmarks, active, bookmark, cluster, done, plain_index, ready, refused, set_format, spec, update},
+};
+
+#[test]
+fn payload_of_a_new_section_is_encoded_with_its_number_and_length() {
+    let (at, bytes) = (Stamp { now_ms: 9 }, [10, 43, 255, 1, 5, 9]);
+    assert_eq!(encode_change(&bookmark(5), &at), bytes);
+    assert_eq!(decode_change(&bytes), Ok((bookmark(5), at)));
+    assert_eq!((bookmark(5).get::<Bookmarks>(), bookmark(5).format()), (Some(&TableId(5)), 7));
+    assert!(decode_change(&[10, 43, 255, 2, 5, 0, 9]).is_err(), "the payload has a trailing byte");
+}
+
+#[test]
+fn state_and_outcome_of_a_section_survive_a_snapshot() {
+    let mut catalog = cluster(1);
+    let (before, change) = (catalog.clone(), bookmark(5).once(ChangeId(1)));
+    assert_eq!(done(&mut catalog, change.clone()).get::<Bookmarks>(), Some(&1));
+    let shared = catalog.clone();
+    done(&mut catalog, bookmark(6));
+    assert_eq!([&before, &shared, &catalog].map(|catalog| catalog.section::<Bookmarks>().0.len()), [0, 1, 2]);
+    let mut decoded = Catalog::decode(&catalog.encode()).expect("just encoded");
+    assert_eq!(done(&mut decoded, change), Outcome::of::<Bookmarks>(1), "a retry returns the first outcome");
+}
+
+#[test]
+fn refusal_of_a_section_keeps_its_text_and_survives_encoding() {
+    let refusal = refused(&mut cluster(1), bookmark(0));
+    assert_eq!((refusal.to_string(), refusal.get::<Bookmarks>()), ("no".to_owned(), Some(&"no".to_owned())));
+    assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&refusal).unwrap()), Ok(refusal));
+}
+
+#[test]
+fn section_is_notified_of_deletions_and_is_not_stored_once_empty() {
+    let mut catalog = cluster(1);
+    let table = active(&mut catalog, TableSpec { global_indexes: vec![plain_index("i", None)], ..spec("t") });
+    let index = catalog.tables[&table].global_indexes[0].id;
+    for id in [table, index] {
+        done(&mut catalog, bookmark(id.0));
+    }
+    let indexes = vec![IndexUpdate::Delete { name: "i".into() }];
+    done(&mut catalog, update("t", TableUpdate { indexes, ..TableUpdate::default() }));
+    ready(&mut catalog, table);
+    done(&mut catalog, Change::IndexDeleted { table, index });
+    assert_eq!(catalog.section::<Bookmarks>().0, [table].into());
+    done(&mut catalog, Change::DeleteTable { name: "t".into() });
+    done(&mut catalog, Change::TableDeleted { id: table });
+    assert!(catalog.sections.is_empty());
+}
+
+#[test]
+fn declared_system_table_is_created_only_with_a_reserved_name_and_a_sufficient_cluster_format() {
+    const QUEUE: SystemTable = SystemTable::declare("stator:queue", true, true, 7);
+    let (mut catalog, create) = (cluster(1), |table| Change::CreateSystemTable { table, avoid: Vec::new() });
+    assert_eq!(create(QUEUE).format(), 7);
+    refused(&mut catalog, create(QUEUE));
+    set_format(&mut catalog, 7);
+    refused(&mut catalog, create(SystemTable::declare("queue", true, true, 7)));
+    done(&mut catalog, create(QUEUE));
+    let table = catalog.system_table(QUEUE).expect("just created");
+    assert_eq!((table.name.as_str(), table.expiry_attribute()), ("stator:queue", Some(SystemTable::EXPIRES)));
+    assert!(table.key.range.is_some() && catalog.table("stator:queue").is_none());
+}
+
+#[test]
+fn decoding_a_change_of_an_unregistered_section_fails() {
+    // The deletion of event source mapping 1. This crate's tests do not register Lambda's sections.
+    let error = decode_change(&[10, 29, 2, 1, 9]).expect_err("the section is not registered");
+    assert!(error.to_string().contains("not registered"), "{error}");
+    assert!(decode_change(&[10, 43, 254, 1, 5, 9]).is_err());
+}

@@ -1,0 +1,29 @@
+//! The interface of a partition: the [commands](Command) that it accepts, and its [replies](Reply) and
+//! [refusals](Refusal), with their limits and their encoding between nodes. Each feature has a module.
+//!
+//! Senders of commands need only this crate. It knows nothing of a partition's state: `stator-partition` executes the
+//! commands.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
+
+pub mod admission;
+pub mod archive;
+pub mod caches;
+pub mod capacity;
+pub mod codec;
+mod command;
+mod control;
+pub mod expiry;
+pub mod global_indexes;
+pub mod items;
+pub mod regions;
+mod reply;
+pub mod streams;
+pub mod transactions;
+pub mod triggers;
+pub mod vectors;
+
+pub use command::{Ask, Command, CommandId, EntryNumber};
+pub use control::{AdvanceLowWaterMark, Close, ShowLatestStartTs, TRIM_GAPS_FORMAT, TrimGaps};
+pub use reply::{Refusal, RefusalKind, Reply};

@@ -1,0 +1,128 @@
+//! Commands for DynamoDB Streams: list shards, find a position in a shard, and read records.
+
+use crate::command::impl_ask;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use stator_catalog::StreamLabel;
+use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId};
+use stator_format::first_version;
+use stator_item::PartitionId;
+
+/// Maximum number of records per read (AWS: GetRecords returns up to 1,000).
+pub const RECORDS_MAX: u64 = 1_000;
+/// Maximum total size in bytes of the records of one read, as `SizeBytes` counts them (AWS: up to 1 MB).
+pub const RECORDS_BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the suffix of the partition's shard ids. The suffix identifies the partition that holds a shard.
+pub fn shard_tail(partition: PartitionId) -> u32 {
+    // Truncating is safe: a cluster would have to create a million partitions a day for ten years to reuse a suffix.
+    partition.0 as u32
+}
+
+/// A read that lists a stream's shards in this partition, ordered by id.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShowShards {
+    /// The stream whose shards are listed.
+    pub stream: StreamLabel,
+    /// If set, only shards with a greater id are listed (`ExclusiveStartShardId`).
+    pub after: Option<ShardId>,
+    /// Maximum number of shards to return.
+    pub shards_max: u64,
+}
+
+/// A read that resolves a position in a shard to the sequence number from which to read.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FindRecord {
+    /// The stream that the shard belongs to.
+    pub stream: StreamLabel,
+    /// The shard to search.
+    pub shard: ShardId,
+    /// The position to resolve.
+    pub position: ShardPosition,
+}
+
+/// A command that rolls over old shards (closes each and opens a child) and drops expired ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeepStreams {
+    /// Open shards that have records and were opened before this time (milliseconds since 1970) are rolled over.
+    pub roll_before_ms: u64,
+    /// Shards that were closed before this time (milliseconds since 1970) are dropped.
+    pub drop_before_ms: u64,
+}
+
+first_version!(1, KeepStreams => "stream maintenance command");
+impl_ask!(ShowShards, Shards(Vec<Shard>));
+impl_ask!(FindRecord, RecordPosition(SequenceNumber));
+impl_ask!(ReadShard, ShardRecords(Box<ShardRecords>));
+impl_ask!(KeepStreams, Done);
+
+/// A position in a shard from which to start reading. Corresponds to `ShardIteratorType`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ShardPosition {
+    /// The oldest retained record (`TRIM_HORIZON`).
+    First,
+    /// Just after the newest record (`LATEST`).
+    End,
+    /// The record with this sequence number (`AT_SEQUENCE_NUMBER`).
+    At(SequenceNumber),
+    /// Just after the record with this sequence number (`AFTER_SEQUENCE_NUMBER`).
+    After(SequenceNumber),
+    /// The first record that was created at or after a given time.
+    Since {
+        /// The earliest creation time, in milliseconds since 1970.
+        created_ms: u64,
+    },
+}
+
+/// A read that returns the records of a shard, starting at a sequence number.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReadShard {
+    /// The stream that the shard belongs to.
+    pub stream: StreamLabel,
+    /// The shard to read.
+    pub shard: ShardId,
+    /// The sequence number of the first record to return.
+    pub from: SequenceNumber,
+    /// Maximum number of records to return. At least 1.
+    pub records_max: u64,
+    /// Maximum time in milliseconds to wait for the first record. An empty reply may arrive sooner.
+    pub wait_ms: u64,
+}
+
+/// One page of records read from a shard.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShardRecords {
+    /// The records, in sequence order.
+    pub records: Vec<StreamRecord>,
+    /// The sequence number at which the next read continues. `None` if the shard is closed and has no more records.
+    pub next: Option<SequenceNumber>,
+}
+
+/// A change record, reduced to the images that the stream's view type includes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StreamRecord {
+    /// The record's position in the change log (`SequenceNumber`).
+    pub sequence: SequenceNumber,
+    /// The kind of change, such as insert, modify or remove.
+    pub kind: ChangeKind,
+    /// The origin of the write, such as a client or a function.
+    pub by: ChangedBy,
+    /// The record's creation time, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// The item's key attributes (`Keys`), in the item encoding.
+    pub keys: Bytes,
+    /// The encoded item before the change (`OldImage`), if it existed and the view type includes it.
+    pub old_image: Option<Bytes>,
+    /// The encoded item after the change (`NewImage`), if it exists and the view type includes it.
+    pub new_image: Option<Bytes>,
+    /// The total size of the keys and images in bytes, as DynamoDB counts item sizes (`SizeBytes`).
+    pub size_bytes: u64,
+}
+
+impl StreamRecord {
+    /// Returns whether the record is visible to stream readers. Records of writes that left the item unchanged are
+    /// hidden.
+    pub fn is_visible(&self) -> bool {
+        self.kind != ChangeKind::Touch
+    }
+}

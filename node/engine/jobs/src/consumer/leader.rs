@@ -1,0 +1,104 @@
+//! A consumer's handle to a partition that this node leads.
+
+use stator_changelog::SequenceNumber;
+use stator_commands::{Ask, Refusal};
+use stator_consensus::Leadership;
+use stator_item::{RegionId, TableId};
+use stator_replica::{Backlog, ChangeFeedStatus, Replica};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// A handle to the local leader replica of a partition, valid for one Raft term. Each consumer session has one.
+pub struct PartitionLeader {
+    pub replica: Arc<Replica>,
+    term: u64,
+    feed_status: watch::Receiver<ChangeFeedStatus>,
+    leadership: watch::Receiver<Leadership>,
+    /// The consumer's name and the id of the destination (such as an index), which together identify the backlog.
+    unit: (&'static str, u128),
+}
+
+impl PartitionLeader {
+    /// Waits until the replica becomes the leader. Never returns for a closed replica, because the runner cancels the
+    /// task.
+    pub(crate) async fn wait(replica: Arc<Replica>, unit: (&'static str, u128)) -> PartitionLeader {
+        let (mut feed_status, mut leadership) = (replica.feed_status(), replica.group().leadership());
+        loop {
+            let now = *leadership.borrow_and_update();
+            if feed_status.borrow_and_update().closed {
+                std::future::pending::<()>().await;
+            }
+            if now.leads {
+                return PartitionLeader { replica, term: now.term, feed_status, leadership, unit };
+            }
+            replica.backlogs.remove(unit.0, unit.1);
+            if leadership.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Returns whether the replica is still the leader in the session's term. Marks the current state as seen, so that
+    /// [`PartitionLeader::changed`] waits for later updates.
+    pub fn is_leader(&mut self) -> bool {
+        let is_closed = self.feed_status.borrow_and_update().closed;
+        let now = *self.leadership.borrow_and_update();
+        now.leads && now.term == self.term && !is_closed
+    }
+
+    /// Waits until the partition's change feed status or its leadership changes.
+    pub async fn changed(&mut self) {
+        tokio::select! {
+            Ok(()) = self.feed_status.changed() => {}
+            Ok(()) = self.leadership.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the replica is no longer the leader in the session's term.
+    pub async fn leadership_lost(&self) {
+        let (mut feed_status, mut leadership) = (self.feed_status.clone(), self.leadership.clone());
+        // An error means that the replica was dropped, which also ends its leadership.
+        tokio::select! {
+            _ = feed_status.wait_for(|now| now.closed) => {}
+            _ = leadership.wait_for(|now| !now.leads || now.term != self.term) => {}
+        }
+    }
+
+    /// Returns the sequence number of the newest applied change, or 0 if the partition has no consumers.
+    pub fn last_change(&self) -> SequenceNumber {
+        self.feed_status.borrow().last_change
+    }
+
+    /// Returns whether the partition's applied state retains changes for the given index.
+    pub fn feeds(&self, index: TableId) -> bool {
+        self.feed_status.borrow().indexes.contains(&index)
+    }
+
+    /// Returns whether the partition's applied state retains changes for the given region.
+    pub fn sends_to(&self, region: RegionId) -> bool {
+        self.copy_number(region).is_some()
+    }
+
+    /// Returns the number that identifies the latest copy of all items started for the region, or `None` if the
+    /// partition does not replicate there.
+    pub fn copy_number(&self, region: RegionId) -> Option<u64> {
+        self.feed_status.borrow().regions.iter().find(|(to, _)| *to == region).map(|(_, copy)| *copy)
+    }
+
+    /// Sends a command directly to the local replica, which rejects it if it is no longer the leader.
+    pub async fn ask<A: Ask>(&self, command: A) -> Result<A::Answer, Refusal> {
+        self.replica.ask(command).await
+    }
+
+    /// Reports the backlog of undelivered changes. If `oldest_ms` is `None`, the previously reported time of the oldest
+    /// change is kept.
+    pub fn record_backlog(&self, count: u64, oldest_ms: Option<u64>) {
+        self.replica.backlogs.update(self.unit.0, self.unit.1, Backlog { count, oldest_ms });
+    }
+
+    /// Records why changes cannot be delivered to their destination, for `stator status`. `None` clears the error.
+    pub fn set_error(&self, error: Option<String>) {
+        self.replica.backlogs.set_error(self.unit.0, self.unit.1, error);
+    }
+}

@@ -1,0 +1,271 @@
+//! The steps that every request passes: admission, authorization, execution, audit and metrics. See
+//! `docs/design/services.md`.
+
+use crate::{
+    audit::{AuditGuard, AuditTrail},
+    authorization::Peer,
+    gateway::{CloseConnection, Gateway},
+    receive::{AdmittedRequest, ReceivedRequest},
+    reply::{self, ReplyEncoding},
+    reply_body::ReplyBody,
+    reply_memory::{self, ReplyMemory},
+    request_id::RequestId,
+    service::{Handler, Service},
+    unauthenticated::ClientConnection,
+};
+use bytes::Bytes;
+use futures::FutureExt;
+use http::{HeaderValue, Response, Version, header, request};
+use hyper::body::Incoming;
+use stator_aws::{Error, sigv4::Caller};
+use stator_item::Uuid;
+use std::{
+    borrow::Cow,
+    panic::AssertUnwindSafe,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+/// The operation name in metrics and logs for a request without a known operation.
+pub const UNKNOWN_OPERATION: &str = "Unknown";
+
+/// The per-request context that is passed to a service.
+pub struct Call<'c> {
+    pub gateway: &'c Gateway,
+    pub id: &'c RequestId,
+    pub head: &'c request::Parts,
+    pub peer: Peer,
+    pub received: &'c ReceivedRequest,
+    pub trail: AuditTrail,
+    pub reply_memory: ReplyMemory<'c>,
+    /// Whether an authorization decision was made for the request.
+    pub(crate) is_decided: AtomicBool,
+}
+
+impl<'c> Call<'c> {
+    pub fn new(
+        gateway: &'c Gateway,
+        id: &'c RequestId,
+        head: &'c request::Parts,
+        peer: Peer,
+        received: &'c ReceivedRequest,
+    ) -> Call<'c> {
+        let (trail, reply_memory) = (AuditTrail::default(), ReplyMemory::new(&gateway.replies));
+        Call { gateway, id, head, peer, received, trail, reply_memory, is_decided: AtomicBool::new(false) }
+    }
+
+    /// Returns the admitted request with its body, or the error with which it was rejected.
+    pub fn admitted(&self) -> Result<&'c AdmittedRequest, Error> {
+        self.received.outcome.as_ref().map_err(Error::clone)
+    }
+
+    /// Returns the authenticated caller, or `None` if authentication is disabled or the request was rejected.
+    pub fn caller(&self) -> Option<&'c Caller> {
+        self.received.outcome.as_ref().ok()?.caller.as_ref()
+    }
+
+    /// If a request failed with 500 or 503 while a Raft group has no majority, returns an error with the same status
+    /// that names the missing nodes. This is done here because the code that waits for a Raft group only sees a
+    /// timeout.
+    pub fn no_majority_error(&self, status: u16) -> Option<Error> {
+        let error = match status {
+            500 => Error::Internal,
+            503 => Error::Unavailable,
+            _ => return None,
+        };
+        self.admitted().ok()?;
+        Some(error(self.gateway.probes.no_majority.as_ref()?()?.to_string()))
+    }
+}
+
+/// A finished request and its outcome, for metrics and logging.
+pub struct CompletedRequest<'c> {
+    pub id: &'c RequestId,
+    /// The caller's access key id, if the caller was authenticated.
+    pub caller: Option<&'c str>,
+    pub peer: Peer,
+    pub service: &'static str,
+    /// See [`Handler::HAS_METRIC_PREFIX`].
+    pub has_metric_prefix: bool,
+    pub operation: Cow<'static, str>,
+    pub resource: Option<&'c str>,
+    pub status: u16,
+    /// The error's name, if the request failed.
+    pub error: Option<Cow<'static, str>>,
+    /// The time from the request's last byte until its response was ready.
+    pub took: Duration,
+    /// Length of the reply's body.
+    pub sent_bytes: usize,
+}
+
+impl CompletedRequest<'_> {
+    /// Writes the request's log line, which must not contain secrets or item data.
+    fn log(&self) {
+        let CompletedRequest { caller, service, resource, status, .. } = *self;
+        let (id, operation, took_us) = (self.id.as_str(), &*self.operation, self.took.as_micros() as u64);
+        let peer = self.peer.address.map(tracing::field::display);
+        if status >= 500 {
+            let error = self.error.as_deref();
+            tracing::warn!(
+                request = id,
+                caller,
+                peer,
+                service,
+                operation,
+                resource,
+                status,
+                error,
+                took_us,
+                "request failed"
+            );
+        } else {
+            tracing::debug!(request = id, caller, peer, service, operation, resource, status, took_us, "request");
+        }
+    }
+}
+
+impl Gateway {
+    /// Receives an HTTP request and passes it to its service.
+    pub(crate) async fn serve_request<S: Service>(
+        &self,
+        service: &S,
+        request: S::Request,
+        head: &request::Parts,
+        body: &mut Incoming,
+        client: &ClientConnection,
+    ) -> Result<Response<ReplyBody>, CloseConnection> {
+        let id = if S::HAS_CHECKSUM { self.ids.next() } else { Uuid(self.environment.random.next_u128()).into() };
+        let receiving = self.receive((head, body), S::SIGNING_NAME, S::body_bytes_max(&request), client);
+        let received = self.catch_panic(&id, receiving).await;
+        let received = received.unwrap_or_else(|| Ok(self.refused_unread(Error::internal())))?;
+        let mut response = answer(service, request, &Call::new(self, &id, head, client.peer, &received)).await;
+        // Close the connection, because the unread rest of the body would be parsed as the next request.
+        if !received.is_fully_read && head.version < Version::HTTP_2 {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
+    }
+
+    /// Serves a complete request that did not arrive on a listener, such as one that another region has forwarded.
+    pub async fn serve_complete<S: Service>(
+        &self,
+        service: &S,
+        request: S::Request,
+        (head, body): (&request::Parts, Bytes),
+        peer: Peer,
+    ) -> Response<ReplyBody> {
+        let (received, id) = (self.receive_complete(head, body, S::SIGNING_NAME), self.ids.next());
+        answer(service, request, &Call::new(self, &id, head, peer, &received)).await
+    }
+
+    /// Rejects a request that belongs to no service, with an error in the default service's format.
+    pub(crate) fn refuse(&self, head: &request::Parts, peer: Peer, error: Error) -> Response<ReplyBody> {
+        let (id, received) = (self.ids.next(), self.refused_unread(error.clone()));
+        (self.services.refuse)(&Call::new(self, &id, head, peer, &received), error)
+    }
+
+    /// Records a completed request in the metrics and the log.
+    pub fn record(&self, completed: &CompletedRequest<'_>) {
+        self.metrics.completed(completed);
+        completed.log();
+    }
+
+    /// Runs a future and returns its output, or `None` if it panicked.
+    fn catch_panic<T>(&self, id: &RequestId, work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+        AssertUnwindSafe(work).catch_unwind().map(|outcome| {
+            if outcome.is_err() {
+                self.metrics.panics.inc();
+                let request = id.as_str();
+                tracing::error!(request, "a request handler panicked, so the request was answered with status 500");
+            }
+            outcome.ok()
+        })
+    }
+}
+
+/// Authorizes and executes a request of any transport. Repeats it if it runs out of reply memory. The caller encodes
+/// the outcome, ends `audit_guard` and calls [`Gateway::record`].
+pub async fn execute<H: Handler>(
+    handler: &H,
+    request: &mut H::Request,
+    call: &Call<'_>,
+    audit_guard: &mut AuditGuard<'_, H>,
+) -> Result<H::Reply, H::Error> {
+    audit_guard.wait_for_log().await?;
+    loop {
+        reply_memory::wait_for_memory(call).await?;
+        let outcome = call.gateway.catch_panic(call.id, attempt(handler, request, call)).await;
+        if !call.reply_memory.is_exhausted() {
+            return outcome.unwrap_or_else(|| Err(Error::internal().into()));
+        }
+    }
+}
+
+async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<'_>) -> Result<H::Reply, H::Error> {
+    if call.received.outcome.is_ok() {
+        handler.authorize(request, call)?;
+    }
+    let reply = handler.answer(request, call).await?;
+    debug_assert!(
+        call.is_decided.load(Ordering::Relaxed),
+        "{}:{} succeeded without an authorization decision",
+        H::NAME,
+        H::operation(request).unwrap_or_default()
+    );
+    Ok(reply)
+}
+
+async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_>) -> Response<ReplyBody> {
+    let mut audit_guard = AuditGuard::start(service, &request, call);
+    let outcome = execute(service, &mut request, call, &mut audit_guard).await;
+    complete(&request, call, audit_guard, outcome)
+}
+
+/// Rejects a request that no service has claimed, in the format of `S`.
+pub(crate) fn refuse<S: Service<Request: Default>>(call: &Call<'_>, error: Error) -> Response<ReplyBody> {
+    complete::<S>(&S::Request::default(), call, AuditGuard::unclaimed(call), Err(error.into()))
+}
+
+/// Turns a request's outcome into its response, and records it in the metrics, the log and the audit log.
+fn complete<S: Service>(
+    request: &S::Request,
+    call: &Call<'_>,
+    audit_guard: AuditGuard<'_, S>,
+    outcome: Result<Response<ReplyBody>, S::Error>,
+) -> Response<ReplyBody> {
+    let gateway = call.gateway;
+    let took = gateway.environment.clock.elapsed().saturating_sub(call.received.received_at);
+    let (error, mut response) = match outcome {
+        Ok(response) => (None, response),
+        Err(error) => {
+            let refusal = S::refuse(request, gateway, error);
+            let missing = call.no_majority_error(refusal.1.status().as_u16());
+            let (name, response) = missing.map_or(refusal, |missing| S::refuse(request, gateway, missing.into()));
+            (Some(name), response)
+        }
+    };
+    if !reply::has_id(&response) {
+        if S::HAS_CHECKSUM {
+            let (length, length_min) = (response.body().len(), gateway.settings.compressed_reply_bytes_min);
+            reply::compress(&mut response, ReplyEncoding::choose(&call.head.headers, length, length_min));
+        }
+        reply::insert_id(response.headers_mut(), call.id);
+    }
+    response.body_mut().pending = call.reply_memory.finish(response.body().len());
+    // For a forwarded request, the specific error name is in the other region's audit log.
+    audit_guard.end(error.clone().or_else(|| (!response.status().is_success()).then(|| "RemoteRegionError".into())));
+    gateway.record(&CompletedRequest {
+        id: call.id,
+        caller: call.caller().map(|caller| caller.access_key.as_str()),
+        peer: call.peer,
+        service: S::NAME,
+        has_metric_prefix: S::HAS_METRIC_PREFIX,
+        operation: S::operation(request).unwrap_or(UNKNOWN_OPERATION.into()),
+        resource: S::resource(request),
+        status: response.status().as_u16(),
+        error,
+        took,
+        sent_bytes: response.body().len(),
+    });
+    response
+}

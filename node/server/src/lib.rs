@@ -1,0 +1,30 @@
+//! The Stator daemon: the settings of a node, the files that identify it, and the order in which its components start
+//! and stop.
+//!
+//! This crate only wires components together. The `stator` binary parses the command line and calls
+//! [`assembly::run`].
+
+pub mod access_key;
+mod allocator;
+pub mod assembly;
+pub mod audit;
+mod ca_rotation;
+pub mod credentials;
+pub mod error;
+mod functions;
+pub mod identity;
+mod incarnations;
+mod listeners;
+mod local_discovery;
+pub mod logging;
+mod membership;
+mod memory;
+pub mod node_settings;
+pub mod objects;
+mod open_files;
+mod reload;
+pub mod settings;
+pub mod shutdown;
+mod sockets;
+pub mod trust;
+mod waiting;

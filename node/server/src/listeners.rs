@@ -1,0 +1,89 @@
+//! Starts and stops the node's client-facing servers (HTTP and DAX).
+
+use prometheus_client::registry::Registry;
+use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health};
+use stator_assembly::gateway::{Backends, build};
+use stator_cluster::NoMajority;
+use stator_dax_service::{
+    RequestSource,
+    server::{DaxServer, ListLimits},
+};
+use stator_gateway::{GatewayDeps, LiveNodes, Port, Probes, ReadinessCheck, Settings, Tls};
+use stator_lambda_service::Functions;
+use std::{net::SocketAddr, sync::Arc};
+use tokio::{net::TcpListener, task::JoinHandle};
+use tokio_util::sync::CancellationToken;
+
+/// The listener for DAX clients, and the address advertised to them.
+pub type DaxPort = (TcpListener, SocketAddr);
+
+/// Handle to the running client-facing servers, which serve until [`Listeners::close`] is called.
+pub struct Listeners {
+    shutdown: CancellationToken,
+    serving: Vec<JoinHandle<()>>,
+}
+
+/// Starts serving clients. `plain` is a listener without TLS for functions on this machine. `operators` is the separate
+/// listener for metrics.
+pub fn serve(
+    (settings, has_local_nodes): (Settings, bool),
+    (listener, tls): (TcpListener, Option<Tls>),
+    (plain, operators, accelerator): (Option<TcpListener>, Option<TcpListener>, Option<DaxPort>),
+    administration: &Arc<Administration>,
+    functions: &Arc<Functions>,
+    mut registry: Registry,
+) -> Listeners {
+    let Administration { node, links, accelerator: cache, logs, environment, data, .. } = &**administration;
+    let probed_node = node.clone();
+    let ready: ReadinessCheck = Arc::new(move || readiness(&probed_node));
+    let probed_node = node.clone();
+    let alive: LiveNodes = Arc::new(move || probed_node.alive());
+    let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
+    registry.register_collector(Box::new(metrics));
+    let probed_node = node.clone();
+    let probes = Probes {
+        alive: has_local_nodes.then_some(alive),
+        no_majority: Some(Box::new(move || NoMajority::seen_by(&probed_node))),
+        ..Probes::new(ready, registry)
+    };
+    let audit = Some(administration.audit.clone());
+    let deps = GatewayDeps { environment: environment.clone(), tables: node.clone(), probes, settings, audit };
+    let backends = Backends {
+        partition_client: cache.partition_client(RequestSource::Http),
+        statement_partition_client: cache.partition_client(RequestSource::Statements),
+        accelerators: node.accelerators.clone(),
+        functions: Some(functions.clone()),
+        logs: Some(logs.clone()),
+        links: Some(links.clone()),
+        archive: Some(administration.archive.clone()),
+    };
+    let dynamodb = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(Some(administration.clone())))));
+    let gateway = dynamodb.gateway.clone();
+    serve_health(administration);
+    links.serve_clients(Arc::new(dynamodb.clone()));
+    let shutdown = CancellationToken::new();
+    if let Some(tls) = tls.clone() {
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.reload_periodically()));
+    }
+    let dax_client = cache.partition_client(RequestSource::Dax);
+    let dax_server = DaxServer::new(dynamodb, dax_client, node.accelerators.clone(), ListLimits::default());
+    let dax_server = accelerator.map(|port| dax_server.serve(port, tls.clone(), shutdown.clone()));
+    let ports = [(Some(listener), Port::Clients(tls)), (plain, Port::Clients(None)), (operators, Port::Operators)];
+    let serving = ports
+        .into_iter()
+        .filter_map(|(listener, port)| Some(tokio::spawn(gateway.clone().serve(listener?, port, shutdown.clone()))));
+    let serving = dax_server.map(tokio::spawn).into_iter().chain(serving).collect();
+    Listeners { shutdown, serving }
+}
+
+impl Listeners {
+    /// Stops accepting requests and waits for in-flight requests to finish.
+    pub async fn close(self) {
+        self.shutdown.cancel();
+        for serving in self.serving {
+            if serving.await.is_err() {
+                tracing::error!("a client-facing server task panicked");
+            }
+        }
+    }
+}

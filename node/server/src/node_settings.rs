@@ -1,0 +1,124 @@
+//! The validated settings of a node, and the settings of its components that follow from them.
+
+use crate::{
+    memory::{MemoryBudget, as_usize},
+    objects::ObjectStores,
+    settings::{
+        ArnSettings, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
+    },
+};
+use stator_admin::KeyPair;
+use stator_admin_common::Size;
+use stator_assembly::AllSettings;
+use stator_gateway::{Authentication, TlsSettings};
+use stator_transport::JoinSecret;
+use std::{net::SocketAddr, path::PathBuf};
+
+/// The settings of a node, built by `stator dev` or `stator start`.
+pub struct NodeSettings {
+    pub data: PathBuf,
+    pub clients: ClientSettings,
+    pub accelerator: AcceleratorSettings,
+    /// Peer networking settings. With `None`, the node runs standalone and accepts no peer connections.
+    pub peers: Option<PeerSettings>,
+    pub zone: String,
+    /// Whether the node is accelerator-only: it serves reads from memory and holds no replicas.
+    pub is_accelerator: bool,
+    /// The newest format version that the node advertises as readable.
+    pub format: u32,
+    pub arn: ArnSettings,
+    pub audit: AuditSettings,
+    pub memory: Size,
+    pub storage: stator_storage::Settings,
+    pub tables: TableSettings,
+    pub anti_entropy: stator_global_tables_service::AntiEntropySettings,
+    pub functions: FunctionSettings,
+    pub stores: ObjectStores,
+}
+
+/// Settings of the client port.
+pub struct ClientSettings {
+    pub listen: SocketAddr,
+    pub advertise: Option<String>,
+    /// A separate address for `/metrics`. With `None`, metrics are served on the API port.
+    pub metrics_listen: Option<SocketAddr>,
+    pub authentication: Authentication,
+    /// The root access key of a new cluster, if the operator supplied one.
+    pub root_key: Option<KeyPair>,
+    pub allowed_origins: Vec<String>,
+    pub allowed_hosts: Vec<String>,
+    /// Whether the `/localnodes` endpoint is served.
+    pub localnodes: bool,
+    pub tls: Option<TlsSettings>,
+}
+
+/// Defaults and limits for tables.
+pub struct TableSettings {
+    pub partitions: Option<u64>,
+    pub tables_max: Option<u64>,
+    pub throttling: stator_replica::Throttling,
+    pub stream_quota: Size,
+    pub ttl_changes: TtlChanges,
+}
+
+impl NodeSettings {
+    pub(crate) fn memory_budget(&self) -> MemoryBudget {
+        let accelerator = self.accelerator.accelerator_memory.map(|size| size.0);
+        MemoryBudget::divide(self.memory.0, accelerator, self.is_accelerator)
+    }
+
+    pub(crate) fn all_settings(&self) -> AllSettings {
+        let mut settings = AllSettings::default();
+        settings.cluster.partitions_of_new_table = self.tables.partitions;
+        settings.cluster.tables_max = self.tables.tables_max;
+        settings.cluster.time_to_live_at_any_time = self.tables.ttl_changes == TtlChanges::Unlimited;
+        settings.global_tables.anti_entropy = self.anti_entropy;
+        settings.jobs.deleted_tables_max = self.tables.tables_max.unwrap_or(settings.jobs.deleted_tables_max);
+        settings.lambda.policies_are_enforced = self.clients.authentication == Authentication::Verify;
+        settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
+        settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
+        settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
+        settings.replica.stream_quota_bytes = self.tables.stream_quota.0;
+        settings.replica.throttling = self.tables.throttling;
+        settings
+    }
+
+    /// Returns addresses of cluster nodes to contact in addition to those stored in the data directory.
+    pub(crate) fn seeds(&self) -> Vec<String> {
+        self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
+    }
+
+    pub(crate) fn invocation(&self, is_tls: bool) -> stator_lambda_service::Settings {
+        let policies_are_enforced = self.clients.authentication == Authentication::Verify;
+        stator_lambda_service::Settings { policies_are_enforced, ..self.functions.invocation(is_tls) }
+    }
+
+    pub(crate) fn gateway(&self) -> stator_gateway::Settings {
+        let memory = self.memory_budget();
+        stator_gateway::Settings {
+            unauthenticated_bytes_max: as_usize(memory.unauthenticated),
+            bodies_bytes_max: as_usize(memory.requests),
+            replies_bytes_max: as_usize(memory.replies),
+            authentication: self.clients.authentication,
+            clients_use_tls: self.clients.tls.is_some(),
+            metrics_for_operators_only: self.clients.metrics_listen.is_some(),
+            allowed_origins: self.clients.allowed_origins.clone(),
+            allowed_hosts: self.clients.allowed_hosts.clone(),
+            ..Default::default()
+        }
+    }
+}
+
+/// Settings for communication with other nodes.
+pub struct PeerSettings {
+    pub listen: SocketAddr,
+    pub advertise: Option<String>,
+    pub join: Option<JoinSettings>,
+}
+
+/// The node to contact and the secret to use when joining a cluster.
+pub struct JoinSettings {
+    pub address: String,
+    /// With `None`, a secret is obtained automatically if the contacted node runs on this machine as the same user.
+    pub secret: Option<JoinSecret>,
+}

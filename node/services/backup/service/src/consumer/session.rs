@@ -1,0 +1,320 @@
+//! Uploads one partition's files for one backup chain while this node leads the partition.
+
+use super::Archiver;
+use crate::{Archive, ArchiveError};
+use futures::future::try_join_all;
+use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
+use stator_catalog::archive::{Chain, ChainChange};
+use stator_changelog::SequenceNumber;
+use stator_cluster::Consistency;
+use stator_commands::{
+    archive::{
+        ArchiveBarrier, BaseSnapshotProgress, LogProgress, MoveChain, ReadBaseSnapshot, ReadChanges, ShowArchive,
+    },
+    transactions::TransactionId,
+};
+use stator_jobs::PartitionLeader;
+use stator_mutants::{Mutant, is};
+use stator_partition::{PartitionState, transactions::UnfinishedTransaction};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// Maximum bytes that one read command returns.
+const READ_BYTES_MAX: u64 = 256 * 1024;
+/// Poll interval while waiting for transactions to finish. Polling is needed because an abort writes no change record
+/// that would wake this task.
+const RESOLVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const QUOTA_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for applying a backup barrier on the table's other partitions.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that each base snapshot read waits for the node to have no client requests in flight.
+const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(10);
+
+pub(super) struct Session<'a> {
+    archiver: &'a Archiver,
+    archive: &'a Archive,
+    leader: &'a mut PartitionLeader,
+    chain: Arc<Chain>,
+    /// The timestamp of a backup barrier that is not resolved yet, and the unfinished transactions that it waits for.
+    resolving: Option<(u64, BTreeSet<TransactionId>)>,
+    /// When the next backup barrier is due, both on the monotonic clock and in milliseconds since 1970.
+    next_barrier: Option<(Duration, u64)>,
+}
+
+/// The partition's archiving progress, read from its applied state.
+struct ArchiveProgress {
+    log: LogProgress,
+    base_snapshot: BaseSnapshotProgress,
+    files: usize,
+    last_change: SequenceNumber,
+    unstored_bytes: u64,
+    items_bytes: u64,
+    /// The resolved timestamp: no change after `last_change` can have a time at or before it.
+    resolved_ms: u64,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(archiver: &'a Archiver, leader: &'a mut PartitionLeader, chain: Arc<Chain>) -> Session<'a> {
+        Session { archiver, archive: &archiver.archive, leader, chain, resolving: None, next_barrier: None }
+    }
+
+    pub async fn run(mut self) -> Result<(), ArchiveError> {
+        let mut is_checked = false;
+        while self.leader.is_leader() {
+            let replica = self.leader.replica.clone();
+            let Some(progress) = replica.applied(|state| self.read_progress(state)).flatten() else {
+                // The replica has not applied the start of the backup chain yet, or has already applied the chain's
+                // end.
+                self.leader.changed().await;
+                continue;
+            };
+            self.record_backlog(&progress);
+            let settings = &self.archive.settings;
+            if progress.unstored_bytes > settings.unstored_bytes_max {
+                return self.break_chain().await;
+            }
+            // Check the backup chain even if there are no writes, so that a cluster rolled back to older data detects
+            // at startup that it has diverged from the archive.
+            if !is_checked {
+                tokio::select! {
+                    biased;
+                    checked = self.archive.check_chain_writable(&self.chain) => is_checked = checked.map(|()| true)?,
+                    () = self.quota_exceeded() => {}
+                }
+                continue;
+            }
+            let log_is_behind_snapshot = matches!(
+                progress.base_snapshot,
+                BaseSnapshotProgress::Done { read_at } if read_at > progress.log.up_to
+            );
+            let is_log_due = progress.resolved_ms > progress.log.resolved_ms
+                || log_is_behind_snapshot
+                || progress.unstored_bytes >= settings.file_bytes;
+            if !is_log_due && matches!(progress.base_snapshot, BaseSnapshotProgress::Done { .. }) {
+                self.wait(&progress).await?;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                stored = self.store_next(&progress, is_log_due) => stored?,
+                () = self.quota_exceeded() => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_next(&self, progress: &ArchiveProgress, is_log_due: bool) -> Result<(), ArchiveError> {
+        if is_log_due {
+            self.store_log(progress).await?;
+        }
+        match &progress.base_snapshot {
+            BaseSnapshotProgress::UpTo(after) => self.store_rows(progress.files, after.clone()).await,
+            BaseSnapshotProgress::Done { .. } => Ok(()),
+        }
+    }
+
+    /// Completes when the unarchived changes exceed their quota. Used to cancel calls to a hung object store, which
+    /// would otherwise block the base snapshots of other partitions for minutes.
+    async fn quota_exceeded(&self) {
+        let unstored_bytes = |state: &PartitionState| {
+            state.archive().chains.get(&self.chain.id).map(|cursor| state.unstored_bytes(cursor))
+        };
+        while self.leader.replica.applied(unstored_bytes).flatten() <= Some(self.archive.settings.unstored_bytes_max) {
+            self.archiver.node.environment().sleep(QUOTA_POLL_INTERVAL).await;
+        }
+    }
+
+    fn read_progress(&mut self, state: &PartitionState) -> Option<ArchiveProgress> {
+        let cursor = state.archive().chains.get(&self.chain.id)?;
+        let barrier_ms = state.archive().barrier_ms;
+        let mut resolved_ms = cursor.log.resolved_ms;
+        if barrier_ms > resolved_ms {
+            let intents =
+                state.unfinished_transactions().filter(|one| matches!(one, UnfinishedTransaction::Intent { .. }));
+            let unfinished: BTreeSet<_> = intents.map(|intent| intent.transaction()).collect();
+            let (at_ms, waiting) = self.resolving.get_or_insert_with(|| (barrier_ms, unfinished.clone()));
+            waiting.retain(|transaction| unfinished.contains(transaction) && !is(Mutant::ResolvedTsIgnoresIntents));
+            if waiting.is_empty() {
+                resolved_ms = resolved_ms.max(*at_ms);
+                self.resolving = None;
+            }
+        }
+        Some(ArchiveProgress {
+            log: cursor.log,
+            base_snapshot: cursor.base_snapshot.clone(),
+            files: cursor.files.len(),
+            last_change: state.last_change(),
+            unstored_bytes: state.unstored_bytes(cursor),
+            items_bytes: state.counts().first().map_or(0, |count| count.bytes),
+            resolved_ms,
+        })
+    }
+
+    fn record_backlog(&self, progress: &ArchiveProgress) {
+        let count = progress.last_change.0.saturating_sub(progress.log.up_to.0);
+        // Estimate the time of the oldest unarchived change as the time at which this node first saw a backlog, or the
+        // time of the newest archived change if that is later.
+        let known = self.leader.replica.backlogs.of("archive");
+        let known = known.iter().find(|(unit, _)| *unit == self.chain.id.0.into()).map(|(_, backlog)| backlog);
+        let oldest_ms = known.and_then(|backlog| backlog.oldest_ms).unwrap_or_else(|| self.now_ms());
+        self.leader.record_backlog(count, Some(oldest_ms.max(progress.log.latest_ms)));
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.archiver.node.environment().clock.wall_ms()
+    }
+
+    /// Marks the backup chain as broken, so that changes retained for an unavailable archive do not fill the disks.
+    async fn break_chain(&self) -> Result<(), ArchiveError> {
+        let megabytes = self.archive.settings.unstored_bytes_max >> 20;
+        let reason = format!("the archive fell more than {megabytes} MB behind the changes of a partition");
+        self.change(ChainChange::Break { reason: reason.clone() }).await?;
+        Err(ArchiveError::Lost(format!("a backup chain of table {} is broken because {reason}", self.chain.table_name)))
+    }
+
+    async fn change(&self, change: ChainChange) -> Result<(), ArchiveError> {
+        self.archive.change_chain((self.chain.table, self.chain.id), change).await
+    }
+
+    /// Uploads a file. `label` builds the file's name from the backup chain's folder and the partition id.
+    async fn store(
+        &self,
+        label: impl FnOnce(&Folder, u64) -> String,
+        records: impl FnOnce(&mut Vec<u8>) + Send + 'static,
+    ) -> Result<stator_commands::archive::BaseSnapshotFile, ArchiveError> {
+        let label = label(&Folder::from(&*self.chain), self.leader.replica.description().id.0);
+        let key = self.archive.store.chain_key(self.chain.key.as_ref(), &label)?;
+        self.archive.store.write_file(label, key, records).await
+    }
+
+    /// Uploads all changes up to the given progress as change log segments. Only the last segment, which may be empty,
+    /// advances the resolved timestamp.
+    async fn store_log(&self, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
+        let (mut from, file_bytes) = (progress.log, self.archive.settings.file_bytes);
+        loop {
+            self.archive.check_chain_writable(&self.chain).await?;
+            let (mut to, mut changes, mut bytes) = (from, Vec::new(), 0);
+            while to.up_to < progress.last_change && bytes < file_bytes {
+                let read =
+                    self.leader.ask(ReadChanges { after: to.up_to, bytes_max: READ_BYTES_MAX.min(file_bytes) }).await?;
+                bytes += read.changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
+                to.latest_ms = read.changes.iter().map(|change| change.at_ms).fold(to.latest_ms, u64::max);
+                to.up_to = read.up_to;
+                changes.extend(read.changes);
+            }
+            let is_last = to.up_to >= progress.last_change;
+            to.resolved_ms = if is_last { progress.resolved_ms } else { from.resolved_ms };
+            let label = |folder: &Folder, partition| folder.segment(partition, (from.up_to, to.up_to, to.resolved_ms));
+            let file = self.store(label, move |out| encode_changes(&changes, out)).await?;
+            let stored =
+                Segment { after: from.up_to, up_to: to.up_to, resolved_ms: to.resolved_ms, file: File::from(&file) };
+            let partition = self.leader.replica.description().id;
+            self.archive.check_upload(&self.chain, partition, from, &stored).await?;
+            (to.segments, to.bytes) = (from.segments + 1, from.bytes + file.bytes);
+            self.leader.ask(MoveChain::Log { chain: self.chain.id, from, to }).await?;
+            if is_last {
+                return self.check_growth(&to, progress).await;
+            }
+            from = to;
+        }
+    }
+
+    /// Requests a new backup chain if this one is too large or too old, because a restore must read all of a chain's
+    /// change log segments.
+    async fn check_growth(&self, log: &LogProgress, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
+        let settings = &self.archive.settings;
+        let age = Duration::from_millis(log.latest_ms.saturating_sub(self.chain.from_ms));
+        let known = self.archiver.node.catalog().archive.chain(self.chain.table, self.chain.id).cloned();
+        if !known.is_some_and(|chain| chain.is_continuous && chain.has_base_snapshot() && !chain.needs_rollover) {
+            return Ok(());
+        }
+        let is_large_here = log.bytes > progress.items_bytes.max(settings.chain_bytes_min);
+        let needs_rollover = log.segments > settings.chain_segments_max
+            || age > settings.chain_age_max
+            || (is_large_here && age >= settings.chain_age_min && self.has_outgrown_table().await?);
+        if needs_rollover { self.change(ChainChange::RequestRollover).await } else { Ok(()) }
+    }
+
+    /// Returns whether the archived change logs of all partitions together are larger than the table. One hot partition
+    /// does not justify a new backup chain, which takes a base snapshot of every partition.
+    async fn has_outgrown_table(&self) -> Result<bool, ArchiveError> {
+        let statuses = self.archive.ask_all(self.chain.table, &ShowArchive).await?;
+        let cursors = statuses.iter().filter_map(|status| status.chains.get(&self.chain.id));
+        let segments_bytes: u64 = cursors.map(|cursor| cursor.log.bytes).sum();
+        // Use a backup barrier at time 0 to get each partition's size. Such a barrier changes nothing.
+        let sizes = self.archive.ask_all(self.chain.table, &ArchiveBarrier { at_ms: 0 }).await?;
+        Ok(segments_bytes > sizes.iter().map(|barrier| barrier.bytes).sum::<u64>())
+    }
+
+    /// Uploads the next file of the base snapshot.
+    async fn store_rows(&self, files: usize, mut after: bytes::Bytes) -> Result<(), ArchiveError> {
+        self.archive.check_chain_writable(&self.chain).await?;
+        let (node, file_bytes) = (&self.archiver.node, self.archive.settings.file_bytes);
+        let _snapshot_lock = self.archiver.snapshot_lock.lock().await;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let to = loop {
+            node.requests().idle(node.environment(), IDLE_WAIT_TIMEOUT).await;
+            let page = self
+                .leader
+                .ask(ReadBaseSnapshot { after: after.clone(), bytes_max: READ_BYTES_MAX.min(file_bytes) })
+                .await?;
+            bytes += page.rows.iter().map(|row| (row.key.len() + row.item.len()) as u64).sum::<u64>();
+            after = page.rows.last().map_or(after, |row| row.key.clone());
+            rows.extend(page.rows);
+            if page.is_last {
+                break BaseSnapshotProgress::Done { read_at: page.read_at };
+            } else if bytes >= file_bytes {
+                break BaseSnapshotProgress::UpTo(after);
+            }
+        };
+        let file = match rows.is_empty() {
+            true => None,
+            false => Some(self.store(Folder::base_snapshot_prefix, move |out| encode_rows(&rows, out)).await?),
+        };
+        Ok(self.leader.ask(MoveChain::BaseSnapshot { chain: self.chain.id, files, file, to }).await?)
+    }
+
+    /// Waits for new changes. If some changes are newer than the resolved timestamp, applies a backup barrier to the
+    /// table at the end of the archive interval. Intervals are aligned to the wall clock, so that all partitions
+    /// request the same barrier.
+    async fn wait(&mut self, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
+        let environment = self.archiver.node.environment();
+        let now = environment.clock.elapsed();
+        if self.resolving.is_some() {
+            environment.sleep(RESOLVE_POLL_INTERVAL).await;
+            return Ok(());
+        }
+        if progress.last_change <= progress.log.up_to && progress.log.latest_ms <= progress.log.resolved_ms {
+            self.next_barrier = None;
+            self.leader.changed().await;
+            return Ok(());
+        }
+        let (now_ms, interval_ms) = (self.now_ms(), self.archive.settings.interval.as_millis().max(1) as u64);
+        let left_ms = interval_ms - now_ms % interval_ms;
+        let (due, at_ms) = *self.next_barrier.get_or_insert((now + Duration::from_millis(left_ms), now_ms + left_ms));
+        if now < due {
+            environment.timeout(due - now, self.leader.changed()).await;
+            return Ok(());
+        }
+        self.next_barrier = None;
+        // The partition's timestamps may be ahead of the clock.
+        self.apply_barrier(ArchiveBarrier {
+            at_ms: at_ms.min(now_ms).max(progress.log.latest_ms).max(progress.log.resolved_ms + 1),
+        })
+        .await
+    }
+
+    /// Applies a backup barrier to all partitions of the table, including idle ones, because a time is restorable only
+    /// once every partition's resolved timestamp has reached it. This partition goes last: if the node crashes midway,
+    /// the next leader still finds unresolved changes and repeats the barrier.
+    async fn apply_barrier(&self, apply_barrier: ArchiveBarrier) -> Result<(), ArchiveError> {
+        let (node, own) = (&self.archiver.node, self.leader.replica.description().id);
+        let (partition_client, catalog, deadline) =
+            (node.partition_client(), node.catalog(), node.deadline(BARRIER_TIMEOUT));
+        let others = catalog.routing().partitions(self.chain.table).filter(|partition| partition.id != own);
+        let targets = others.map(|partition| (partition.table, partition.tokens.first));
+        try_join_all(targets.map(|target| partition_client.ask(target, apply_barrier, Consistency::Strong, deadline)))
+            .await?;
+        self.leader.ask(apply_barrier).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,220 @@
+//! Drives each backup chain from its start to the deletion of its files.
+
+use super::Shared;
+use crate::ArchiveError;
+use stator_archive::{File, Folder, Manifest, PartitionFiles};
+use stator_catalog::{
+    Catalog, TableDescription, TableStatus,
+    archive::{
+        BackupState, Chain, ChainChange, ChainId, ChainState, LAST_BACKUP_ATTEMPTS_MAX, chains_needed_for_time_reads,
+        needed_chains,
+    },
+};
+use stator_commands::{Refusal, archive::KeepChains};
+use stator_item::TableId;
+use stator_jobs::{Job, broadcast};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long a running step is monitored, so that it can be cancelled if the backup chain needs a different step.
+const STEP_WATCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct Chains(pub Arc<Shared>);
+
+/// The next step in a backup chain's lifecycle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Start,
+    /// Write the backup chain's manifest, which is missing or has an outdated table description.
+    WriteManifest,
+    /// Request a new backup chain, because the operator has configured a different encryption key.
+    RollOver,
+    End,
+    Release,
+    Drop,
+    Delete,
+}
+
+/// The inputs for choosing the next step of each backup chain.
+struct StepContext<'a> {
+    catalog: &'a Catalog,
+    now_ms: u64,
+    needed: BTreeSet<ChainId>,
+    /// Backup chains for which a backup is still being created.
+    awaited: BTreeSet<ChainId>,
+}
+
+impl StepContext<'_> {
+    /// Returns whether a deleted table's final backup must wait until the files of its failed attempts are deleted.
+    fn has_too_many_failed_snapshots(&self, table: TableId) -> bool {
+        let chains = self.catalog.archive.chains_of(table);
+        let failed = chains.filter(|chain| chain.failure.is_some() && !self.needed.contains(&chain.id));
+        self.catalog.table_by_id(table).is_some_and(|table| table.status == TableStatus::Deleting)
+            && failed.count() >= LAST_BACKUP_ATTEMPTS_MAX
+    }
+}
+
+impl Chains {
+    fn step_context<'a>(&self, catalog: &'a Catalog) -> StepContext<'a> {
+        let now_ms = self.0.retention_ms(catalog);
+        let unfinished = catalog.archive.backups.values().filter(|backup| backup.state == BackupState::Creating);
+        let awaited = unfinished.map(|backup| backup.chain).collect();
+        StepContext { catalog, now_ms, needed: needed_chains(catalog, now_ms), awaited }
+    }
+
+    fn step(&self, chain: &Chain, context: &StepContext<'_>) -> Option<Step> {
+        let StepContext { catalog, now_ms, needed, awaited } = context;
+        let archive = &self.0.archive;
+        let key_id = chain.key.as_ref().map(|key| key.key_id.as_str());
+        let has_old_key = archive.store.keys.key_id().is_some_and(|given| Some(given) != key_id);
+        match chain.state {
+            ChainState::Ended { .. } | ChainState::Dropped { .. } if !chain.is_released => Some(Step::Release),
+            ChainState::Dropped { since_ms } => {
+                let age = Duration::from_millis(now_ms.saturating_sub(since_ms));
+                (age >= archive.settings.deletion_delay).then_some(Step::Delete)
+            }
+            _ if !needed.contains(&chain.id) => Some(Step::Drop),
+            ChainState::Ended { .. } => None,
+            ChainState::Starting => (!context.has_too_many_failed_snapshots(chain.table)).then_some(Step::Start),
+            ChainState::Open if !chain.has_base_snapshot() => Some(Step::WriteManifest),
+            ChainState::Open if !catalog.archive.is_current(chain) => {
+                (!awaited.contains(&chain.id)).then_some(Step::End)
+            }
+            ChainState::Open if has_old_key && !chain.needs_rollover => Some(Step::RollOver),
+            ChainState::Open => (chain.description_version
+                != catalog.table_by_id(chain.table).map(|table| table.version))
+            .then_some(Step::WriteManifest),
+        }
+    }
+
+    /// Runs one lifecycle step of a backup chain and returns the catalog change that records the step.
+    async fn run_step(&self, step: Step, chain: &Chain, catalog: &Catalog) -> Result<ChainChange, ArchiveError> {
+        let Shared { archive, node, .. } = &*self.0;
+        let now_ms = self.0.retention_ms(catalog);
+        let (id, folder) = ((chain.table, chain.id), Folder::from(chain));
+        Ok(match step {
+            Step::Start => {
+                archive.check_encryption()?;
+                self.sync_partitions(chain.table, catalog).await?;
+                let from_ms = archive.barrier_now(chain.table).await?.at_ms;
+                let key = archive.store.keys.new_key(|bytes| node.environment().random.fill(bytes));
+                ChainChange::Started { from_ms, key }
+            }
+            Step::WriteManifest => {
+                let version = archive.break_if_damaged(id, self.write_manifest(chain, catalog).await).await?;
+                ChainChange::ManifestWritten { version }
+            }
+            Step::RollOver => ChainChange::RequestRollover,
+            Step::End if !chains_needed_for_time_reads(catalog, now_ms).contains(&chain.id) => {
+                ChainChange::End { until_ms: chain.from_ms }
+            }
+            Step::End => {
+                let until_ms = archive.barrier_now(chain.table).await?.at_ms;
+                archive.wait_until_archived(id, until_ms).await?;
+                ChainChange::End { until_ms }
+            }
+            Step::Release => {
+                self.sync_partitions(chain.table, catalog).await?;
+                ChainChange::Released
+            }
+            Step::Drop => ChainChange::Drop { now_ms },
+            Step::Delete if archive.is_chain_shared(catalog, chain).await? => {
+                tracing::info!(
+                    folder = folder.data(),
+                    "keeping the files of an expired backup chain, because a diverged history may need them"
+                );
+                ChainChange::Forget
+            }
+            Step::Delete => {
+                archive.check_writable().await?;
+                // Delete the manifests first, so that no manifest ever refers to a deleted file.
+                archive.store.delete_all(&folder.manifests()).await?;
+                archive.store.delete_all(&folder.data()).await?;
+                ChainChange::Forget
+            }
+        })
+    }
+
+    async fn sync_partitions(&self, table: TableId, catalog: &Catalog) -> Result<(), Refusal> {
+        let chains = catalog.archive.chains_of(table).filter(|chain| chain.is_active()).map(|chain| chain.id).collect();
+        broadcast(&self.0.node, table, &KeepChains { last: catalog.archive.last_chain, chains }).await.map(drop)
+    }
+
+    /// Waits for the backup chain's base snapshot, then writes the chain's manifest. Returns the version of the table
+    /// description written.
+    async fn write_manifest(&self, chain: &Chain, catalog: &Catalog) -> Result<u64, ArchiveError> {
+        let archive = &self.0.archive;
+        let table = catalog.table_by_id(chain.table).ok_or(Refusal::NoSuchTable)?;
+        let cursors = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
+        let parts = catalog.routing().partitions(chain.table).zip(cursors).map(|(partition, cursor)| PartitionFiles {
+            partition: partition.id.0,
+            token: partition.tokens.first.0,
+            after: cursor.after,
+            copied_at: cursor.snapshot_consistent_at().unwrap_or(cursor.log.up_to),
+            base_files: cursor.files.iter().map(File::from).collect(),
+            segments: Vec::new(),
+        });
+        let manifest = Manifest {
+            table: TableDescription { tags: BTreeMap::new(), ..TableDescription::clone(table) },
+            chain: chain.id,
+            is_continuous: chain.is_continuous,
+            key: chain.key.clone(),
+            from_ms: chain.from_ms,
+            backup: None,
+            parts: parts.collect(),
+        };
+        archive.check_chain_writable(chain).await?;
+        archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;
+        Ok(table.version)
+    }
+}
+
+impl Job for Chains {
+    const NAME: &'static str = "chains";
+    const CONCURRENCY: usize = 1_024;
+    type Id = (TableId, ChainId);
+    type Error = ArchiveError;
+
+    fn due(&self, catalog: &Catalog) -> Vec<Self::Id> {
+        let context = self.step_context(catalog);
+        catalog
+            .archive
+            .chains
+            .iter()
+            .filter(|(_, chain)| self.step(chain, &context).is_some())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    async fn work(&self, &id: &Self::Id) -> Result<(), ArchiveError> {
+        loop {
+            let catalog = self.0.node.catalog();
+            let Some(chain) = catalog.archive.chains.get(&id) else { return Ok(()) };
+            let Some(step) = self.step(chain, &self.step_context(&catalog)) else { return Ok(()) };
+            let running = self.run_step(step, chain, &catalog);
+            // Cancel a step that is waiting for the object store if the backup chain now needs another step, such as
+            // being ended.
+            let is_obsolete = |catalog: &Catalog| {
+                catalog.archive.chains.get(&id).and_then(|chain| self.step(chain, &self.step_context(catalog)))
+                    != Some(step)
+            };
+            let obsolete = self.0.node.wait_for_catalog(is_obsolete, self.0.node.deadline(STEP_WATCH_TIMEOUT));
+            tokio::select! {
+                biased;
+                change = running => self.0.archive.change_chain(id, change?).await?,
+                true = obsolete => continue,
+            }
+            tracing::debug!(table = chain.table_name, chain = %chain.id, ?step, "backup chain step completed");
+            if self.0.node.catalog().archive.chains.get(&id) == Some(chain) {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn failed(&self, id: &Self::Id, error: ArchiveError, _stalled: Duration) {
+        self.0.record_failure(id, &error);
+    }
+}

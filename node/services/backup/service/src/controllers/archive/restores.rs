@@ -1,0 +1,183 @@
+//! Restores a table's items at a point in time into a new table.
+//!
+//! Guarantees: the table becomes ACTIVE only if every file matched its hash, the table's item count matches the files,
+//! and its global indexes have caught up. Otherwise the table is deleted and the catalog records the reason.
+
+use super::Shared;
+use crate::{ArchiveError, ItemReader, Loader, RestorePoint};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use stator_archive::{Folder, Row};
+use stator_catalog::{
+    Catalog, TableDescription,
+    archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
+};
+use stator_commands::Refusal;
+use stator_item::{Key, TableId};
+use stator_jobs::Job;
+use stator_mutants::{Mutant, is};
+use stator_rows::items::key_of_item;
+use std::{pin::pin, sync::Arc, time::Duration};
+
+/// Maximum number of batches in flight, so that reading overlaps with replication.
+const CONCURRENT_BATCHES_MAX: usize = 4;
+/// Maximum time that a restore waits before each batch for the node to have no client requests in flight.
+const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Restores(pub Arc<Shared>);
+
+impl Restores {
+    async fn point(&self, restore: &Restore, catalog: &Catalog) -> Result<RestorePoint, ArchiveError> {
+        let archive = &self.0.archive;
+        let (store, key) = match &restore.source {
+            RestoreSource::Chain(table, chain) => return archive.restore_point((*table, *chain), restore.at_ms).await,
+            RestoreSource::Manifest { location, key } => (archive.store_at(location.as_deref())?, key.clone()),
+            RestoreSource::Backup(id) => {
+                archive.check().await?;
+                let backup = catalog
+                    .archive
+                    .backup(*id)
+                    .ok_or_else(|| ArchiveError::Lost("the backup no longer exists".to_owned()))?;
+                (archive.store.clone(), Folder::new(&backup.table.name, backup.chain).manifest(Some(*id)))
+            }
+        };
+        store.at(store.manifest(&key).await?, restore.at_ms).await
+    }
+
+    /// Writes the items of one source partition to the new table and updates `progress`.
+    async fn load(
+        &self,
+        items: ItemReader,
+        loader: &Loader,
+        progress: &mut RestoreProgress,
+    ) -> Result<(), ArchiveError> {
+        let (node, environment) = (&self.0.node, self.0.node.environment());
+        let read = stream::try_unfold(items, |mut items| async move {
+            node.requests().idle(environment, IDLE_WAIT_TIMEOUT).await;
+            Ok::<_, ArchiveError>(items.next().await?.map(|rows| (rows, items)))
+        });
+        let write = |rows: Vec<Row>| async move {
+            let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key)).unwrap_or_default();
+            let (items, bytes) =
+                (rows.len() as u64, rows.iter().map(|row| row.key.len() + row.item.len()).sum::<usize>());
+            loader.write(rows.into_iter().map(|row| keyed(&loader.table, row)).collect::<Result<_, _>>()?).await?;
+            Ok((last, items, bytes as u64))
+        };
+        // Collect the results in read order, so that a checkpoint never skips an unwritten batch.
+        let mut written = pin!(read.map_ok(write).try_buffered(CONCURRENT_BATCHES_MAX).boxed());
+        let mut saved_at = environment.clock.elapsed();
+        while let Some((last, items, bytes)) = written.try_next().await? {
+            (progress.after, progress.items, progress.bytes) = (last, progress.items + items, progress.bytes + bytes);
+            if environment.clock.elapsed() >= saved_at + self.0.archive.settings.checkpoint_interval {
+                self.save(loader.table.id, progress).await?;
+                saved_at = environment.clock.elapsed();
+            }
+        }
+        self.save(loader.table.id, progress).await
+    }
+
+    async fn save(&self, table: TableId, progress: &RestoreProgress) -> Result<(), ArchiveError> {
+        self.change(RestoreChange::Progress { table, progress: progress.clone() }).await
+    }
+
+    async fn change(&self, change: RestoreChange) -> Result<(), ArchiveError> {
+        self.0.archive.change(ArchiveChange::Restore(change)).await.map(drop)
+    }
+
+    async fn restore(
+        &self,
+        table: TableId,
+        restore: &Restore,
+        point: RestorePoint,
+        catalog: &Catalog,
+    ) -> Result<(), ArchiveError> {
+        let archive = &self.0.archive;
+        let loader =
+            Loader::start(archive.clone(), catalog.table_by_id(table).ok_or(Refusal::NoSuchTable)?.clone()).await?;
+        let mut progress = RestoreProgress { bytes_expected: point.base_snapshot_bytes(), ..restore.progress.clone() };
+        let first = point.part_of(&progress.after);
+        for part in first..point.manifest.parts.len() {
+            let after = if part == first { progress.after.clone() } else { Bytes::new() };
+            self.load(point.items(part, after, &archive.settings), &loader, &mut progress).await?;
+        }
+        let items = loader.seal().await?;
+        if items != progress.items {
+            return Err(ArchiveError::Lost(format!(
+                "the restored table has {items} items, but the backup files contain {}",
+                progress.items
+            )));
+        }
+        self.change(RestoreChange::Finish { table }).await?;
+        self.0.metrics.restores_completed.inc();
+        tracing::info!(table = restore.table_name, from = restore.source_table_name, items, "table restored");
+        Ok(())
+    }
+}
+
+fn keyed(table: &TableDescription, row: Row) -> Result<(Key, Bytes), ArchiveError> {
+    match key_of_item(table, &row.item) {
+        Ok(Some(key)) => Ok((key, row.item)),
+        Ok(None) | Err(_) => {
+            Err(ArchiveError::Lost("the backup files contain an item without the table's primary key".to_owned()))
+        }
+    }
+}
+
+impl Job for Restores {
+    const NAME: &'static str = "restores";
+    const CONCURRENCY: usize = stator_cluster::progress::CONCURRENT_RESTORES_MAX;
+    type Id = TableId;
+    type Error = ArchiveError;
+
+    fn due(&self, catalog: &Catalog) -> Vec<TableId> {
+        catalog.archive.restores.keys().copied().filter(|table| catalog.archive.restore(*table).is_some()).collect()
+    }
+
+    async fn work(&self, &table: &TableId) -> Result<(), ArchiveError> {
+        let catalog = self.0.node.catalog();
+        let Some(restore) = catalog.archive.restore(table) else { return Ok(()) };
+        let outcome = match self.point(restore, &catalog).await {
+            Ok(point) => self.restore(table, restore, point, &catalog).await,
+            // Do not mark the backup chain as damaged if a backup's manifest is missing. Another node may have finished
+            // this restore, and the backup may have been deleted since.
+            Err(error) if !is(Mutant::BreakChainForDeletedBackup) => return Err(error),
+            Err(error) => Err(error),
+        };
+        let chain = match restore.source {
+            RestoreSource::Chain(table, chain) => Some((table, chain)),
+            RestoreSource::Backup(id) => catalog.archive.backup(id).map(|backup| (backup.table.id, backup.chain)),
+            RestoreSource::Manifest { .. } => None,
+        };
+        match chain {
+            Some(chain) => self.0.archive.break_if_damaged(chain, outcome).await,
+            None => outcome,
+        }
+    }
+
+    /// Returns the number of restored items. While the source's base snapshot is incomplete, returns the current time
+    /// instead, which keeps changing, so that the wait does not count as a stall.
+    fn progress(&self, catalog: &Catalog, table: &TableId) -> u64 {
+        let Some(restore) = catalog.archive.restore(*table) else { return 0 };
+        match restore.source {
+            RestoreSource::Chain(table, chain)
+                if catalog.archive.chain(table, chain).is_some_and(|chain| !chain.has_base_snapshot()) =>
+            {
+                self.0.age.now_ms()
+            }
+            _ => restore.progress.items,
+        }
+    }
+
+    async fn failed(&self, &table: &TableId, error: ArchiveError, stalled: Duration) {
+        // Ignore the error if another node has already ended the restore, because it is then not an archive failure.
+        let catalog = self.0.node.newest_catalog(self.0.node.deadline(CATALOG_TIMEOUT)).await;
+        let Some(restore) = catalog.archive.restore(table) else { return };
+        self.0.record_failure(&table, &error);
+        let should_abort = error.is_permanent() || stalled >= self.0.archive.settings.stall_timeout;
+        if should_abort && self.change(RestoreChange::Fail { table, reason: error.to_string() }).await.is_ok() {
+            self.0.metrics.restores_failed.inc();
+            tracing::error!(table = restore.table_name, %error, "restore failed; deleting the target table");
+        }
+    }
+}

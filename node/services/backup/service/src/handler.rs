@@ -1,0 +1,89 @@
+//! Backup, restore, export, import and bulk operations. The handlers only record them in the catalog, and the catalog
+//! leader does the work.
+
+mod backups;
+mod exports;
+mod imports;
+
+use crate::{Archive, ArchiveError};
+use stator_backup_api::{BackupError, ContinuousBackups};
+use stator_catalog::CatalogRefusal;
+use stator_catalog::{Change, Outcome};
+use stator_cluster::ChangeError;
+use stator_dynamodb_api::{ApiError, Operation};
+use stator_dynamodb_service::handler::{Extension, OperationHandler};
+use stator_environment::BoxFuture;
+use std::sync::Arc;
+
+/// The backup, export, import and bulk operations of DynamoDB's API. Without an archive, backups are unavailable.
+pub struct BackupOperations(pub Option<Arc<Archive>>);
+
+impl Extension for BackupOperations {
+    fn answer<'a>(&'a self, handler: &'a mut OperationHandler<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(answer(self, handler))
+    }
+}
+
+/// Dispatches a backup, export, import or bulk operation, and writes its reply body.
+async fn answer(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let body = handler.body;
+    match handler.operation {
+        Operation::CreateBackup => backups::create(service, handler).await,
+        Operation::DeleteBackup => backups::delete(service, handler).await,
+        Operation::DescribeBackup => backups::describe(handler).await,
+        Operation::DescribeContinuousBackups => {
+            backups::continuous_backups(service, handler, ContinuousBackups::parse_describe(body)?).await
+        }
+        Operation::DescribeExport => exports::describe(handler).await,
+        Operation::ExportTableToPointInTime => exports::start(service, handler).await,
+        Operation::ListBackups => backups::list(handler).await,
+        Operation::ListExports => exports::list(handler).await,
+        Operation::RestoreTableFromBackup => backups::restore(service, handler).await,
+        Operation::RestoreTableToPointInTime => backups::restore_to_time(service, handler).await,
+        Operation::UpdateContinuousBackups => {
+            backups::continuous_backups(service, handler, ContinuousBackups::parse_update(body)?).await
+        }
+        Operation::ImportTable => imports::import_table(handler).await,
+        Operation::DescribeImport => imports::describe_import(handler).await,
+        Operation::ListImports => imports::list_imports(handler).await,
+        Operation::StartBulkPutItems => imports::start_bulk_puts(handler).await,
+        Operation::CancelBulkOperation | Operation::DescribeBulkOperation => imports::bulk_operation(handler).await,
+        Operation::ListBulkOperations => imports::list_bulk_operations(handler).await,
+        _ => Err(ApiError::UnknownOperation),
+    }
+}
+
+impl BackupOperations {
+    fn archive(&self) -> Result<&Archive, ApiError> {
+        self.0.as_deref().ok_or_else(ApiError::unavailable)
+    }
+}
+
+/// Applies a catalog change of an export, import or bulk operation.
+async fn change_catalog(handler: &OperationHandler<'_>, change: Change) -> Result<Outcome, ApiError> {
+    handler.gateway.change_catalog(change, handler.deadline, stator_backup_api::catalog_error).await
+}
+
+/// Converts an archive error into the error for the client. `backup_arn` is empty unless the request refers to a
+/// backup.
+fn refusal(service: &BackupOperations, error: ArchiveError, backup_arn: &str) -> ApiError {
+    if let Some(archive) = &service.0 {
+        archive.record_failure(&error);
+    }
+    match error {
+        ArchiveError::Catalog(ChangeError::Refused(CatalogRefusal::Archive(refusal))) => {
+            stator_backup_api::archive_error(refusal, backup_arn)
+        }
+        ArchiveError::Catalog(ChangeError::Refused(refusal)) => stator_backup_api::catalog_error(refusal),
+        // The catalog change may still be applied, so return an error that tells the client that the outcome is
+        // unknown.
+        ArchiveError::Catalog(ChangeError::DeadlinePassed) => ApiError::internal(),
+        ArchiveError::ClockSkew { from_ms, until_ms } => {
+            BackupError::InvalidRestoreTime(BackupError::skew_text(from_ms, until_ms)).into()
+        }
+        ArchiveError::Partition(_) | ArchiveError::NotYet(_) => ApiError::unavailable(),
+        archive_error => {
+            BackupError::ContinuousBackupsUnavailable(format!("Backups are unavailable: {archive_error}")).into()
+        }
+    }
+}

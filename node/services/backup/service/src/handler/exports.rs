@@ -1,0 +1,59 @@
+//! Export operations. They only read and change the catalog, and the catalog leader writes the files.
+
+use super::{BackupOperations, backups::wait_for_recovery_state, change_catalog, refusal};
+use crate::ClockSkews;
+use stator_backup_api::exports::{DescribeExport, ExportTable, ListExports, render_export};
+use stator_backup_state::export::Exports;
+use stator_dynamodb_api::ApiError;
+use stator_dynamodb_service::handler::OperationHandler;
+
+pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let mut input = ExportTable::parse(handler.body)?;
+    let mut barrier_ms = handler.gateway.environment.clock.wall_ms();
+    // Submit the change even if the table is missing, because this may be a retry whose `ClientToken` the catalog
+    // already knows.
+    if let Some(table) = handler.find_table(&input.table).await? {
+        input.check(&table)?;
+        wait_for_recovery_state(handler, &table).await?;
+        let inventory = handler.gateway.tables.catalog().archive.clone();
+        if let Some(earliest_ms) = inventory.earliest_ms(table.id, barrier_ms) {
+            input.fit_into_window(earliest_ms, inventory.has_window_start_moved(table.id, barrier_ms));
+            service.archive()?.check_not_leased().map_err(|error| refusal(service, error, ""))?;
+            let detected = ClockSkews(service.archive()?).detect(table.id).await;
+            detected.map_err(|error| refusal(service, error, ""))?;
+        }
+        if input.exports_current_state() && handler.newest_catalog().await.archive.recovery_days.contains_key(&table.id)
+        {
+            let barrier = service.archive()?.barrier_now(table.id).await;
+            barrier_ms = barrier.map_err(|error| refusal(service, error, ""))?.at_ms;
+        }
+    }
+    match change_catalog(handler, input.change(handler.gateway.environment.random.next_u128(), barrier_ms)).await {
+        Ok(outcome) => {
+            let export = outcome.get::<Exports>().ok_or_else(ApiError::internal)?;
+            render_export(export, &handler.gateway.owner()?, &mut handler.out);
+        }
+        Err(ApiError::ResourceNotFound(_)) => return Err(input.not_found()),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+pub(super) async fn describe(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DescribeExport::parse(handler.body)?;
+    handler.check_owner(&input.table)?;
+    // Refresh first, so that a stale catalog copy does not report an existing export as not found.
+    handler.refresh_catalog().await?;
+    let (catalog, gateway) = (handler.gateway.tables.catalog(), handler.gateway);
+    input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out)
+}
+
+pub(super) async fn list(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = ListExports::parse(handler.body)?;
+    if let Some(table) = &input.table {
+        handler.check_owner(table)?;
+    }
+    let (catalog, gateway) = (handler.newest_catalog().await, handler.gateway);
+    input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out);
+    Ok(())
+}

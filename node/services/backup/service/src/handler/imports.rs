@@ -1,0 +1,91 @@
+//! Import and bulk operations. They only read and change the catalog, and the catalog leader reads the files.
+
+use super::change_catalog;
+use stator_backup_api::imports::{
+    DescribeImport, ImportTable, ListImports,
+    bulk::{BulkReference, ListBulkOperations, StartBulkPutItems, render_bulk_operation},
+    render_import,
+};
+use stator_backup_state::BackupCatalog;
+use stator_catalog::Outcome;
+use stator_dynamodb_api::{ApiError, Operation, operation::TableReference};
+use stator_dynamodb_service::handler::OperationHandler;
+
+pub(super) async fn import_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (ImportTable::parse(handler.body)?, handler.gateway);
+    handler.authorize_new_table(input.table_name())?;
+    let change = input.change(gateway.environment.random.next_u64() as u32);
+    let Outcome::Job(id) = change_catalog(handler, change).await? else { return Err(ApiError::internal()) };
+    let catalog = gateway.tables.catalog();
+    let import = catalog.imports().by_id(id).ok_or_else(ApiError::internal)?;
+    *handler.table = catalog.table_by_id(import.table).cloned();
+    render_import(import, &gateway.owner()?, &mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn describe_import(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (DescribeImport::parse(handler.body)?, handler.gateway);
+    handler.check_owner(&input.table)?;
+    let (catalog, owner, now_ms) =
+        (handler.newest_catalog().await, gateway.owner()?, gateway.environment.clock.wall_ms());
+    if input.render(&catalog, &owner, now_ms, &mut handler.out).is_ok() {
+        return Ok(());
+    }
+    // The catalog copy may be stale if no leader answered, so refresh it before reporting the import as not found.
+    handler.refresh_catalog().await?;
+    input.render(&gateway.tables.catalog(), &owner, now_ms, &mut handler.out)
+}
+
+pub(super) async fn list_imports(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (ListImports::parse(handler.body)?, handler.gateway);
+    if let Some(table) = &input.table {
+        handler.check_owner(table)?;
+    }
+    let catalog = handler.newest_catalog().await;
+    input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (StartBulkPutItems::parse(handler.body)?, handler.gateway);
+    // Submit the change even if the table is missing, because this may be a retry whose client token the catalog
+    // already knows.
+    handler.find_table(&input.table).await?;
+    handler.authorize(input.put_action())?;
+    let owner = gateway.owner()?;
+    let change = input.change(&owner, gateway.environment.random.next_u64() as u32);
+    let Outcome::Job(id) = change_catalog(handler, change).await? else { return Err(ApiError::internal()) };
+    let catalog = gateway.tables.catalog();
+    render_bulk_operation(
+        catalog.bulk_operations().by_id(id).ok_or_else(ApiError::internal)?,
+        &owner,
+        &mut handler.out,
+    );
+    Ok(())
+}
+
+/// Handles DescribeBulkOperation and CancelBulkOperation.
+pub(super) async fn bulk_operation(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (BulkReference::parse(handler.body)?, handler.gateway);
+    let now_ms = gateway.environment.clock.wall_ms();
+    if input.find(&*handler.newest_catalog().await, now_ms).is_err() {
+        handler.refresh_catalog().await?;
+    }
+    let operation = input.find(&gateway.tables.catalog(), now_ms)?;
+    let name = &operation.request.table;
+    handler.authorize(handler.operation.on(&TableReference { given: name.clone(), name: name.clone() }))?;
+    if handler.operation == Operation::CancelBulkOperation {
+        change_catalog(handler, input.cancellation()).await?;
+        input.render_cancelling(&gateway.owner()?, &mut handler.out);
+    } else {
+        render_bulk_operation(&operation, &gateway.owner()?, &mut handler.out);
+    }
+    Ok(())
+}
+
+pub(super) async fn list_bulk_operations(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let (input, gateway) = (ListBulkOperations::parse(handler.body)?, handler.gateway);
+    let catalog = handler.newest_catalog().await;
+    input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out);
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! Imports, which create a table and load it with items from files in a bucket. Bulk operations, which load files into
+//! an existing table, are in [`bulk`].
+
+pub mod bulk;
+mod job;
+#[cfg(test)]
+mod tests;
+
+pub use job::{
+    Failure, InputCompression, InputFormat, Job, Jobs, Listing, Progress, ReadObject, Request, Source, Stage, Step,
+    Usage,
+};
+
+use crate::{BackupCatalog, JOB_ABORTED};
+use serde::{Deserialize, Serialize};
+use stator_catalog::{
+    Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
+    loading::{self, NewTable},
+    section::{Event, Section, Unused, number},
+};
+use std::sync::Arc;
+
+/// Maximum number of concurrent imports (DynamoDB's quota).
+pub const IMPORTS_MAX: usize = 50;
+/// The failure message of jobs that were running during `stator recover`. They fail because the recovery may have lost
+/// items that their checkpoints count as written.
+const RECOVERED: &str = "The cluster has lost its majority and was recovered. Start it again";
+
+/// A running or finished table import (ImportTable).
+pub type Import = Job<TableParameters>;
+/// The catalog section that holds the imports.
+pub type Imports = Jobs<TableParameters>;
+
+/// An import's `TableCreationParameters` in JSON. They are stored because every description of the import returns them.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TableParameters(pub String);
+
+/// The reason why a request about an import or a bulk operation was refused.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum ImportRefusal {
+    /// A running import of another table has the same client token.
+    #[error("the client token is in use by an import of another table")]
+    Conflict,
+    /// A recent bulk operation has the same client token but a different request.
+    #[error("the client token was already used for a different bulk operation")]
+    TokenMismatch,
+    /// The table already has a bulk operation in progress.
+    #[error("the table already has a bulk operation in progress")]
+    BulkOngoing,
+    /// An index of the table is being created, updated or deleted.
+    #[error("an index of the table is being created, updated or deleted")]
+    IndexOngoing,
+    /// The bulk operation does not exist, or its record has expired.
+    #[error("the bulk operation does not exist")]
+    NoSuchBulk,
+}
+
+/// A catalog change that starts or advances an import.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ImportChange {
+    /// Creates the table and starts the import.
+    Start {
+        /// The client's request.
+        request: Request<TableParameters>,
+        /// The table to create.
+        table: Box<NewTable>,
+        /// The random part of the import's id.
+        number: u32,
+    },
+    /// Applies a report from the import's worker.
+    Step(JobId, Step),
+}
+
+impl From<ImportChange> for Change {
+    fn from(change: ImportChange) -> Change {
+        Change::of::<Imports>(change)
+    }
+}
+
+impl Import {
+    /// Returns whether the import's table is kept: the import has not failed, or has failed only because of invalid
+    /// items.
+    pub fn keeps_table(&self) -> bool {
+        self.failure.as_ref().is_none_or(|failure| failure.code == Failure::INVALID_ITEMS)
+    }
+}
+
+impl From<ImportRefusal> for CatalogRefusal {
+    fn from(refusal: ImportRefusal) -> CatalogRefusal {
+        CatalogRefusal::of::<Imports>(refusal)
+    }
+}
+
+stator_format::first_version!(1, Imports => "catalog's imports");
+
+impl Section for Imports {
+    const NUMBER: u8 = number::IMPORTS;
+    type Change = ImportChange;
+    type Outcome = Unused;
+    type Refusal = ImportRefusal;
+
+    fn apply(change: ImportChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        match change {
+            ImportChange::Start { request, table, number } => start(catalog, request, *table, number, at),
+            ImportChange::Step(id, step) => {
+                let outcome = catalog.section_mut::<Imports>().step(id, step, at);
+                release_table(catalog, id);
+                Ok(outcome)
+            }
+        }
+    }
+
+    fn format(_change: &ImportChange) -> u32 {
+        4
+    }
+
+    fn needs_once(change: &ImportChange) -> bool {
+        !matches!(change, ImportChange::Step(..))
+    }
+
+    fn new_table(change: &mut ImportChange) -> Option<&mut NewTable> {
+        if let ImportChange::Start { table, .. } = change { Some(table) } else { None }
+    }
+
+    fn on_event(catalog: &mut Catalog, event: Event<'_>) {
+        let message = match event {
+            Event::Recovered => RECOVERED,
+            Event::Cloned(_) => JOB_ABORTED,
+            _ => return,
+        };
+        for id in catalog.section_mut::<Imports>().fail_all(&Failure::new(Failure::INTERNAL, message)) {
+            release_table(catalog, id);
+        }
+    }
+}
+
+/// Starts an import. As in DynamoDB, a client token is recognised only while its import runs, and only the table name
+/// is compared.
+fn start(
+    catalog: &mut Catalog,
+    request: Request<TableParameters>,
+    table: NewTable,
+    number: u32,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    if let Some(first) = catalog.imports().in_progress().find(|import| import.request.token == request.token) {
+        let is_same = first.request.table == request.table;
+        return if is_same { Ok(Outcome::Job(first.id)) } else { Err(ImportRefusal::Conflict.into()) };
+    }
+    if catalog.imports().in_progress().count() >= IMPORTS_MAX {
+        let text = format!("Only {IMPORTS_MAX} import operations can be done simultaneously");
+        return Err(CatalogRefusal::LimitExceeded(text));
+    }
+    let table = loading::start(catalog, table, at)?;
+    Ok(Outcome::Job(catalog.section_mut::<Imports>().add(request, &table, number, at)))
+}
+
+/// Once an import has finished reading, lets its table become ACTIVE or deletes the table.
+fn release_table(catalog: &mut Catalog, id: JobId) {
+    let finalizing = catalog.imports().by_id(id).filter(|import| import.stage == Stage::Finalizing);
+    let Some(import) = finalizing.map(Arc::clone) else { return };
+    if import.keeps_table() {
+        loading::finish(catalog, import.table);
+    } else {
+        loading::abandon(catalog, import.table);
+    }
+}

@@ -1,0 +1,64 @@
+//! Tests the encodings of the sections, and their reaction to `stator clone`.
+
+use crate::{
+    BackupCatalog,
+    export::{ExportChange, ExportProgress, ExportRefusal, ExportRequest},
+    import::{ImportChange, ImportRefusal, Request, Stage, Step, bulk::BulkChange},
+};
+use stator_catalog::{
+    CatalogRefusal, Change, ChangeId, JobId, TableStatus,
+    archive::{ArchiveChange, ChainChange},
+    testing::*,
+};
+
+fn import(table: &str) -> Change {
+    ImportChange::Start { request: Request::default(), table: Box::new(spec(table).into()), number: 7 }.into()
+}
+
+#[test]
+fn changes_keep_their_encoding_deduplication_and_cluster_format() {
+    let (id, claim) = (JobId { created_ms: 5, number: 6 }, || Step::Claim { worker: 7 });
+    check_change(
+        ExportChange::Advance { id, progress: ExportProgress::Completed }.into(),
+        &[38, 1, 5, 6, 1],
+        (false, 4),
+    );
+    check_change(ImportChange::Step(id, claim()).into(), &[39, 1, 5, 6, 0, 7], (false, 4));
+    check_change(BulkChange::Cancel(id).into(), &[40, 1, 5, 6], (true, 4));
+    check_change(BulkChange::Step(id, claim()).into(), &[40, 2, 5, 6, 0, 7], (false, 4));
+}
+
+#[test]
+fn refusals_keep_their_encoding() {
+    check_encoding(CatalogRefusal::from(ExportRefusal::OutsideWindow), &[42, 2]);
+    check_encoding(CatalogRefusal::from(ImportRefusal::NoSuchBulk), &[43, 4]);
+}
+
+#[test]
+fn start_of_an_import_is_deduplicated_and_lets_the_proposer_configure_its_table() {
+    let (original, mut change) = (import("t"), import("t"));
+    assert!(matches!(original.clone().once(ChangeId(1)), Change::Once { .. }));
+    change.new_table().expect("an import creates a table").tables_max = Some(1);
+    assert_ne!(change, original);
+}
+
+#[test]
+fn resetting_cluster_identity_fails_running_jobs() {
+    let mut catalog = cluster(1);
+    let (table, name) = (active(&mut catalog, spec("t")), || "t".to_owned());
+    done(&mut catalog, ArchiveChange::Recovery { table: name(), days: Some(1) }.into());
+    let chain = catalog.archive.last_chain;
+    done(&mut catalog, ArchiveChange::Chain(table, chain, ChainChange::Started { from_ms: 0, key: None }).into());
+    let request = ExportRequest { table: name(), ..ExportRequest::default() };
+    done(&mut catalog, Change::from(ExportChange::Start { request, number: 1, barrier_ms: 1_000 }));
+    done(
+        &mut catalog,
+        BulkChange::Start { request: Request { table: name(), ..Request::default() }, number: 1 }.into(),
+    );
+    done(&mut catalog, import("imported"));
+
+    done(&mut catalog, reset_identity());
+    assert_eq!((catalog.exports().in_progress().count(), catalog.bulk_operations().in_progress().count()), (0, 0));
+    assert!(catalog.imports().in_progress().all(|job| job.stage == Stage::Finalizing && job.failure.is_some()));
+    assert_eq!(catalog.table("imported").unwrap().status, TableStatus::Deleting);
+}

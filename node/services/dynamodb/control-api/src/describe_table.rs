@@ -1,0 +1,22 @@
+//! The DescribeTable operation.
+
+use stator_aws::reader::{self, Structure};
+use stator_dynamodb_api::ApiError;
+use stator_dynamodb_api::operation::{TableReference, model};
+
+static INPUT: Structure = Structure { name: "DescribeTableInput", members: &[model::TABLE_NAME] };
+
+/// A validated DescribeTable request. The response is a [`TableView`](crate::TableView).
+#[derive(Clone, PartialEq, Debug)]
+pub struct DescribeTable {
+    /// The table to describe (`TableName`).
+    pub table: TableReference,
+}
+
+impl DescribeTable {
+    /// Parses and validates a DescribeTable request body.
+    pub fn parse(body: &[u8]) -> Result<DescribeTable, ApiError> {
+        let request = reader::read_named(body, &INPUT)?;
+        Ok(DescribeTable { table: TableReference::read(request.members())? })
+    }
+}

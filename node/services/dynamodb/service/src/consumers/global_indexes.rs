@@ -1,0 +1,86 @@
+//! Propagates table changes to global indexes, with one session per index for each partition that this node leads.
+//! [`stator_commands::global_indexes::Session`] routes the changes to index partitions; this module adds tasks and
+//! I/O.
+
+mod writer;
+
+use prometheus_client::{
+    metrics::{counter::Counter, histogram::Histogram},
+    registry::Registry,
+};
+use stator_catalog::{Catalog, GlobalIndex};
+use stator_cluster::{Node, PartitionClient};
+use stator_environment::Register;
+use stator_item::TableId;
+use stator_jobs::{Consumer, PartitionLeader};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::Semaphore;
+use writer::{IndexWriteError, write_index};
+
+/// Maximum number of sessions per node that may send an oversized batch concurrently. This bounds their memory use.
+const LARGE_BATCHES_MAX: usize = 4;
+
+pub(crate) struct GlobalIndexes {
+    node: Arc<Node>,
+    partition_client: Arc<dyn PartitionClient>,
+    large_batches: Semaphore,
+    deliveries: Counter,
+    delivery_seconds: Histogram,
+    key_violations: Counter,
+}
+
+impl GlobalIndexes {
+    pub fn new(node: &Arc<Node>, registry: &mut Registry) -> Arc<GlobalIndexes> {
+        let registry = registry.sub_registry_with_prefix("stator_indexes");
+        Arc::new(GlobalIndexes {
+            node: node.clone(),
+            partition_client: node.partition_client(),
+            large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            deliveries: registry.metric("deliveries", "Batches of changes acknowledged by index partitions"),
+            delivery_seconds: registry.metric_of(
+                "delivery_seconds",
+                "Time from the oldest write in a batch until it was applied to the index",
+                Histogram::new([0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0]),
+            ),
+            key_violations: registry.metric(
+                "key_violations",
+                "Items skipped during an index backfill because an index key attribute has the wrong type or size",
+            ),
+        })
+    }
+}
+
+impl Consumer for GlobalIndexes {
+    const NAME: &'static str = "indexes";
+    type Unit = TableId;
+    type Error = IndexWriteError;
+
+    fn unit_id(index: TableId) -> u128 {
+        index.0.into()
+    }
+
+    fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<TableId>> {
+        let indexed = catalog.tables().filter(|table| table.global_indexes.iter().any(GlobalIndex::is_maintained));
+        let maintained = |indexes: &[GlobalIndex]| {
+            indexes.iter().filter(|index| index.is_maintained()).map(|index| index.id).collect()
+        };
+        indexed.map(|table| (table.id, maintained(&table.global_indexes))).collect()
+    }
+
+    async fn serve(
+        self: &Arc<GlobalIndexes>,
+        leader: &mut PartitionLeader,
+        index: TableId,
+    ) -> Result<(), IndexWriteError> {
+        while leader.is_leader() {
+            // The catalog lists a new index before the partition knows it, and may still list an index that the
+            // partition has dropped.
+            if leader.feeds(index) {
+                write_index(self, leader, index).await?;
+            } else {
+                leader.changed().await;
+            }
+        }
+        Ok(())
+    }
+}

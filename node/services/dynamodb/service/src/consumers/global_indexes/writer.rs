@@ -1,0 +1,217 @@
+//! Writes the changes of one partition to one global index while this node leads the partition.
+
+use super::GlobalIndexes;
+use futures::future::join_all;
+use stator_changelog::SequenceNumber;
+use stator_cluster::{Consistency, Deadline};
+use stator_commands::{
+    Refusal,
+    global_indexes::{Delivery, Receiver, Session, SessionError, ShowFeeds},
+};
+use stator_environment::Environment;
+use stator_item::{PartitionId, TableId};
+use stator_jobs::PartitionLeader;
+use stator_mutants::Mutant;
+use std::time::Duration;
+
+/// Default batch size in bytes of change records. During a backfill, a batch also has a page of items of this size.
+const BATCH_BYTES_MIN: u64 = 256 * 1024;
+/// Maximum batch size in bytes while the index is lagging. The change records and the backfill page together must fit
+/// in one Raft entry.
+const BATCH_BYTES_MAX: u64 = 3 << 20;
+/// If a batch takes longer than this, the next one is smaller, so that deliveries over a slow link meet their deadline.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// If a batch has more rows than this, the next one is smaller, because an index partition processes a whole batch in
+/// one step.
+const BATCH_ROWS_MAX: usize = 4_096;
+/// Timeout for delivering a batch to the index partitions.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Under continuous writes, batches are sent when the wall clock reaches a multiple of this many milliseconds. The
+/// batches of all table partitions then arrive together and share one Raft entry in the index partition.
+const FLUSH_INTERVAL_MS: u64 = 100;
+/// Minimum time between two saves of the cursor, because each save is a Raft entry in the table's partition.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An error that ends an index writer's session.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IndexWriteError {
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    #[error("{0}")]
+    Session(#[from] SessionError),
+    #[error("the index has no partitions yet")]
+    NoReceivers,
+}
+
+struct IndexWriter<'a> {
+    indexes: &'a GlobalIndexes,
+    leader: &'a mut PartitionLeader,
+    index: TableId,
+    session: Session,
+    /// When the cursor was last saved, on the node's monotonic clock.
+    saved_at: Duration,
+    /// The size of the next batch in bytes.
+    batch_bytes: u64,
+}
+
+/// Writes the partition's changes to the index until this leadership term ends or the partition drops the index.
+pub(super) async fn write_index(
+    indexes: &GlobalIndexes,
+    leader: &mut PartitionLeader,
+    index: TableId,
+) -> Result<(), IndexWriteError> {
+    let feeds = leader.ask(ShowFeeds).await?;
+    let Some(status) = feeds.into_iter().find(|status| status.index == index) else { return Ok(()) };
+    let session = Session::new(leader.replica.tokens(), status);
+    let saved_at = indexes.node.environment().clock.elapsed();
+    IndexWriter { indexes, leader, index, session, saved_at, batch_bytes: BATCH_BYTES_MIN }.run().await
+}
+
+impl IndexWriter<'_> {
+    fn environment(&self) -> &Environment {
+        self.indexes.node.environment()
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.environment().clock.elapsed()
+    }
+
+    async fn run(mut self) -> Result<(), IndexWriteError> {
+        loop {
+            let more = self.write_batch().await?;
+            let is_save_due = self.session.is_ahead() && self.elapsed() >= self.saved_at + SAVE_INTERVAL;
+            if self.session.is_done_unsaved() || is_save_due {
+                self.save().await?;
+            }
+            if more {
+                continue;
+            }
+            // More changes arrived during the last delivery, so wait and batch them. An isolated change is sent
+            // immediately.
+            if self.leader.last_change() > self.session.position() {
+                self.wait_for_flush().await;
+            }
+            if !self.wait().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn wait_for_flush(&self) {
+        let environment = self.environment();
+        let left_ms = FLUSH_INTERVAL_MS - environment.clock.wall_ms() % FLUSH_INTERVAL_MS;
+        environment.sleep(Duration::from_millis(left_ms)).await;
+    }
+
+    /// Waits for the next change, saving the cursor when due. Returns `false` if leadership was lost or the index was
+    /// deleted.
+    async fn wait(&mut self) -> Result<bool, IndexWriteError> {
+        loop {
+            if !self.leader.is_leader() || !self.leader.feeds(self.index) {
+                return Ok(false);
+            }
+            if self.leader.last_change() > self.session.position() {
+                return Ok(true);
+            }
+            let environment = self.environment().clone();
+            let until_save = (self.saved_at + SAVE_INTERVAL).saturating_sub(self.elapsed());
+            tokio::select! {
+                () = self.leader.changed() => {}
+                () = environment.sleep(until_save), if self.session.is_ahead() => self.save().await?,
+            }
+        }
+    }
+
+    /// Reads the next changes and delivers them to the index. Returns whether there are more.
+    async fn write_batch(&mut self) -> Result<bool, IndexWriteError> {
+        let (indexes, started) = (self.indexes, self.elapsed());
+        let permit = if self.batch_bytes > BATCH_BYTES_MIN { indexes.large_batches.try_acquire().ok() } else { None };
+        let bytes = if permit.is_some() { self.batch_bytes } else { BATCH_BYTES_MIN };
+        let feed = self.leader.ask(self.session.read(bytes)).await?;
+        let rows = feed.changes.len() + feed.page.as_ref().map_or(0, |(page, _)| page.len());
+        let pages_before = self.session.pages_delivered();
+        let (oldest, more, key_violations) =
+            (feed.oldest.map(|oldest| oldest.physical_ms()), feed.more, feed.key_violations);
+        self.record_backlog(oldest);
+        let receivers = self.receivers()?;
+        let deliveries = self.session.deliver(*feed, &receivers)?;
+        if stator_mutants::is(Mutant::AdvanceCursorEarly)
+            && let Some(command) = self.session.save(&receivers)
+        {
+            self.leader.ask(command).await?;
+            self.session.saved();
+        }
+        self.deliver(deliveries).await?;
+        self.record_backlog(None);
+        // Round trips are slow on a busy node, so the index can only catch up with larger batches.
+        let may_grow = more && rows <= BATCH_ROWS_MAX && self.elapsed().saturating_sub(started) <= BATCH_TIME_MAX;
+        let next_bytes = if may_grow { bytes * 2 } else { bytes / 2 };
+        self.batch_bytes = next_bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+        if self.session.pages_delivered() != pages_before {
+            self.indexes.key_violations.inc_by(key_violations);
+        }
+        if let Some(oldest_ms) = oldest {
+            let now_ms = self.environment().clock.wall_ms();
+            let took = Duration::from_millis(now_ms.saturating_sub(oldest_ms));
+            self.indexes.delivery_seconds.observe(took.as_secs_f64());
+        }
+        Ok(more)
+    }
+
+    /// Saves the cursor, the position up to which every index partition has received all changes.
+    async fn save(&mut self) -> Result<(), IndexWriteError> {
+        let receivers = self.receivers()?;
+        let others = self.session.advance_idle_receivers(&receivers);
+        self.deliver(others).await?;
+        if let Some(command) = self.session.save(&receivers) {
+            self.leader.ask(command).await?;
+            self.session.saved();
+        }
+        self.saved_at = self.elapsed();
+        Ok(())
+    }
+
+    async fn deliver(&mut self, deliveries: Vec<(PartitionId, Delivery)>) -> Result<(), IndexWriteError> {
+        let deadline = Deadline(self.elapsed() + DELIVERY_TIMEOUT);
+        let sent = deliveries.into_iter().map(|(receiver, delivery)| self.deliver_to(receiver, delivery, deadline));
+        for answer in join_all(sent).await {
+            let (receiver, up_to) = answer?;
+            self.indexes.deliveries.inc();
+            self.session.confirm(receiver, up_to)?;
+        }
+        Ok(())
+    }
+
+    /// Delivers changes to one index partition. Returns the position up to which that partition has all changes.
+    async fn deliver_to(
+        &self,
+        receiver: PartitionId,
+        delivery: Delivery,
+        deadline: Deadline,
+    ) -> Result<(PartitionId, SequenceNumber), IndexWriteError> {
+        let GlobalIndexes { node, partition_client, .. } = self.indexes;
+        let tokens = node.catalog().partition(receiver).ok_or(IndexWriteError::NoReceivers)?.tokens;
+        let up_to = delivery.up_to;
+        let outcome = partition_client.ask((self.index, tokens.first), delivery, Consistency::Strong, deadline).await;
+        if outcome.is_err() && stator_mutants::is(Mutant::ApplyDeliveryAfterGap) {
+            return Ok((receiver, up_to));
+        }
+        let delivered = outcome?;
+        let table_and_index = (self.leader.replica.table_id(), self.index);
+        node.meters().record_index_full(table_and_index, tokens, delivered.full_for, self.elapsed());
+        Ok((receiver, delivered.up_to))
+    }
+
+    fn receivers(&self) -> Result<Vec<Receiver>, IndexWriteError> {
+        let catalog = self.indexes.node.catalog();
+        let partitions = catalog.routing().partitions(self.index);
+        let receivers: Vec<Receiver> =
+            partitions.map(|partition| Receiver { partition: partition.id, tokens: partition.tokens }).collect();
+        if receivers.is_empty() { Err(IndexWriteError::NoReceivers) } else { Ok(receivers) }
+    }
+
+    fn record_backlog(&self, oldest_ms: Option<u64>) {
+        let count = self.leader.last_change().0.saturating_sub(self.session.position().0);
+        self.leader.record_backlog(count, oldest_ms);
+    }
+}

@@ -1,0 +1,94 @@
+//! Maintains the stream shards of the partitions that this node leads: closes them after some hours and drops them a
+//! day later. Only the leader reads the clock. It then proposes a command, so that all replicas close and drop the same
+//! shards.
+
+pub mod tail;
+
+use crate::JobSettings;
+use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
+use stator_cluster::{
+    Node,
+    health::{STREAM_QUOTA_WARN_PERCENT, stream_quota_bytes},
+};
+use stator_commands::{TRIM_GAPS_FORMAT, TrimGaps, streams::KeepStreams};
+use stator_environment::{AgeClock, Register};
+use stator_partition::{
+    PartitionState,
+    streams::{stream_bytes, stream_quota_used},
+};
+use std::{sync::Arc, time::Duration};
+
+/// The background task that rolls over and drops stream shards.
+pub(crate) struct ShardMaintenance {
+    node: Arc<Node>,
+    settings: JobSettings,
+    bytes: Gauge,
+    retained_bytes_max: Gauge,
+}
+
+impl ShardMaintenance {
+    pub fn new(node: &Arc<Node>, settings: &JobSettings, registry: &mut Registry) -> ShardMaintenance {
+        let registry = registry.sub_registry_with_prefix("stator_streams");
+        let bytes =
+            registry.metric("bytes", "Bytes of stream records in all replicas on this node, before compression");
+        let retained_bytes_max = registry
+            .metric("retained_bytes_max", "Bytes of stream records in the fullest partition that this node leads");
+        let quota: Gauge = registry.metric(
+            "quota_bytes",
+            "Bytes of stream records that a partition may retain before its writes are throttled",
+        );
+        set(&quota, stream_quota_bytes(node));
+        ShardMaintenance { node: node.clone(), settings: settings.clone(), bytes, retained_bytes_max }
+    }
+
+    /// Periodically maintains the shards until the node stops.
+    pub async fn run(self) {
+        let age = AgeClock::new(self.node.environment().clock.clone());
+        loop {
+            self.node.environment().sleep(self.settings.streams_poll_interval).await;
+            self.maintain(age.now_ms()).await;
+        }
+    }
+
+    async fn maintain(&self, now_ms: u64) {
+        let before = |age: Duration| now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let roll_before_ms = before(self.settings.shard_rollover_age);
+        let drop_before_ms = before(self.settings.shard_retention);
+        let read_state = |state: &PartitionState| {
+            let is_due = state.are_streams_due(roll_before_ms, drop_before_ms);
+            (stream_bytes(state), stream_quota_used(state), is_due, state.has_gaps_to_trim())
+        };
+        let (mut all_bytes, mut retained_bytes_max, quota_bytes) = (0, 0, stream_quota_bytes(&self.node));
+        for replica in self.node.replicas() {
+            let partition = replica.description().id;
+            let Some((bytes, used_bytes, is_due, has_gaps)) = replica.applied(read_state) else { continue };
+            all_bytes += bytes;
+            if !replica.leadership().leads {
+                continue;
+            }
+            retained_bytes_max = retained_bytes_max.max(used_bytes);
+            if used_bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
+                tracing::warn!(%partition, bytes = used_bytes, quota_bytes,
+                    "a stream is near its quota, at which the table's writes are throttled; raise --stream-quota");
+            }
+            if is_due && let Err(refusal) = replica.ask(KeepStreams { roll_before_ms, drop_before_ms }).await {
+                tracing::debug!(%partition, %refusal, "could not roll over or drop stream shards; will retry");
+            }
+            if has_gaps
+                && self.node.catalog().format() >= TRIM_GAPS_FORMAT
+                && let Err(refusal) = replica.ask(TrimGaps).await
+            {
+                tracing::debug!(
+                    %partition, %refusal,
+                    "could not drop the change records written after a stream was disabled; will retry"
+                );
+            }
+        }
+        set(&self.bytes, all_bytes);
+        set(&self.retained_bytes_max, retained_bytes_max);
+    }
+}
+
+fn set(gauge: &Gauge, bytes: u64) {
+    gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+}

@@ -1,0 +1,150 @@
+//! Reads the shards of one partition in order, for a stream tail.
+
+use super::{TailDeps, TailError, TailRead};
+use stator_catalog::StreamLabel;
+use stator_changelog::{SequenceNumber, Shard, ShardId};
+use stator_cluster::{Consistency, Deadline, RECORD_WAIT_MAX};
+use stator_commands::{
+    Ask, Refusal,
+    streams::{FindRecord, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards},
+};
+use stator_dynamodb_api::operation::streams::NextRead;
+use stator_item::{PartitionId, TableId};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Timeout for a request to a partition, including any time without a leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before polling again after a response without new records.
+const POLL_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of shards to list. No partition reaches it, because old shards are dropped.
+const SHARDS_MAX: u64 = 1_000;
+
+pub(super) type Reads = mpsc::Sender<Result<TailRead, TailError>>;
+
+pub(super) struct Reader {
+    pub deps: TailDeps,
+    pub table: TableId,
+    pub stream: StreamLabel,
+    pub partition: PartitionId,
+}
+
+impl Reader {
+    /// Reads records until the partition's last shard ends or the tail is dropped.
+    pub async fn run(self, next: SequenceNumber, reads: Reads) {
+        tokio::select! {
+            biased;
+            () = reads.closed() => {}
+            outcome = self.read_all(next, &reads) => {
+                if let Err(error) = outcome {
+                    // Sending fails only if the tail was dropped.
+                    let _ = reads.send(Err(error)).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the partition's id and the position after its last record.
+    pub async fn end(self) -> Result<(PartitionId, SequenceNumber), TailError> {
+        // A partition that has not learned of the stream yet has no records in it.
+        let Some(last) = self.shards().await?.pop() else { return Ok((self.partition, SequenceNumber(0))) };
+        let find = FindRecord { stream: self.stream, shard: last.id, position: ShardPosition::End };
+        let end = self.ask(find).await.map_err(|refusal| self.failed(refusal))?;
+        Ok((self.partition, end))
+    }
+
+    async fn read_all(&self, mut next: SequenceNumber, reads: &Reads) -> Result<(), TailError> {
+        loop {
+            match NextRead::find(next, &self.shards().await?) {
+                NextRead::At(shard, from) => next = self.read_shard(shard, from, reads).await?,
+                NextRead::Trimmed => return Err(TailError::Trimmed),
+                // A stream is enabled in the catalog before the partition opens it, and disabled there after the
+                // partition closes it. So while the catalog shows the stream as enabled, more shards may appear.
+                NextRead::Exhausted if self.is_enabled() => self.pause().await,
+                NextRead::Exhausted => return Ok(()),
+            }
+        }
+    }
+
+    /// Reads a shard to its end. Returns the position after the last record.
+    async fn read_shard(
+        &self,
+        shard: ShardId,
+        mut next: SequenceNumber,
+        reads: &Reads,
+    ) -> Result<SequenceNumber, TailError> {
+        let mut is_behind = true;
+        loop {
+            // Reserve a queue slot before reading a full batch. While long-polling, hold no slot, because other
+            // partitions may need it, and request only one record.
+            let slot = if is_behind { Some(reserve_slot(reads).await) } else { None };
+            let (records_max, wait) = if is_behind { (RECORDS_MAX, Duration::ZERO) } else { (1, RECORD_WAIT_MAX) };
+            let (wait_ms, started) = (wait.as_millis() as u64, self.elapsed());
+            let read = ReadShard { stream: self.stream, shard, from: next, records_max, wait_ms };
+            let ShardRecords { records, next: next_position } = match self.ask(read).await {
+                Ok(read) => *read,
+                // The shard was dropped in the meantime. The caller lists the remaining shards.
+                Err(Refusal::NoSuchShard | Refusal::Trimmed) => {
+                    self.pause().await;
+                    return Ok(next);
+                }
+                Err(refusal) => return Err(self.failed(refusal)),
+            };
+            is_behind = !records.is_empty();
+            if !is_behind && next_position.is_some() && self.elapsed() < started + wait {
+                // The partition did not long-poll because too many reads are already waiting there.
+                self.pause().await;
+            }
+            if let Some(last) = records.last() {
+                next = last.sequence.next();
+                let slot = match slot {
+                    Some(slot) => slot,
+                    None => self::reserve_slot(reads).await,
+                };
+                slot.send(Ok(TailRead { shard, records, partition: self.partition }));
+            }
+            if next_position.is_none() {
+                return Ok(next);
+            }
+        }
+    }
+
+    async fn shards(&self) -> Result<Vec<Shard>, TailError> {
+        let show = ShowShards { stream: self.stream, after: None, shards_max: SHARDS_MAX };
+        self.ask(show).await.map_err(|refusal| self.failed(refusal))
+    }
+
+    /// Sends a command to the partition's leader, following leader changes.
+    async fn ask<A: Ask>(&self, command: A) -> Result<A::Answer, Refusal> {
+        let deadline = Deadline(self.elapsed() + REQUEST_TIMEOUT);
+        let catalog = self.deps.tables.catalog();
+        let token = catalog.partition(self.partition).ok_or(Refusal::NoSuchTable)?.tokens.first;
+        self.deps.partition_client.ask((self.table, token), command, Consistency::Strong, deadline).await
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.deps.environment.clock.elapsed()
+    }
+
+    async fn pause(&self) {
+        self.deps.environment.sleep(POLL_DELAY).await;
+    }
+
+    /// Returns whether the stream is enabled according to this node's copy of the catalog.
+    fn is_enabled(&self) -> bool {
+        let catalog = self.deps.tables.catalog();
+        catalog.stream_of(self.table, self.stream, 0).is_some_and(|(_, stream)| stream.is_enabled())
+    }
+
+    fn failed(&self, refusal: Refusal) -> TailError {
+        TailError::Unavailable(self.partition, refusal)
+    }
+}
+
+/// Reserves a queue slot for one batch. Never returns if the tail was dropped, because `run` then cancels the reader.
+async fn reserve_slot(reads: &Reads) -> mpsc::Permit<'_, Result<TailRead, TailError>> {
+    match reads.reserve().await {
+        Ok(slot) => slot,
+        Err(_) => std::future::pending().await,
+    }
+}

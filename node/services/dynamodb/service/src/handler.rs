@@ -1,0 +1,273 @@
+//! The DynamoDB and DynamoDB Streams services. Dispatches each operation to its handler.
+
+mod audit;
+mod authorization;
+mod control;
+mod fan_out;
+mod forwarding;
+mod items;
+mod json;
+mod overdraft;
+mod replica_policies;
+mod resource_policies;
+mod statements;
+mod streams;
+mod transaction_retries;
+mod transactions;
+
+pub use authorization::Rights;
+pub use fan_out::counts_of;
+
+use bytes::Bytes;
+use http::{Request, Response, request};
+use serde_json::Value;
+use stator_aws::{Error, memory};
+use stator_catalog::TableDescription;
+use stator_changelog::ChangedBy;
+use stator_cluster::{Deadline, PartitionClient};
+use stator_dynamodb_api::{
+    ApiError, Operation,
+    error_table::WRONG_PROTOCOL_RESPONSE,
+    operation::{DeleteItem, GetItem, PutItem, Query, Scan, UpdateItem},
+};
+use stator_dynamodb_control_api::{ChangeTags, DescribeLimits, legacy_global_tables};
+use stator_environment::BoxFuture;
+use stator_gateway::{
+    Call, Category, ErrorReply, Gateway, Handler, Peer, ReplyBody, RequestMemory, Service, is_json,
+    reply::{self, JSON_1_0},
+    target,
+};
+use stator_global_tables_service::Links;
+use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_transactions::Coordinator;
+use std::{borrow::Cow, sync::Arc};
+
+/// The DynamoDB and DynamoDB Streams API of one node.
+pub struct DynamoDb {
+    pub partition_client: Arc<dyn PartitionClient>,
+    /// The partition client for PartiQL statements, whose reads bypass the cache.
+    pub statement_partition_client: Arc<dyn PartitionClient>,
+    pub coordinator: Coordinator,
+    /// The links to other regions, or `None` if there are no other regions.
+    pub links: Option<Arc<Links>>,
+    pub extensions: Vec<Box<dyn Extension>>,
+}
+
+/// Executes operations of DynamoDB's API that belong to another service, such as backups. They are signed, forwarded,
+/// audited and counted like all other DynamoDB operations.
+pub trait Extension: Send + Sync {
+    /// Executes the operation and writes its reply body. Returns `UnknownOperation` to pass it to the next extension.
+    fn answer<'a>(&'a self, handler: &'a mut OperationHandler<'_>) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// A DynamoDB or DynamoDB Streams request. The default value stands for a request that matches no known protocol.
+#[derive(Default)]
+pub struct DynamoDbRequest {
+    is_json: bool,
+    operation: Option<Operation>,
+    table: Option<Arc<TableDescription>>,
+}
+
+impl Handler for DynamoDb {
+    const NAME: &'static str = "dynamodb";
+    const HAS_METRIC_PREFIX: bool = false;
+    type Request = DynamoDbRequest;
+    type Reply = Response<ReplyBody>;
+    type Error = ApiError;
+
+    fn operation(request: &DynamoDbRequest) -> Option<Cow<'static, str>> {
+        request.operation.map(|operation| operation.name().into())
+    }
+
+    fn category(request: &DynamoDbRequest) -> Category {
+        request.operation.map_or(Category::Management, audit::category)
+    }
+
+    fn resource(request: &DynamoDbRequest) -> Option<&str> {
+        request.table.as_ref().map(|table| table.name.as_str())
+    }
+
+    fn authorize(&self, request: &DynamoDbRequest, call: &Call<'_>) -> Result<(), Error> {
+        request.operation.map_or(Ok(()), |operation| authorization::authorize_without_table(operation, call))
+    }
+
+    async fn answer(&self, request: &mut DynamoDbRequest, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
+        if let Some(region) = self.other_region(request.operation, call)? {
+            return self.forward(&region, call).await;
+        }
+        let operation = request.operation.ok_or(ApiError::UnknownOperation)?;
+        let body = &call.admitted()?.body.bytes;
+        let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
+        let mut handler = OperationHandler {
+            body,
+            writer: ChangedBy::from_hops(invocation_hops(call)),
+            out: Vec::with_capacity(256),
+            ..OperationHandler::new(self, operation, call, &mut request.table)
+        };
+        handler.answer().await?;
+        let body: ReplyBody = handler.chunks.into_iter().chain([handler.out.into()]).collect();
+        call.reply_memory.reserve_reply(body.len())?;
+        Ok(reply::typed(200, body, JSON_1_0))
+    }
+
+    fn audit_parameters(&self, (_, category): (&str, Category), _: &request::Parts, body: &[u8]) -> Value {
+        let fields = if category == Category::Data { audit::DATA_FIELDS } else { audit::MANAGEMENT_FIELDS };
+        fields.parameters(body).into()
+    }
+}
+
+impl Service for DynamoDb {
+    const HAS_CHECKSUM: bool = true;
+
+    /// Claims every request in AWS's JSON protocols, so this must be the default service.
+    fn claim(&self, head: &request::Parts) -> Option<DynamoDbRequest> {
+        let (target, is_json) = (target(head)?, is_json(head));
+        let operation = Operation::from_target(target).ok().filter(|_| is_json);
+        Some(DynamoDbRequest { is_json, operation, table: None })
+    }
+
+    fn refuse(request: &DynamoDbRequest, gateway: &Gateway, error: ApiError) -> ErrorReply {
+        if error == ApiError::UnknownOperation && !request.is_json {
+            let (status, body) = WRONG_PROTOCOL_RESPONSE;
+            return (error.into_response(None).short_name().into(), reply::plain(status, body));
+        }
+        let owner = matches!(error, ApiError::ThroughputExceeded(_)).then(|| gateway.owner().ok()).flatten();
+        reply::json_error(error.into_response(owner.as_ref()), JSON_1_0)
+    }
+
+    fn metric_labels() -> Vec<&'static str> {
+        Operation::ALL.iter().map(|operation| operation.name()).collect()
+    }
+}
+
+/// Returns the number of function invocations that led to the request, which an SDK inside a Lambda function sends in
+/// the trace header. Any other client could forge the number so that its writes invoke no triggers, so it counts as 0.
+fn invocation_hops(call: &Call<'_>) -> u8 {
+    let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
+    trace.map(lineage::hops).filter(|hops| *hops > 0 && call.may_be_session()).unwrap_or(0)
+}
+
+/// A gateway with its DynamoDB service, for requests that do not arrive over HTTP.
+#[derive(Clone)]
+pub struct DynamoDbEndpoint {
+    pub gateway: Arc<Gateway>,
+    pub service: Arc<DynamoDb>,
+}
+
+impl DynamoDbEndpoint {
+    /// Executes an unsigned request, such as one from the simulation. Returns the status code and the reply body.
+    pub async fn ask(&self, operation: Operation, body: Bytes) -> (u16, Vec<u8>) {
+        let head = Request::new(()).into_parts().0;
+        let request = DynamoDbRequest { operation: Some(operation), ..DynamoDbRequest::default() };
+        let response = self.gateway.serve_complete(&*self.service, request, (&head, body), Peer::default()).await;
+        (response.status().as_u16(), response.body().chunks().flatten().copied().collect())
+    }
+}
+
+/// The context for executing one operation, including the reply written so far.
+pub struct OperationHandler<'a> {
+    pub operation: Operation,
+    pub gateway: &'a Gateway,
+    pub service: &'a DynamoDb,
+    /// The client that sends item commands to partitions.
+    pub partition_client: &'a dyn PartitionClient,
+    pub call: &'a Call<'a>,
+    pub body: &'a [u8],
+    pub deadline: Deadline,
+    /// The origin of the request's writes, which shows whether a Lambda function sent it.
+    pub writer: ChangedBy,
+    /// The operation's table once it is resolved, for metrics and logging.
+    pub table: &'a mut Option<Arc<TableDescription>>,
+    /// The leading chunks of the reply body, which are sent before `out`.
+    pub chunks: Vec<Bytes>,
+    /// The last part of the reply body, and usually all of it. Ignored if the operation fails.
+    pub out: Vec<u8>,
+}
+
+impl<'a> OperationHandler<'a> {
+    /// Starts an operation without a JSON body. Its deadline starts now, and `table` receives its table.
+    pub fn new(
+        service: &'a DynamoDb,
+        operation: Operation,
+        call: &'a Call<'a>,
+        table: &'a mut Option<Arc<TableDescription>>,
+    ) -> OperationHandler<'a> {
+        OperationHandler {
+            operation,
+            gateway: call.gateway,
+            service,
+            partition_client: match operation {
+                Operation::ExecuteStatement | Operation::BatchExecuteStatement => &*service.statement_partition_client,
+                _ => &*service.partition_client,
+            },
+            call,
+            body: b"",
+            deadline: call.gateway.request_deadline(),
+            writer: ChangedBy::from_hops(0),
+            table,
+            chunks: Vec::new(),
+            out: Vec::new(),
+        }
+    }
+
+    /// Executes the operation and writes the reply body.
+    async fn answer(&mut self) -> Result<(), ApiError> {
+        let body = self.body;
+        match self.operation {
+            Operation::BatchExecuteStatement => statements::batch_execute_statement(self).await,
+            Operation::BatchGetItem => json::batch_get(self).await,
+            Operation::BatchWriteItem => json::batch_write(self).await,
+            Operation::CreateGlobalTable
+            | Operation::DescribeGlobalTable
+            | Operation::DescribeGlobalTableSettings
+            | Operation::ListGlobalTables
+            | Operation::UpdateGlobalTable
+            | Operation::UpdateGlobalTableSettings => legacy_global_tables::answer(self.operation, body, &mut self.out),
+            Operation::CreateTable => control::create_table(self).await,
+            Operation::DeleteItem => json::one_item::<DeleteItem>(self).await,
+            Operation::DeleteResourcePolicy => resource_policies::delete_resource_policy(self).await,
+            Operation::DeleteTable => control::delete_table(self).await,
+            Operation::DescribeContributorInsights => control::describe_contributor_insights(self).await,
+            Operation::DescribeEndpoints => control::describe_endpoints(self),
+            Operation::DescribeLimits => DescribeLimits::parse(body).map(|input| input.render(&mut self.out)),
+            Operation::DescribeStream => streams::describe_stream(self).await,
+            Operation::DescribeTable => control::describe_table(self).await,
+            Operation::DescribeTimeToLive => control::describe_time_to_live(self).await,
+            Operation::ExecuteStatement => statements::execute_statement(self).await,
+            Operation::ExecuteTransaction => self.execute_transaction().await,
+            Operation::GetItem => json::one_item::<GetItem>(self).await,
+            Operation::GetRecords => streams::get_records(self).await,
+            Operation::GetResourcePolicy => resource_policies::get_resource_policy(self).await,
+            Operation::GetShardIterator => streams::get_shard_iterator(self).await,
+            Operation::ListContributorInsights => control::list_contributor_insights(self).await,
+            Operation::ListStreams => streams::list_streams(self).await,
+            Operation::ListTables => control::list_tables(self).await,
+            Operation::ListTagsOfResource => control::list_tags(self).await,
+            Operation::PutItem => json::one_item::<PutItem>(self).await,
+            Operation::PutResourcePolicy => resource_policies::put_resource_policy(self).await,
+            Operation::Query => json::many_items::<Query>(self).await,
+            Operation::Scan => json::many_items::<Scan>(self).await,
+            Operation::SearchVectors => self.search_vectors().await,
+            Operation::TagResource => control::change_tags(self, ChangeTags::parse_tag(body)?).await,
+            Operation::TransactGetItems => json::transact_get(self).await,
+            Operation::TransactWriteItems => json::transact_write(self).await,
+            Operation::UntagResource => control::change_tags(self, ChangeTags::parse_untag(body)?).await,
+            Operation::UpdateContributorInsights => control::update_contributor_insights(self).await,
+            Operation::UpdateItem => json::one_item::<UpdateItem>(self).await,
+            Operation::UpdateTable => control::update_table(self).await,
+            Operation::UpdateTimeToLive => control::update_time_to_live(self).await,
+            _ => self.ask_extensions().await,
+        }
+    }
+
+    async fn ask_extensions(&mut self) -> Result<(), ApiError> {
+        let service = self.service;
+        for extension in &service.extensions {
+            match extension.answer(self).await {
+                Err(ApiError::UnknownOperation) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(ApiError::UnknownOperation)
+    }
+}

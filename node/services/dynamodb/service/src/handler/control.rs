@@ -1,0 +1,228 @@
+//! Control-plane operations on tables, which read or change the catalog.
+
+use super::{
+    OperationHandler,
+    fan_out::{self, Counts},
+    replica_policies,
+};
+use http::header;
+use stator_catalog::{
+    Catalog, Change, Outcome, TableDescription, TableStatus, global_table::is_backfilling, loading::is_loading,
+};
+use stator_cluster::CatalogPredicate;
+use stator_dynamodb_api::{
+    ApiError, Operation,
+    operation::{TableAction, TableReference},
+};
+use stator_dynamodb_control_api::{
+    ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeTable,
+    DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView, UpdateContributorInsights,
+    UpdateTable, UpdateTimeToLive, table_json::Reply,
+};
+use stator_item::TableId;
+use std::{sync::Arc, time::Duration};
+
+/// Maximum time that a reply waits for a table change to complete. Waiting helps because clients poll the table's
+/// status right after the reply, and then only every 20 s.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for counting a table's items.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = CreateTable::parse(handler.body)?;
+    handler.check_owner(&input.table)?;
+    let arn = handler.authorize_new_table(&input.table.name)?;
+    if let Some(policy) = &input.policy {
+        handler.check_lockout(policy, &arn)?;
+    }
+    let table = change_table(handler, input.change(None, Vec::new())).await?;
+    handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Creating)).await;
+    render_table(handler, &table, Some(TableStatus::Creating), &Counts::default(), Reply::TableDescription)
+}
+
+pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = UpdateTable::parse(handler.body)?;
+    if let (Some(table), Some(update)) = (handler.find_table(&input.table).await?, &input.replica) {
+        replica_policies::authorize(handler, &table, update).await?;
+    }
+    let group = handler.gateway.environment.random.next_u128();
+    let table = change_table(handler, input.change(group)).await?;
+    handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Updating)).await;
+    let counts = count_items(handler, &table).await;
+    render_table(handler, &table, None, &counts, Reply::TableDescription)
+}
+
+pub(super) async fn delete_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DeleteTable::parse(handler.body)?;
+    handler.find_table(&input.table).await?;
+    let table = change_table(handler, input.change()).await?;
+    handler.wait_until(&|catalog| status(catalog, table.id).is_none()).await;
+    render_table(handler, &table, Some(TableStatus::Deleting), &Counts::default(), Reply::TableDescription)
+}
+
+pub(super) async fn describe_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DescribeTable::parse(handler.body)?;
+    let table = handler.require_table(&input.table).await?;
+    let counts = match table.status {
+        TableStatus::Active | TableStatus::Updating => count_items(handler, &table).await,
+        TableStatus::Creating | TableStatus::Deleting => Counts::default(),
+    };
+    render_table(handler, &table, None, &counts, Reply::Table)
+}
+
+pub(super) async fn list_tables(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = ListTables::parse(handler.body)?;
+    // The local catalog copy may lack a table that was just created through another node.
+    input.render(&*handler.newest_catalog().await, &mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn describe_time_to_live(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DescribeTimeToLive::parse(handler.body)?;
+    input.render(&*handler.require_table(&input.table).await?, &mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn update_time_to_live(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = UpdateTimeToLive::parse(handler.body)?;
+    handler.find_table(&input.table).await?;
+    let table = change_table(handler, input.change()).await?;
+    let is_complete = |catalog: &Catalog| {
+        let changing = catalog.table_by_id(table.id).and_then(|table| table.time_to_live.as_ref());
+        changing.is_none_or(|time_to_live| !time_to_live.is_changing())
+    };
+    handler.wait_until(&is_complete).await;
+    input.render(&mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn update_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = UpdateContributorInsights::parse(handler.body)?;
+    handler.require_table(&input.table).await?;
+    handler.authorize(TableAction { index: input.index.as_deref(), ..handler.operation.on(&input.table) })?;
+    handler.change(input.change()).await?;
+    input.render(&mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn describe_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DescribeContributorInsights::parse(handler.body)?;
+    let table = handler.require_table(&input.table).await?;
+    handler.authorize(TableAction { index: input.index.as_deref(), ..handler.operation.on(&input.table) })?;
+    input.render(&table, &*handler.newest_catalog().await, &mut handler.out)
+}
+
+pub(super) async fn list_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = ListContributorInsights::parse(handler.body)?;
+    if let Some(table) = &input.table {
+        handler.check_owner(table)?;
+    }
+    input.render(&*handler.newest_catalog().await, &mut handler.out)
+}
+
+pub(super) fn describe_endpoints(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let head = handler.call.head;
+    let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let host = host.or(head.uri.authority().map(|authority| authority.as_str())).unwrap_or_default();
+    DescribeEndpoints::parse(handler.body)?.render(host, &mut handler.out);
+    Ok(())
+}
+
+pub(super) async fn change_tags(handler: &mut OperationHandler<'_>, input: ChangeTags) -> Result<(), ApiError> {
+    handler.find_table(&input.table).await?;
+    let arn = input.table.given.clone();
+    match handler.change(input.change()).await {
+        Err(ApiError::ResourceNotFound(_)) => Err(ApiError::tagged_not_found(&arn)),
+        done => done.map(|_| ()),
+    }
+}
+
+pub(super) async fn list_tags(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = ListTags::parse(handler.body)?;
+    let table = handler.find_table(&input.table).await?;
+    input.render(&*table.ok_or_else(|| ApiError::tagged_not_found(&input.table.given))?, &mut handler.out);
+    Ok(())
+}
+
+/// Applies a catalog change and returns the table that it affected.
+async fn change_table(handler: &mut OperationHandler<'_>, change: Change) -> Result<Arc<TableDescription>, ApiError> {
+    let Outcome::Table(table) = handler.change(change).await? else { return Err(ApiError::internal()) };
+    *handler.table = Some(table.clone());
+    Ok(table)
+}
+
+async fn count_items(handler: &OperationHandler<'_>, table: &TableDescription) -> Counts {
+    fan_out::counts(&*handler.service.partition_client, table, handler.gateway.deadline_in(COUNT_TIMEOUT)).await
+}
+
+fn render_table(
+    handler: &mut OperationHandler<'_>,
+    table: &TableDescription,
+    status: Option<TableStatus>,
+    counts: &Counts,
+    reply: Reply,
+) -> Result<(), ApiError> {
+    let owner = handler.gateway.owner()?;
+    let now_ms = handler.gateway.environment.clock.wall_ms();
+    let Counts { items: counts, global: global_counts } = counts;
+    let catalog = handler.gateway.tables.catalog();
+    let global = catalog.regions().table(table.id).map(|global| &**global);
+    let may_disassociate = catalog.regions().may_disassociate(table.id);
+    let restore = catalog.archive.restore(table.id).map(|restore| &**restore);
+    let view =
+        TableView { table, status, counts, global_counts, owner: &owner, global, may_disassociate, restore, now_ms };
+    view.render(reply, &mut handler.out);
+    Ok(())
+}
+
+impl OperationHandler<'_> {
+    /// Like [`find_table`](OperationHandler::find_table), but fails if the table does not exist.
+    pub async fn require_table(&mut self, reference: &TableReference) -> Result<Arc<TableDescription>, ApiError> {
+        let found = self.find_table(reference).await?;
+        found.ok_or_else(|| ApiError::table_not_found(&reference.name))
+    }
+
+    /// Returns the table that the request names, if it exists. Fails if its policy denies the operation to the caller.
+    pub async fn find_table(&mut self, reference: &TableReference) -> Result<Option<Arc<TableDescription>>, ApiError> {
+        self.check_owner(reference)?;
+        *self.table = self.service.partition_client.table(&reference.name, self.deadline).await?;
+        self.authorize(self.operation.on(reference))?;
+        let catalog = self.gateway.tables.catalog();
+        // While a table is still receiving its initial items (backfill, restore or import), only DescribeTable sees it.
+        // DeleteTable also sees a table that is being restored or imported, and reports it as in use.
+        let is_filling = |table: &Arc<TableDescription>| {
+            is_backfilling(&catalog, table.id)
+                || (is_loading(&catalog, table.id) && self.operation != Operation::DeleteTable)
+        };
+        if self.operation != Operation::DescribeTable && self.table.as_ref().is_some_and(is_filling) {
+            return Err(ApiError::table_not_found(&reference.name));
+        }
+        Ok(self.table.clone())
+    }
+
+    /// Returns the leader's version of the catalog, or the local copy if no leader answers.
+    pub async fn newest_catalog(&self) -> Arc<Catalog> {
+        self.gateway.tables.newest(self.deadline).await
+    }
+
+    /// Brings the local catalog copy up to date with the leader. Used before rejecting a request because of something
+    /// the copy lacks.
+    pub async fn refresh_catalog(&self) -> Result<(), ApiError> {
+        self.gateway.tables.fresh(self.deadline).await.map(drop).ok_or_else(ApiError::internal)
+    }
+
+    /// Applies a catalog change.
+    pub async fn change(&self, change: Change) -> Result<Outcome, ApiError> {
+        self.gateway.change_catalog(change, self.deadline, ApiError::from).await
+    }
+
+    /// Waits until the catalog shows that a change is complete, for at most [`COMPLETION_TIMEOUT`].
+    pub async fn wait_until(&self, is_complete: CatalogPredicate<'_>) {
+        self.gateway.tables.wait_until_catalog(is_complete, self.gateway.deadline_in(COMPLETION_TIMEOUT)).await;
+    }
+}
+
+/// Returns the table's status, or `None` if the table does not exist.
+fn status(catalog: &Catalog, table: TableId) -> Option<TableStatus> {
+    catalog.table_by_id(table).map(|table| table.status)
+}

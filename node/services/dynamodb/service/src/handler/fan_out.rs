@@ -1,0 +1,230 @@
+//! Executes requests that need several partition commands: batches, Query and Scan pages, vector searches and item
+//! counts.
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, StreamExt,
+    future::join_all,
+    stream::{self, FuturesUnordered},
+};
+use stator_catalog::{TableDescription, TokenRange};
+use stator_cluster::{Consistency, Deadline, PartitionClient};
+use stator_commands::{
+    Ask, Refusal, Reply,
+    admission::CheckCapacity,
+    items::{Count, IndexCount, Page},
+};
+use stator_dynamodb_api::{
+    ApiError,
+    operation::{BatchCommand, Paging, ReadConsistency, VectorSearch},
+};
+use stator_gateway::{PAGE_BYTES_MAX, ReplyMemory};
+use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of commands that one batch runs concurrently.
+const BATCH_CONCURRENT_MAX: usize = 25;
+/// A batch stops reading after this many bytes, because further items would not fit in the reply.
+const BATCH_BYTES_MAX: u64 = 16 << 20;
+/// Maximum number of partitions whose items are counted concurrently.
+const COUNT_CONCURRENT_MAX: usize = 16;
+/// Maximum number of partitions that one vector search queries concurrently.
+const SEARCH_CONCURRENT_MAX: usize = 16;
+/// Maximum number of partitions that a Query or Scan looks ahead to find the nodes whose throughput capacity it must
+/// check.
+const ADMISSION_PARTITIONS_MAX: usize = 128;
+
+pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
+    match read {
+        ReadConsistency::Strong => Consistency::Strong,
+        ReadConsistency::Eventual => Consistency::Eventual,
+    }
+}
+
+/// Runs a batch and returns the outcomes in command order. The last outcomes are omitted once more than
+/// [`BATCH_BYTES_MAX`] was read.
+pub(crate) async fn batch(
+    client: &dyn PartitionClient,
+    commands: Vec<BatchCommand>,
+    memory: &ReplyMemory<'_>,
+    deadline: Deadline,
+) -> Vec<Result<Reply, Refusal>> {
+    let mut outcomes = Vec::with_capacity(commands.len());
+    let bytes_max = (commands.len() * ITEM_BYTES_MAX).min(BATCH_BYTES_MAX as usize);
+    let is_repeatable = commands.iter().all(|one| !one.command.is_write());
+    if let Some(first) = commands.first().filter(|_| is_repeatable)
+        && let Err(refusal) = memory.reserve_for_batch(first.table, commands.len(), bytes_max)
+    {
+        return vec![Err(refusal)];
+    }
+    let mut running = stream::iter(commands)
+        .map(|BatchCommand { table, token, consistency: read, command }| async move {
+            if memory.is_exhausted() {
+                return Err(Refusal::Overloaded);
+            }
+            // Reserve memory here as each item arrives. The loop below sees an item only after all earlier items.
+            let outcome = client.submit(table, token, command, consistency(read), deadline).await;
+            if is_repeatable { memory.admit_to_batch(table, outcome, bytes_max) } else { outcome }
+        })
+        .buffered(BATCH_CONCURRENT_MAX);
+    let mut read_bytes = 0;
+    while let Some(outcome) = running.next().await {
+        if memory.is_exhausted() {
+            return vec![Err(Refusal::Overloaded)];
+        }
+        if let Ok(Reply::Get(result)) = &outcome {
+            read_bytes += result.read_bytes;
+        }
+        outcomes.push(outcome);
+        if read_bytes > BATCH_BYTES_MAX {
+            break;
+        }
+    }
+    outcomes
+}
+
+/// Reads from one partition after another until the Query or Scan page is complete.
+pub(crate) async fn pages(
+    client: &dyn PartitionClient,
+    table: &TableDescription,
+    paging: &mut Paging,
+    read: ReadConsistency,
+    memory: &ReplyMemory<'_>,
+    deadline: Deadline,
+) -> Result<(), ApiError> {
+    let table_id = paging.table_id(table);
+    let mut admitted_by = admit_pages(client, table_id, paging, consistency(read), deadline).await?;
+    while let Some(token) = paging.next_token() {
+        // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
+        let tokens = client.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
+        let mut page = paging.page(tokens);
+        // If the partition's node has not yet checked throughput capacity for this request, make it check with this
+        // command.
+        if let Some(nodes) = &mut admitted_by
+            && let Some(node) = client.admitting_node(table_id, token)
+            && !nodes.insert(node)
+        {
+            page = page.into_admitted_page(paging.read_bytes());
+        }
+        let outcome = client.submit(table_id, token, page, consistency(read), deadline).await;
+        paging.absorb(tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
+    }
+    Ok(())
+}
+
+/// Checks throughput capacity in advance on each node that a Query or Scan may reach. The first node is skipped,
+/// because it checks when it gets the first command. Returns the checked nodes, or `None` if each command needs its own
+/// capacity check.
+///
+/// Fails only if a node throttles the request. Other errors are ignored, because the page may end before that node.
+async fn admit_pages(
+    client: &dyn PartitionClient,
+    table_id: TableId,
+    paging: &Paging,
+    read: Consistency,
+    deadline: Deadline,
+) -> Result<Option<BTreeSet<NodeId>>, Refusal> {
+    let first = paging.next_token().and_then(|token| client.admitting_node(table_id, token));
+    let Some(first) = first.filter(|_| !client.caches_pages(table_id, read)) else { return Ok(None) };
+    let (mut nodes, mut checks) = (BTreeSet::new(), Vec::new());
+    for token in partition_starts(client, table_id, paging.remaining_tokens()) {
+        if client.admitting_node(table_id, token).is_some_and(|node| node != first && nodes.insert(node)) {
+            checks.push(client.submit(table_id, token, CheckCapacity.into(), Consistency::Eventual, deadline));
+        }
+    }
+    for outcome in join_all(checks).await {
+        if let Err(throttled @ Refusal::Throttled(_)) = outcome {
+            return Err(throttled);
+        }
+    }
+    Ok(Some(nodes))
+}
+
+/// Splits the hash token ranges at partition boundaries and returns the first token of each part, up to
+/// [`ADMISSION_PARTITIONS_MAX`] tokens.
+fn partition_starts(client: &dyn PartitionClient, table_id: TableId, ranges: Vec<TokenRange>) -> Vec<Token> {
+    let of_range = |range: TokenRange| {
+        std::iter::successors(Some(range.first), move |token| {
+            let last = client.partition_tokens(table_id, *token)?.last;
+            (last < range.last).then(|| Token(last.0 + 1))
+        })
+    };
+    ranges.into_iter().flat_map(of_range).take(ADMISSION_PARTITIONS_MAX).collect()
+}
+
+/// Runs a vector search concurrently on all index partitions that may have results.
+pub(crate) async fn search(
+    client: &dyn PartitionClient,
+    vector_search: &mut VectorSearch,
+    memory: &ReplyMemory<'_>,
+    deadline: Deadline,
+) -> Result<(), ApiError> {
+    let index_id = vector_search.index_id();
+    let mut waiting: Vec<(TokenRange, Option<Bytes>)> = match vector_search.token() {
+        Some(token) => client.partition_tokens(index_id, token).into_iter().map(|tokens| (tokens, None)).collect(),
+        None => partitions(client, index_id).map(|tokens| (tokens, None)).collect(),
+    };
+    if waiting.is_empty() {
+        return Err(ApiError::unavailable());
+    }
+    let mut running = FuturesUnordered::new();
+    loop {
+        while running.len() < SEARCH_CONCURRENT_MAX
+            && let Some((tokens, after)) = waiting.pop()
+        {
+            let token = vector_search.token().unwrap_or(tokens.first);
+            let scan =
+                client.submit(index_id, token, vector_search.page(tokens, after), Consistency::Eventual, deadline);
+            running.push(scan.map(move |outcome| (tokens, memory.admit(outcome, PAGE_BYTES_MAX))));
+        }
+        let Some((tokens, outcome)) = running.next().await else { return Ok(()) };
+        if let Some(last) = vector_search.absorb(outcome?)? {
+            waiting.push((tokens, Some(last)));
+        }
+    }
+}
+
+/// Item counts and sizes of a table and its indexes.
+#[derive(Default)]
+pub(crate) struct Counts {
+    /// The counts of the table and its local secondary indexes.
+    pub items: Vec<IndexCount>,
+    pub global: BTreeMap<TableId, IndexCount>,
+}
+
+/// Counts the items of a table and of all its indexes.
+pub(crate) async fn counts(client: &dyn PartitionClient, table: &TableDescription, deadline: Deadline) -> Counts {
+    let items = counts_of(client, table.id, deadline).await;
+    let mut global = BTreeMap::new();
+    for index in table.global_indexes.iter().filter(|index| index.is_maintained()) {
+        let counted = counts_of(client, index.id, deadline).await;
+        global.extend(counted.into_iter().map(|count| (index.id, count)));
+    }
+    Counts { items, global }
+}
+
+/// Counts the items and bytes of a table or global index. Partitions that do not answer are skipped, since DynamoDB's
+/// counts are also approximate.
+pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline: Deadline) -> Vec<IndexCount> {
+    let count = |tokens: TokenRange| client.ask((table_id, tokens.first), Count, Consistency::Eventual, deadline);
+    let mut running = stream::iter(partitions(client, table_id)).map(count).buffer_unordered(COUNT_CONCURRENT_MAX);
+    let mut sums = BTreeMap::new();
+    while let Some(outcome) = running.next().await {
+        for count in outcome.into_iter().flatten() {
+            let sum = sums.entry(count.index).or_insert(IndexCount { index: count.index, ..IndexCount::default() });
+            sum.items += count.items;
+            sum.bytes += count.bytes;
+        }
+    }
+    sums.into_values().collect()
+}
+
+/// Returns the token range of each partition of a table or global index.
+pub(crate) fn partitions(client: &dyn PartitionClient, table_id: TableId) -> impl Iterator<Item = TokenRange> {
+    let mut next = Some(TokenRange::ALL.first);
+    std::iter::from_fn(move || {
+        let tokens = client.partition_tokens(table_id, next?)?;
+        next = tokens.last.0.checked_add(1).map(Token);
+        Some(tokens)
+    })
+}

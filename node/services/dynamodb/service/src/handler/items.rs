@@ -1,0 +1,224 @@
+//! Protocol-independent execution of item operations: resolves the table and sends commands to its partitions.
+
+use super::{
+    OperationHandler, audit,
+    fan_out::{self, consistency},
+    overdraft::{wait_before_write, write_returns_item},
+};
+use stator_catalog::{GlobalIndex, TableDescription};
+use stator_commands::{Refusal, RefusalKind, Reply};
+use stator_dynamodb_api::{
+    ApiError,
+    operation::{
+        BatchCommand, BatchGetItem, BatchWriteItem, ManyItems, OneItem, Paging, SearchVectors, TableAction,
+        TableReference, Tables as TablesByName,
+    },
+};
+use stator_item::size::ITEM_BYTES_MAX;
+use stator_mutants::Mutant;
+use std::sync::Arc;
+
+/// The results of a batch's commands, in command order.
+pub type Outcomes = Vec<Result<Reply, Refusal>>;
+
+/// Finds a table's global or vector index by name.
+fn global_index<'a>(table: &'a TableDescription, name: Option<&str>) -> Option<&'a GlobalIndex> {
+    table.global_indexes.iter().find(|index| Some(index.name.as_str()) == name)
+}
+
+/// Records the commands of a batch for the audit log, and sends them to their partitions.
+pub(crate) async fn submit_batch(handler: &OperationHandler<'_>, commands: Vec<BatchCommand>) -> Outcomes {
+    fan_out::batch(
+        handler.partition_client,
+        audit::batch(handler, commands),
+        &handler.call.reply_memory,
+        handler.deadline,
+    )
+    .await
+}
+
+/// Returns whether any command of the batch hit a deleted table. If the local catalog copy is stale, a new table may
+/// have the same name.
+pub(crate) fn hit_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
+    outcomes.iter().any(|outcome| matches!(outcome, Err(Refusal::NoSuchTable)))
+}
+
+/// Whether a write certainly had no effect.
+fn had_no_effect(outcome: &Result<Reply, Refusal>) -> bool {
+    match outcome {
+        Ok(_) => false,
+        Err(Refusal::NoSuchTable | Refusal::NotLeader { .. }) => true,
+        Err(refusal) => refusal.kind() != RefusalKind::Other,
+    }
+}
+
+impl OperationHandler<'_> {
+    /// Executes a single-item operation. Also returns the table that was used, which changes if the table was
+    /// recreated.
+    pub async fn one_item<T: OneItem>(
+        &mut self,
+        input: &T,
+    ) -> Result<(Arc<TableDescription>, Result<Reply, Refusal>), ApiError> {
+        let action = self.operation.on(input.table());
+        let mut table = self.authorized_table(action).await?;
+        let mut outcome = self.submit(input, &table).await?;
+        if outcome == Err(Refusal::NoSuchTable)
+            && let Some(successor) = self.find_recreated_table(&table, action).await?
+        {
+            table = successor;
+            outcome = self.submit(input, &table).await?;
+        }
+        Ok((table, outcome))
+    }
+
+    async fn submit<T: OneItem>(
+        &mut self,
+        input: &T,
+        table: &TableDescription,
+    ) -> Result<Result<Reply, Refusal>, ApiError> {
+        let (mut routed, read) = (input.command(table)?, consistency(input.consistency()));
+        if write_returns_item(&routed.command) {
+            wait_before_write(self).await?;
+        }
+        routed.command.set_writer(self.writer);
+        audit::command(self, table.id, &routed.command);
+        let outcome = self.partition_client.submit(table.id, routed.token, routed.command, read, self.deadline).await;
+        Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
+    }
+
+    /// Executes a Query or Scan. Also returns the table that was used, which changes if the table was recreated.
+    pub async fn many_items<T: ManyItems>(&mut self, input: &T) -> Result<(Arc<TableDescription>, Paging), ApiError> {
+        let action = TableAction { index: input.index(), ..self.operation.on(input.table()) };
+        let mut table = self.authorized_table(action).await?;
+        let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
+        let mut paged =
+            fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
+                .await;
+        if matches!(paged, Err(ApiError::ResourceNotFound(_)))
+            && let Some(successor) = self.find_recreated_table(&table, action).await?
+        {
+            table = successor;
+            paging = input.paging(&table)?;
+            paged =
+                fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
+                    .await;
+        }
+        paged?;
+        Ok((table, paging))
+    }
+
+    pub(crate) async fn search_vectors(&mut self) -> Result<(), ApiError> {
+        let input = SearchVectors::parse(self.body)?;
+        let action = TableAction { index: Some(&input.index_name), ..self.operation.on(&input.table) };
+        let table = self.authorized_table(action).await?;
+        let mut vector_search = input.begin(&table)?;
+        let mut searched =
+            fan_out::search(self.partition_client, &mut vector_search, &self.call.reply_memory, self.deadline).await;
+        if matches!(searched, Err(ApiError::ResourceNotFound(_)))
+            && let Some(successor) = self.find_recreated_table(&table, action).await?
+        {
+            vector_search = input.begin(&successor)?;
+            searched =
+                fan_out::search(self.partition_client, &mut vector_search, &self.call.reply_memory, self.deadline)
+                    .await;
+        }
+        searched?;
+        vector_search.render(&mut self.out)
+    }
+
+    /// Refreshes the possibly stale catalog copy, and returns the current table if the table or the requested index was
+    /// recreated under the same name.
+    pub(crate) async fn find_recreated_table(
+        &mut self,
+        stale: &TableDescription,
+        action: TableAction<'_>,
+    ) -> Result<Option<Arc<TableDescription>>, ApiError> {
+        self.refresh_catalog().await?;
+        let ids = |table: &TableDescription| (table.id, global_index(table, action.index).map(|index| index.id));
+        Ok(Some(self.authorized_table(action).await?).filter(|table| ids(table) != ids(stale)))
+    }
+
+    /// Executes a BatchGetItem, and returns its tables and the outcomes of its commands.
+    pub async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
+        let operation = self.operation;
+        let mut is_refreshed = false;
+        loop {
+            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let outcomes = submit_batch(self, input.commands(&tables)?).await;
+            if is_refreshed || !hit_deleted_table(&outcomes) {
+                return Ok((tables, outcomes));
+            }
+            self.refresh_catalog().await?;
+            is_refreshed = true;
+        }
+    }
+
+    /// Executes a BatchWriteItem, and returns its tables and the outcomes of its commands.
+    pub async fn write_batch(&mut self, input: &BatchWriteItem) -> Result<(TablesByName, Outcomes), ApiError> {
+        let operation = self.operation;
+        let mut is_refreshed = false;
+        loop {
+            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let commands = self.with_writer(input.commands(&tables)?);
+            let outcomes = submit_batch(self, commands).await;
+            // Retry only if no write took effect. Otherwise the writes to the deleted table are reported as
+            // unprocessed.
+            if is_refreshed || !hit_deleted_table(&outcomes) || !outcomes.iter().all(had_no_effect) {
+                return Ok((tables, outcomes));
+            }
+            self.refresh_catalog().await?;
+            is_refreshed = true;
+        }
+    }
+
+    /// Marks each command with the request's origin, which shows whether a Lambda function sent it.
+    pub(crate) fn with_writer(&self, mut commands: Vec<BatchCommand>) -> Vec<BatchCommand> {
+        commands.iter_mut().for_each(|one| one.command.set_writer(self.writer));
+        commands
+    }
+
+    /// Resolves the action's table. Fails if the table does not exist or its policy denies the action to the caller.
+    pub(crate) async fn authorized_table(
+        &mut self,
+        action: TableAction<'_>,
+    ) -> Result<Arc<TableDescription>, ApiError> {
+        let mut table = self.look_up_table(action.table).await?;
+        self.authorize(action)?;
+        // The local catalog copy may be stale, so refresh it before reporting that the index is missing or not active.
+        if action.index.is_some_and(|name| table.local_index(name).is_none())
+            && !global_index(&table, action.index).is_some_and(GlobalIndex::is_queryable)
+            && !stator_mutants::is(Mutant::RefuseFromStaleCatalog)
+        {
+            self.refresh_catalog().await?;
+            table = self.look_up_table(action.table).await?;
+            self.authorize(action)?;
+        }
+        Ok(table)
+    }
+
+    /// Resolves the table that the request names, without checking its policy. Fails if the table does not exist.
+    pub async fn look_up_table(&mut self, reference: &TableReference) -> Result<Arc<TableDescription>, ApiError> {
+        self.check_owner(reference)?;
+        let table =
+            self.partition_client.table(&reference.name, self.deadline).await?.ok_or_else(ApiError::no_such_table)?;
+        *self.table = Some(table.clone());
+        Ok(table)
+    }
+
+    /// Resolves the tables of a batch or transaction. Fails if any action is denied to the caller.
+    pub(crate) async fn authorized_tables<'n>(
+        &mut self,
+        actions: impl Iterator<Item = TableAction<'n>>,
+    ) -> Result<TablesByName, ApiError> {
+        let mut tables = TablesByName::new();
+        for action in actions {
+            let reference = action.table;
+            if !tables.contains_key(&reference.name) || reference.given != reference.name {
+                let table = self.look_up_table(reference).await?;
+                tables.insert(reference.name.clone(), table);
+            }
+            self.authorize(action)?;
+        }
+        Ok(tables)
+    }
+}

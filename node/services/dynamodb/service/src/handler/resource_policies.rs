@@ -1,0 +1,63 @@
+//! Handles PutResourcePolicy, GetResourcePolicy and DeleteResourcePolicy. This module does not evaluate policies.
+
+use super::{OperationHandler, streams::find_stream};
+use stator_catalog::{Change, Outcome, StreamLabel, TableDescription};
+use stator_dynamodb_api::{ApiError, operation::streams::label_text};
+use stator_dynamodb_control_api::{
+    DeleteResourcePolicy, GetResourcePolicy, PolicyResource, PutResourcePolicy, resource_policy::render_revision,
+};
+use std::sync::Arc;
+
+/// The resource that a policy is attached to: a table, or one of its streams.
+type PolicyHolder = (Arc<TableDescription>, Option<StreamLabel>);
+
+pub(super) async fn put_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = PutResourcePolicy::parse(handler.body)?;
+    let (table, stream) = policy_holder(handler, &input.resource).await?;
+    if !input.is_confirmed {
+        let owner = handler.gateway.owner()?;
+        let resource = match stream {
+            Some(label) => owner.stream_arn(&table.name, &label_text(label)),
+            None => owner.table_arn(&table.name),
+        };
+        handler.check_lockout(&input.document.policy, &resource)?;
+    }
+    change_policy(handler, input.change(&table.name, stream)).await
+}
+
+pub(super) async fn delete_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = DeleteResourcePolicy::parse(handler.body)?;
+    let (table, stream) = policy_holder(handler, &input.resource).await?;
+    change_policy(handler, input.change(&table.name, stream)).await
+}
+
+pub(super) async fn get_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = GetResourcePolicy::parse(handler.body)?;
+    // The local catalog copy may lack a policy that was just stored through another node.
+    let catalog = handler.newest_catalog().await;
+    let (table, stream) = policy_holder(handler, &input.resource).await?;
+    GetResourcePolicy::render(catalog.resource_policies().get(table.id, stream), &mut handler.out)
+}
+
+async fn policy_holder(
+    handler: &mut OperationHandler<'_>,
+    resource: &PolicyResource,
+) -> Result<PolicyHolder, ApiError> {
+    Ok(match resource {
+        PolicyResource::Table(table) => (handler.require_table(table).await?, None),
+        PolicyResource::Stream(stream) => {
+            let (table, stream) = find_stream(handler, stream).await?;
+            (table, Some(stream.label))
+        }
+    })
+}
+
+async fn change_policy(handler: &mut OperationHandler<'_>, change: Change) -> Result<(), ApiError> {
+    let revision = match handler.change(change).await? {
+        Outcome::ResourcePolicy { revision } => Some(revision),
+        // There was no policy to delete.
+        _ => None,
+    };
+    render_revision(revision, &mut handler.out);
+    Ok(())
+}

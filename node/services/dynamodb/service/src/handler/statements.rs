@@ -1,0 +1,91 @@
+//! Handles the PartiQL operations ExecuteStatement and BatchExecuteStatement.
+
+use super::{
+    OperationHandler, audit, fan_out,
+    items::{hit_deleted_table, submit_batch},
+    overdraft::{wait_before_write, write_returns_item},
+};
+use stator_catalog::TableDescription;
+use stator_cluster::Consistency;
+use stator_commands::Refusal;
+use stator_dynamodb_api::{
+    ApiError,
+    operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables},
+};
+
+async fn find_tables(handler: &mut OperationHandler<'_>, input: &BatchExecuteStatement) -> FoundTables {
+    let mut tables = FoundTables::new();
+    for reference in input.references() {
+        if !tables.contains_key(&reference.name) {
+            let found = handler.look_up_table(reference).await;
+            tables.insert(reference.name.clone(), found);
+        }
+    }
+    tables
+}
+
+pub(super) async fn execute_statement(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = ExecuteStatement::parse(handler.body)?;
+    let table = handler.authorized_table(input.action()).await?;
+    let done = execute(handler, &input, &table).await;
+    if matches!(done, Err(ApiError::ResourceNotFound(_)))
+        && let Some(successor) = handler.find_recreated_table(&table, input.action()).await?
+    {
+        handler.out.clear();
+        return execute(handler, &input, &successor).await;
+    }
+    done
+}
+
+async fn execute(
+    handler: &mut OperationHandler<'_>,
+    input: &ExecuteStatement,
+    table: &TableDescription,
+) -> Result<(), ApiError> {
+    match input.execution(table)? {
+        Execution::Write(routed) => {
+            let (token, mut command) = (routed.token, routed.command);
+            if write_returns_item(&command) {
+                wait_before_write(handler).await?;
+            }
+            command.set_writer(handler.writer);
+            audit::command(handler, table.id, &command);
+            let outcome =
+                handler.partition_client.submit(table.id, token, command, Consistency::Strong, handler.deadline).await;
+            input.render_written(table, outcome, &mut handler.out)
+        }
+        Execution::Read(mut pages) => {
+            pages.set_cluster_format(handler.gateway.tables.catalog().format());
+            let (consistency, memory) = (input.consistency(), &handler.call.reply_memory);
+            fan_out::pages(handler.partition_client, table, pages.paging_mut(), consistency, memory, handler.deadline)
+                .await?;
+            input.render_read(table, &pages, &mut handler.out)
+        }
+    }
+}
+
+pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let mut input = BatchExecuteStatement::parse(handler.body)?;
+    let mut tables = find_tables(handler, &input).await;
+    if tables.is_empty() {
+        // No statement is valid, so the request accesses nothing.
+        handler.call.skip_authorization();
+    }
+    input.authorize(|action| handler.authorize(action));
+    let (mut batch, commands) = input.commands(&tables);
+    if commands.iter().any(|one| write_returns_item(&one.command)) {
+        wait_before_write(handler).await?;
+    }
+    let mut outcomes = submit_batch(handler, handler.with_writer(commands)).await;
+    // A failed refresh does not fail the request, because other statements may have been applied.
+    if hit_deleted_table(&outcomes) && handler.refresh_catalog().await.is_ok() {
+        tables = find_tables(handler, &input).await;
+        let (positions, commands) =
+            input.retry_commands(&tables, &mut batch, &outcomes, |action| handler.authorize(action));
+        let mut retried = submit_batch(handler, handler.with_writer(commands)).await.into_iter();
+        for position in positions {
+            outcomes[position] = retried.next().unwrap_or(Err(Refusal::Overloaded));
+        }
+    }
+    input.render(&tables, &batch, outcomes, &mut handler.out)
+}

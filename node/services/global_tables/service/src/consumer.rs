@@ -1,0 +1,77 @@
+//! Replicates writes on global tables to other regions, with one session per region for each partition that this node
+//! leads.
+
+mod delivery;
+mod sender;
+mod tombstones;
+mod window;
+
+pub(crate) use tombstones::drop_tombstones;
+
+use crate::JobSettings;
+use parking_lot::Mutex;
+use prometheus_client::{
+    metrics::{counter::Counter, histogram::Histogram},
+    registry::Registry,
+};
+use sender::{SendError, send};
+use stator_catalog::Catalog;
+use stator_cluster::Node;
+use stator_environment::Register;
+use stator_item::{RegionId, TableId};
+use stator_jobs::{Consumer, PartitionLeader};
+use std::{collections::BTreeMap, sync::Arc};
+use window::SendWindow;
+
+pub(crate) struct Regions {
+    node: Arc<Node>,
+    batch_bytes: u64,
+    /// The congestion window for each remote region, shared by all sessions of this node.
+    windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
+    items_sent: Counter,
+    replication_seconds: Histogram,
+}
+
+impl Regions {
+    pub fn new(node: &Arc<Node>, settings: &JobSettings, registry: &mut Registry) -> Arc<Regions> {
+        let registry = registry.sub_registry_with_prefix("stator_regions");
+        Arc::new(Regions {
+            node: node.clone(),
+            batch_bytes: settings.region_batch_bytes,
+            windows: Mutex::default(),
+            items_sent: registry.metric("items_sent", "Items of global tables acknowledged by other regions"),
+            replication_seconds: registry.metric_of(
+                "replication_seconds",
+                "Time from the oldest write in a batch until the other region acknowledged it",
+                Histogram::new([0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0, 300.0]),
+            ),
+        })
+    }
+}
+
+impl Consumer for Regions {
+    const NAME: &'static str = crate::REPLICATION_CONSUMER;
+    type Unit = RegionId;
+    type Error = SendError;
+
+    fn unit_id(region: RegionId) -> u128 {
+        region.0.into()
+    }
+
+    fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<RegionId>> {
+        let Some(own) = catalog.regions().own() else { return BTreeMap::new() };
+        catalog.regions().tables().map(|(table, global)| (table, global.partners(own).collect())).collect()
+    }
+
+    async fn serve(self: &Arc<Regions>, leader: &mut PartitionLeader, region: RegionId) -> Result<(), SendError> {
+        while leader.is_leader() {
+            // The catalog lists a new replica region before the partition knows about it.
+            if leader.sends_to(region) {
+                send(self, leader, region).await?;
+            } else {
+                leader.changed().await;
+            }
+        }
+        Ok(())
+    }
+}

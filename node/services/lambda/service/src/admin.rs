@@ -1,0 +1,41 @@
+//! Serves the log output of functions to `stator logs`.
+
+use crate::log_group;
+use stator_admin_common::{newest_catalog, unavailable};
+use stator_aws::ErrorResponse;
+use stator_cluster::Node;
+use stator_lambda_state::LambdaCatalog;
+use stator_logs_api::LogsError;
+use stator_logs_service::Logs;
+use stator_proto::admin::{FindLogsReply, FindLogsRequest, LogEvent};
+use tonic::Status;
+
+/// Returns a function's log events. This also works for a deleted function while its log is retained.
+pub async fn find_logs(node: &Node, logs: &Logs, request: FindLogsRequest) -> Result<FindLogsReply, Status> {
+    let FindLogsRequest { function, filter, start_ms, next_token } = request;
+    let catalog = newest_catalog(node).await;
+    let record = catalog.functions().get(&function);
+    let version = record.and_then(|record| record.version(None)).map(|version| &**version);
+    let group = log_group(&function, version);
+    let token = (!next_token.is_empty()).then_some(next_token);
+    match logs.find(&group, &filter, start_ms, token.as_deref()).await {
+        Ok(found) => {
+            let events = found.events.into_iter().map(|event| LogEvent {
+                id: event.id,
+                stream: event.stream,
+                at_ms: event.at_ms,
+                message: event.message,
+            });
+            Ok(FindLogsReply { events: events.collect(), next_token: found.next_token.unwrap_or_default() })
+        }
+        // The function exists but has not logged anything yet.
+        Err(LogsError::ResourceNotFound(_)) if record.is_some() => Ok(FindLogsReply::default()),
+        Err(LogsError::ResourceNotFound(_)) => {
+            Err(Status::not_found(format!("no function or function log named {function} exists")))
+        }
+        Err(error) => Err(match ErrorResponse::from(error) {
+            ErrorResponse { status: 500.., message, .. } => unavailable(node, message.unwrap_or_default()),
+            ErrorResponse { message, .. } => Status::invalid_argument(message.unwrap_or_default()),
+        }),
+    }
+}

@@ -1,0 +1,130 @@
+//! Invokes functions with stream records, with one session per event source mapping for each partition that this node
+//! leads. [`stator_trigger::Batches`] decides when each batch is due; this module adds tasks and I/O.
+//!
+//! Guarantee: a partition accepts position updates only from the newest session, identified by its number, so a delayed
+//! update from an earlier session has no effect.
+
+mod calls;
+mod destination;
+mod expired;
+mod mapped;
+mod metrics;
+mod permission;
+mod saves;
+mod session;
+
+use crate::Invoker;
+use crate::JobSettings;
+use calls::CallLimit;
+use mapped::MappedPartition;
+use metrics::{TriggerMetrics, report_ages};
+use prometheus_client::registry::Registry;
+use session::SessionError;
+use stator_catalog::{Catalog, MappingId};
+use stator_cluster::{Node, PartitionClient};
+use stator_environment::AgeClock;
+use stator_item::TableId;
+use stator_jobs::{Consumer, PartitionLeader};
+use stator_lambda_state::LambdaCatalog;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+/// Budget in bytes for the records that all sessions of a node buffer. Above it, only sessions with an empty buffer
+/// read more.
+const BUFFERED_BYTES_MAX: usize = 256 << 20;
+
+pub(crate) struct Triggers {
+    node: Arc<Node>,
+    partition_client: Arc<dyn PartitionClient>,
+    invoker: Arc<dyn Invoker>,
+    metrics: TriggerMetrics,
+    policies_are_enforced: bool,
+    /// The clock for record ages. It ignores jumps of the wall clock, which would otherwise discard records as too old.
+    age: AgeClock,
+    calls: CallLimit,
+    buffered_bytes: AtomicUsize,
+}
+
+impl Triggers {
+    pub fn new(
+        node: &Arc<Node>,
+        settings: &JobSettings,
+        invoker: Arc<dyn Invoker>,
+        registry: &mut Registry,
+    ) -> Arc<Triggers> {
+        let metrics = TriggerMetrics::new(registry);
+        node.run("trigger ages", report_ages(node.clone(), metrics.clone()));
+        Arc::new(Triggers {
+            node: node.clone(),
+            partition_client: node.partition_client(),
+            invoker,
+            metrics,
+            policies_are_enforced: settings.policies_are_enforced,
+            age: AgeClock::new(node.environment().clock.clone()),
+            calls: CallLimit::default(),
+            buffered_bytes: AtomicUsize::new(0),
+        })
+    }
+
+    /// Returns a tracker that counts one session's buffered records against the node's budget.
+    fn track_buffer(self: &Arc<Triggers>) -> BufferUsage {
+        BufferUsage { triggers: self.clone(), bytes: 0 }
+    }
+}
+
+impl Consumer for Triggers {
+    const NAME: &'static str = "triggers";
+    type Unit = MappingId;
+    type Error = SessionError;
+
+    fn unit_id(mapping: MappingId) -> u128 {
+        mapping.0
+    }
+
+    fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<MappingId>> {
+        let mut by_table: BTreeMap<TableId, Vec<MappingId>> = BTreeMap::new();
+        for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
+            by_table.entry(mapping.table).or_default().push(mapping.id);
+        }
+        by_table
+    }
+
+    async fn serve(self: &Arc<Triggers>, leader: &mut PartitionLeader, mapping: MappingId) -> Result<(), SessionError> {
+        MappedPartition::new(self, leader, mapping).serve().await
+    }
+}
+
+/// Extracts `NAME` from `arn:aws:lambda:REGION:ACCOUNT:function:NAME`, with or without a qualifier.
+pub fn function_name(arn: &str) -> &str {
+    arn.split(':').nth(6).unwrap_or(arn)
+}
+
+/// Counts one session's buffered bytes against the node's budget until it is dropped.
+struct BufferUsage {
+    triggers: Arc<Triggers>,
+    bytes: usize,
+}
+
+impl BufferUsage {
+    pub fn set(&mut self, bytes: usize) {
+        self.triggers.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.triggers.buffered_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.bytes = bytes;
+    }
+
+    /// Returns whether the session may read more records. A session with an empty buffer always may.
+    pub fn may_grow(&self) -> bool {
+        self.bytes == 0 || self.triggers.buffered_bytes.load(Ordering::Relaxed) < BUFFERED_BYTES_MAX
+    }
+}
+
+impl Drop for BufferUsage {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

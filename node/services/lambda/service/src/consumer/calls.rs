@@ -1,0 +1,143 @@
+//! Invokes an event source mapping's function and its on-failure destination, within the node's concurrency limit and
+//! only while the replica is the leader.
+
+use super::{
+    Triggers,
+    destination::{DiscardReporter, ReportError},
+};
+use crate::{InvokeError, InvokeOutcome};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use stator_catalog::MappingId;
+use stator_cluster::Deadline;
+use stator_lambda_state::Mapping;
+use stator_replica::Replica;
+use stator_trigger::{CallResult, Discard, Source};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::sync::Semaphore;
+
+/// Maximum number of concurrent invocations shared by all event source mappings of a node.
+const SHARED_CALLS_MAX: usize = 256;
+/// Timeout for one invocation. It exceeds the maximum function timeout of 900 seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(960);
+/// How often the leader's lease is checked during a call.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a leader without a lease waits for a quorum before it cancels its invocations.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Limits a node's concurrent invocations. Each mapping has one reserved slot, so other mappings' slow functions cannot
+/// starve it.
+pub(super) struct CallLimit {
+    shared: Semaphore,
+    reserved: Mutex<BTreeMap<MappingId, Weak<Semaphore>>>,
+}
+
+impl Default for CallLimit {
+    fn default() -> CallLimit {
+        CallLimit { shared: Semaphore::new(SHARED_CALLS_MAX), reserved: Mutex::default() }
+    }
+}
+
+impl CallLimit {
+    /// Returns the mapping's reserved invocation slot, which all its sessions on this node share.
+    fn reserved(&self, mapping: MappingId) -> Arc<Semaphore> {
+        let mut all = self.reserved.lock();
+        if let Some(known) = all.get(&mapping).and_then(Weak::upgrade) {
+            return known;
+        }
+        all.retain(|_, reserved| reserved.strong_count() > 0);
+        let reserved = Arc::new(Semaphore::new(1));
+        all.insert(mapping, Arc::downgrade(&reserved));
+        reserved
+    }
+}
+
+/// Invokes functions for one trigger session. Dropping an invocation's future cancels the invocation.
+pub(super) struct Caller {
+    triggers: Arc<Triggers>,
+    replica: Arc<Replica>,
+    mapping: Arc<Mapping>,
+    source: Arc<Source>,
+    reserved: Arc<Semaphore>,
+}
+
+impl Caller {
+    pub fn new(triggers: Arc<Triggers>, replica: Arc<Replica>, mapping: Arc<Mapping>, source: Arc<Source>) -> Caller {
+        let reserved = triggers.calls.reserved(mapping.id);
+        Caller { triggers, replica, mapping, source, reserved }
+    }
+
+    /// Runs `work` while the replica can confirm its leadership, and otherwise returns `None`. Without this check, an
+    /// isolated leader and its successor would deliver the same records concurrently.
+    pub async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if !self.is_leader().await {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            outcome = work => Some(outcome),
+            () = self.leadership_lost() => None,
+        }
+    }
+
+    async fn is_leader(&self) -> bool {
+        let group = self.replica.group();
+        // A quiescent Raft group has no lease, so fall back to a quorum check.
+        group.lease().is_some() || group.read_index(QUORUM_TIMEOUT).await.is_ok()
+    }
+
+    async fn leadership_lost(&self) {
+        loop {
+            self.triggers.node.environment().sleep(LEASE_CHECK_INTERVAL).await;
+            if !self.is_leader().await {
+                return;
+            }
+        }
+    }
+
+    /// Calls the mapping's function.
+    pub async fn call(&self, event: Bytes, hops: u8) -> CallResult {
+        let function = self.mapping.settings.function.as_str();
+        match self.invoke(function, event, hops).await {
+            Ok(InvokeOutcome::Succeeded(answer)) => CallResult::Returned(answer),
+            Ok(InvokeOutcome::Failed { .. }) => CallResult::Failed,
+            Err(InvokeError::Throttled) => CallResult::NotCalled,
+            Err(InvokeError::RecursiveLoop) => CallResult::Recursive,
+            // The node is shutting down. Wait until the session is cancelled, so that neither the log nor the mapping's
+            // status blames the function. The next leader repeats the invocation.
+            Err(InvokeError::Stopping) => {
+                self.triggers.node.environment().sleep(CALL_TIMEOUT).await;
+                CallResult::NotCalled
+            }
+            Err(error @ (InvokeError::NoSuchFunction | InvokeError::Unavailable(_) | InvokeError::DeadlinePassed)) => {
+                tracing::warn!(function, %error, "could not invoke a trigger's function");
+                CallResult::NotCalled
+            }
+        }
+    }
+
+    /// Reports discarded records to the mapping's on-failure destination, if it has one.
+    pub async fn report_discard(&self, discard: &Discard) -> Result<(), ReportError> {
+        let reporter = DiscardReporter { triggers: &self.triggers, mapping: &self.mapping, source: &self.source };
+        reporter.report(discard, |function, event, hops| self.invoke(function, event, hops)).await
+    }
+
+    /// Invokes a function once a concurrency slot is free. Times out after [`CALL_TIMEOUT`], even if the invoker
+    /// ignores the deadline.
+    async fn invoke(&self, function: &str, event: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
+        let permit = tokio::select! {
+            biased;
+            permit = self.reserved.acquire() => permit,
+            permit = self.triggers.calls.shared.acquire() => permit,
+        };
+        let _permit = permit.map_err(|_| InvokeError::Stopping)?;
+        let environment = self.triggers.node.environment();
+        let deadline = Deadline(environment.clock.elapsed() + CALL_TIMEOUT);
+        let called = self.triggers.invoker.invoke(function, event, hops, deadline);
+        environment.timeout(CALL_TIMEOUT, called).await.unwrap_or(Err(InvokeError::DeadlinePassed))
+    }
+}

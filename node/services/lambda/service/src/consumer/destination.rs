@@ -1,0 +1,117 @@
+//! Reports discarded records to the on-failure destination of an event source mapping.
+
+use super::{Triggers, function_name};
+use crate::{InvokeError, InvokeOutcome, denies_put_item};
+use bytes::Bytes;
+use futures::future::join_all;
+use stator_catalog::TableDescription;
+use stator_changelog::{ChangedBy, HOPS_MAX};
+use stator_cluster::{Consistency, Deadline};
+use stator_commands::{
+    Refusal,
+    items::{Put, WriteOptions},
+};
+use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
+use stator_lambda_state::{Destination, LambdaCatalog, Mapping};
+use stator_trigger::{Discard, Source, discard};
+use std::time::Duration;
+
+/// Maximum number of concurrent puts to a destination table.
+const CONCURRENT_PUTS_MAX: usize = 25;
+/// Timeout for one put to a destination table.
+const PUT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReportError {
+    #[error("{0}")]
+    Invoke(#[from] InvokeError),
+    #[error("the destination function failed")]
+    Failed,
+    #[error("the destination table does not exist, or its primary key is not a single string attribute")]
+    NoTable,
+    #[error("the table's policy denies PutItem to the function's role")]
+    Denied,
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+}
+
+pub(super) struct DiscardReporter<'a> {
+    pub triggers: &'a Triggers,
+    pub mapping: &'a Mapping,
+    pub source: &'a Source,
+}
+
+impl<'a> DiscardReporter<'a> {
+    pub async fn report<F: Future<Output = Result<InvokeOutcome, InvokeError>>>(
+        &self,
+        discard: &Discard,
+        invoke: impl FnOnce(&'a str, Bytes, u8) -> F,
+    ) -> Result<(), ReportError> {
+        let environment = self.triggers.node.environment();
+        let request_id = Uuid::random(environment.random.next_u128()).to_string();
+        let context = discard::ReportContext {
+            source: self.source,
+            mapping: self.mapping.id,
+            function: &self.mapping.settings.function,
+            request_id: &request_id,
+            now_ms: environment.clock.wall_ms(),
+        };
+        match &self.mapping.settings.on_failure {
+            None => Ok(()),
+            // The destination's own writes may have caused these records, so reporting to it again could loop forever.
+            Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::RecursiveLoop.into()),
+            Some(Destination::Function(function)) => {
+                match invoke(function, discard.event(context), discard.hops().saturating_add(1)).await {
+                    Ok(InvokeOutcome::Succeeded(_)) => Ok(()),
+                    Ok(InvokeOutcome::Failed { .. }) => Err(ReportError::Failed),
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Some(Destination::Table(table)) => {
+                let table = self.table(table).await?;
+                if self.is_denied(&table) {
+                    return Err(ReportError::Denied);
+                }
+                let items = discard.items(&table.key.hash.name, context);
+                for chunk in items.chunks(CONCURRENT_PUTS_MAX) {
+                    let puts = join_all(chunk.iter().map(|item| self.put(&table, item, discard))).await;
+                    puts.into_iter().collect::<Result<(), _>>()?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn allows_recursion(&self) -> bool {
+        let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
+        catalog.functions().get(name).is_some_and(|function| function.allows_recursion)
+    }
+
+    fn is_denied(&self, table: &TableDescription) -> bool {
+        let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
+        // A deleted function has no role, so only statements for all principals apply to it.
+        let role = catalog.functions().get(name).map_or("", |function| &function.latest.configuration.role);
+        let now_ms = self.triggers.node.environment().clock.wall_ms();
+        self.triggers.policies_are_enforced && denies_put_item(&catalog, table, name, role, now_ms)
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline(self.triggers.node.environment().clock.elapsed() + PUT_TIMEOUT)
+    }
+
+    async fn table(&self, name: &str) -> Result<std::sync::Arc<TableDescription>, ReportError> {
+        let table = self.triggers.partition_client.table(name, self.deadline()).await?.ok_or(ReportError::NoTable)?;
+        if table.has_only_string_hash_key() { Ok(table) } else { Err(ReportError::NoTable) }
+    }
+
+    async fn put(&self, table: &TableDescription, item: &Item, discard: &Discard) -> Result<(), ReportError> {
+        let Some(Value::String(hash)) = item.get(&table.key.hash.name) else { return Err(ReportError::NoTable) };
+        let key = Key { hash: KeyPart::String(hash.clone()), range: None };
+        let target = (table.id, key.token());
+        let item = row::item_encoding(item).into();
+        let by = ChangedBy::from_hops(discard.hops().saturating_add(1));
+        let put = Put { key, item, options: WriteOptions { by, ..WriteOptions::default() } };
+        self.triggers.partition_client.ask(target, put, Consistency::Strong, self.deadline()).await?;
+        Ok(())
+    }
+}

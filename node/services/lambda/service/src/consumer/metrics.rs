@@ -1,0 +1,132 @@
+//! Trigger metrics, in addition to the lag metrics that all consumers share.
+
+use super::{Triggers, destination::ReportError, function_name};
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+use stator_catalog::MappingId;
+use stator_cluster::Node;
+use stator_environment::Register;
+use stator_jobs::Consumer;
+use stator_lambda_state::{LambdaCatalog, Mapping};
+use stator_trigger::Discard;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+/// Update interval of the record age metrics. They are polled because ages grow even when no event occurs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct FunctionLabel {
+    function: String,
+}
+
+#[derive(Clone)]
+pub(super) struct TriggerMetrics {
+    age_seconds: Family<FunctionLabel, Gauge<f64, AtomicU64>>,
+    pub calls: Counter,
+    pub failures: Counter,
+    records_discarded: Counter,
+    records_lost: Counter,
+    windows_discarded: Counter,
+    windows_lost: Counter,
+}
+
+impl TriggerMetrics {
+    pub fn new(registry: &mut Registry) -> TriggerMetrics {
+        let registry = registry.sub_registry_with_prefix("stator_triggers");
+        TriggerMetrics {
+            age_seconds: registry.metric(
+                "age_seconds",
+                "Age of the oldest record that was read for a function but not yet delivered, over the partitions \
+                 that this node leads",
+            ),
+            calls: registry.metric("calls", "Function invocations by event source mappings"),
+            failures: registry.metric(
+                "failures",
+                "Invocations by event source mappings that failed for \
+                the whole batch",
+            ),
+            records_discarded: registry.metric(
+                "records_discarded",
+                "Records that event source mappings discarded because they were too old or failed too often",
+            ),
+            records_lost: registry.metric(
+                "records_lost",
+                "Discarded records that could not be delivered to the \
+                on-failure destination",
+            ),
+            windows_discarded: registry
+                .metric("windows_discarded", "Tumbling windows whose final invocation was abandoned"),
+            windows_lost: registry.metric(
+                "windows_lost",
+                "Discarded tumbling windows that could not be delivered to \
+                the on-failure destination",
+            ),
+        }
+    }
+
+    /// Counts and logs stream records that expired before they were read, if there are any.
+    pub fn record_expired(&self, mapping: &Mapping, records: u64) {
+        if records == 0 {
+            return;
+        }
+        self.records_discarded.inc_by(records);
+        self.records_lost.inc_by(records);
+        tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function), records,
+            "stream records expired before an event source mapping read them");
+    }
+
+    /// Counts and logs discarded records. `error` is set if reporting them to the on-failure destination failed.
+    pub fn record_discard(&self, mapping: &Mapping, discard: &Discard, error: Option<&ReportError>) {
+        let (records, windows) = (discard.records.len() as u64, u64::from(discard.window.is_some()));
+        self.records_discarded.inc_by(records);
+        self.windows_discarded.inc_by(windows);
+        if error.is_some() {
+            self.records_lost.inc_by(records);
+            self.windows_lost.inc_by(windows);
+        }
+        let destination = match (error, &mapping.settings.on_failure) {
+            (Some(error), _) => format!("failed: {error}"),
+            (None, Some(_)) => "notified".to_owned(),
+            (None, None) => "none".to_owned(),
+        };
+        let first = discard.records.first().map(|record| record.sequence.to_string());
+        tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function),
+            shard = %discard.shard, first = first.as_deref(), records, windows,
+            condition = discard.condition.name(), %destination,
+            "an event source mapping discarded records or a window's state");
+    }
+}
+
+/// Periodically reports the age of each function's oldest pending record (Lambda's `IteratorAge`) until the node stops.
+pub(super) async fn report_ages(node: Arc<Node>, metrics: TriggerMetrics) {
+    let mut reported: BTreeMap<String, u64> = BTreeMap::new();
+    loop {
+        let (now_ms, catalog) = (node.environment().clock.wall_ms(), node.catalog());
+        let mut ages_ms: BTreeMap<String, u64> = BTreeMap::new();
+        if catalog.mappings().iter().len() > 0 {
+            let backlogs = node.replicas().into_iter().flat_map(|replica| replica.backlogs.of(Triggers::NAME));
+            for (mapping, backlog) in backlogs {
+                let Some(mapping) = catalog.mappings().get(MappingId(mapping)) else { continue };
+                let oldest_ms = ages_ms.entry(function_name(&mapping.settings.function).to_owned()).or_default();
+                *oldest_ms = backlog.age_ms(now_ms).max(*oldest_ms);
+            }
+        }
+        for (function, age_ms) in &ages_ms {
+            let label = FunctionLabel { function: function.clone() };
+            metrics.age_seconds.get_or_create(&label).set(*age_ms as f64 / 1_000.0);
+        }
+        // Remove the time series of functions that no longer have a trigger on this node.
+        for function in reported.into_keys().filter(|function| !ages_ms.contains_key(function)) {
+            metrics.age_seconds.remove(&FunctionLabel { function });
+        }
+        reported = ages_ms;
+        node.environment().sleep(REPORT_INTERVAL).await;
+    }
+}

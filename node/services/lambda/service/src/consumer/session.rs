@@ -1,0 +1,486 @@
+//! Delivers a partition's stream records to a function. A session lasts until the term ends or the mapping changes.
+
+use super::{
+    BufferUsage, Triggers,
+    calls::Caller,
+    destination::ReportError,
+    expired, function_name,
+    mapped::MappedPartition,
+    permission::PolicyChecker,
+    saves::{Checkpoint, LastResult},
+};
+use crate::InvokeError;
+use futures::stream::{FuturesUnordered, StreamExt};
+use stator_aws::arn::Owner;
+use stator_catalog::Change;
+use stator_changelog::{SequenceNumber, ShardId};
+use stator_cluster::Deadline;
+use stator_commands::{
+    Ask, Refusal,
+    streams::{ReadShard, ShardRecords, ShowShards},
+    triggers::{TriggerChange, TriggerPosition},
+};
+use stator_environment::BoxFuture;
+use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingChange, ProcessingResult};
+use stator_partition::cursors;
+use stator_replica::LeadershipTransferGuard;
+use stator_trigger::{Action, Batches, CallResult, Discard, Filter, FilterError, Now, Source};
+use std::{sync::Arc, time::Duration};
+
+/// Minimum time between two saves of the position, because each save is a Raft entry in the partition.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between saves of the read position while no records are pending. It is short because such a save is cheap,
+/// and so that a crash repeats few records.
+const CAUGHT_UP_SAVE_INTERVAL: Duration = Duration::from_millis(50);
+/// Delay before retrying a read or save that the partition rejected.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Delay before retrying a read that the stream's policy denied. The policy may change or have a time condition.
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for updating the mapping's last result in the catalog.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a trigger session ended without an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SessionEnd {
+    /// The mapping or the leadership has changed, so the caller should check again immediately.
+    Stopped,
+    /// The mapping has no more work until the catalog changes.
+    Idle,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SessionError {
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    #[error("the partition does not know the event source mapping")]
+    Unknown,
+    #[error("a newer session has replaced this one")]
+    Superseded,
+    #[error("the replica cannot confirm that it is still the leader")]
+    LeadershipLost,
+    #[error("the stream is not in this node's copy of the catalog")]
+    NoStream,
+    #[error("{0}")]
+    Filter(#[from] FilterError),
+    #[error("cannot decode a stream record: {0}")]
+    Record(String),
+}
+
+/// The completion of an asynchronous operation that a trigger session started.
+enum Event {
+    Called { lane: usize, answer: CallResult },
+    Reported { lane: usize, discard: Discard, outcome: Result<(), ReportError> },
+    LeadershipLost,
+    Read(Result<Box<ShardRecords>, Refusal>),
+    Saved { position: TriggerPosition, outcome: Result<(), Refusal> },
+    ResultSaved,
+}
+
+/// Why a session stopped reading a shard.
+enum ShardEnd {
+    /// All records of the shard are processed, or the shard was dropped.
+    Done,
+    Stopped,
+}
+
+pub(super) struct Session<'s, 'm> {
+    mapped: &'s mut MappedPartition<'m>,
+    mapping: Arc<Mapping>,
+    source: Arc<Source>,
+    caller: Arc<Caller>,
+    /// The function whose failed attempts are being counted, or `None` if it did not exist when the session started.
+    function: Option<FunctionId>,
+    /// Delays leadership transfers while an invocation is running or its result is unsaved.
+    _transfer_guard: Option<LeadershipTransferGuard>,
+    /// The session starts no new work until this time, because a leadership transfer is pending.
+    paused_until: Option<Duration>,
+    number: u64,
+    shard: ShardId,
+    /// The last record of a closed stream. Cached here because the partition forgets it when the last shard expires.
+    stream_end: Option<SequenceNumber>,
+    batches: Batches,
+    buffer: BufferUsage,
+    checkpoint: Checkpoint,
+    is_reading: bool,
+    read_after: Duration,
+    permission: PolicyChecker,
+    result: LastResult,
+    waiting: FuturesUnordered<BoxFuture<'static, Event>>,
+}
+
+impl Session<'_, '_> {
+    /// Delivers records to the function until this leadership term ends or the mapping changes.
+    pub async fn serve(mapped: &mut MappedPartition<'_>, mapping: &Arc<Mapping>) -> Result<SessionEnd, SessionError> {
+        // Avoid session number 0, which means that no session is open.
+        let number = (mapped.triggers.node.environment().random.next_u128() as u64).max(1);
+        mapped.change(TriggerChange::Open { mapping: mapping.id, session: number }).await?;
+        let trigger = mapped.show().await?;
+        if trigger.session != number {
+            return Err(SessionError::Superseded);
+        }
+        let source = Arc::new(source(mapped, mapping)?);
+        let filter = Arc::new(Filter::parse(mapping.settings.filters.iter().map(String::as_str))?);
+        let settings = Arc::new(mapping.settings.clone());
+        let caller = Arc::new(Caller::new(
+            mapped.triggers.clone(),
+            mapped.leader.replica.clone(),
+            mapping.clone(),
+            source.clone(),
+        ));
+        let mut position = trigger.position;
+        if position.shard.is_none() {
+            position = mapped.first_unread_shard(mapping, number, position).await?;
+        }
+        while let Some(shard) = position.shard {
+            let start = (shard, position.clone());
+            let batches = Batches::new(settings.clone(), filter.clone(), source.clone(), start);
+            let mut session = Session {
+                mapping: mapping.clone(),
+                source: source.clone(),
+                caller: caller.clone(),
+                function: function_id(mapped.triggers, mapping),
+                _transfer_guard: None,
+                paused_until: None,
+                number,
+                shard,
+                stream_end: None,
+                batches,
+                buffer: mapped.triggers.track_buffer(),
+                checkpoint: Checkpoint::new(position, mapped.elapsed()),
+                is_reading: false,
+                read_after: Duration::ZERO,
+                permission: PolicyChecker::default(),
+                result: LastResult::default(),
+                waiting: FuturesUnordered::new(),
+                mapped: &mut *mapped,
+            };
+            let end = session.deliver_shard().await?;
+            session.flush_result().await;
+            match end {
+                ShardEnd::Stopped => return Ok(SessionEnd::Stopped),
+                ShardEnd::Done => position = session.next_shard().await?,
+            }
+        }
+        mapped.leader.record_backlog(0, None);
+        Ok(SessionEnd::Idle)
+    }
+
+    fn now(&self) -> Now {
+        let environment = self.mapped.triggers.node.environment();
+        Now {
+            elapsed: environment.clock.elapsed(),
+            wall_ms: self.mapped.triggers.age.now_ms(),
+            last_change: self.mapped.leader.last_change(),
+            random: environment.random.next_u128() as u64,
+        }
+    }
+
+    /// Delivers the records of the current shard to the function.
+    async fn deliver_shard(&mut self) -> Result<ShardEnd, SessionError> {
+        let mut seen_revision = None;
+        loop {
+            let revision = *self.mapped.catalog.borrow_and_update();
+            // A partition closes its stream before the catalog changes, so check on each new catalog revision whether
+            // the stream has ended.
+            if seen_revision.replace(revision) != Some(revision) {
+                let end = self.mapped.leader.replica.applied(|state| cursors::stream_end(state, self.mapping.stream));
+                self.stream_end = end.flatten().or(self.stream_end);
+            }
+            if !self.mapped.leader.is_leader() {
+                return Ok(ShardEnd::Stopped);
+            }
+            let Some(current) = self.mapped.current() else { return Ok(ShardEnd::Stopped) };
+            self.apply_updates(&current);
+            let now = self.now();
+            let replica = &self.mapped.leader.replica;
+            // Take the guard before checking for a pending leadership transfer, so that none can start between the
+            // check and the invocations.
+            self._transfer_guard = Some(replica.transfer_gate.guard());
+            self.paused_until = replica.transfer_gate.paused_until(replica.leadership().term, now.elapsed);
+            if self.paused_until.is_none() {
+                for action in self.batches.poll(&now) {
+                    self.act(action);
+                }
+            }
+            self.buffer.set(self.batches.buffered_bytes());
+            self.mapped.leader.record_backlog(self.batches.pending_count() as u64, self.batches.oldest_ms());
+            self.read(&now);
+            self.save_result(&now);
+            if self.batches.is_done() && !self.checkpoint.is_saving {
+                return Ok(ShardEnd::Done);
+            }
+            let is_stopped = self.batches.is_stopped() && !self.batches.is_waiting();
+            let save_due = if is_stopped { now.elapsed } else { self.save_due() };
+            let save_due = save_due.max(self.checkpoint.save_after);
+            // Computing the position is linear in the pending records, so do it only when a save is due.
+            let is_ahead = !self.checkpoint.is_saving && save_due <= now.elapsed && self.save();
+            if is_stopped && !is_ahead && !self.checkpoint.is_saving && save_due <= now.elapsed {
+                return Ok(ShardEnd::Stopped);
+            }
+            let is_busy = self.batches.is_waiting() || self.batches.has_moved() || self.checkpoint.is_saving;
+            self._transfer_guard = is_busy.then(|| self.mapped.leader.replica.transfer_gate.guard());
+            if !self.wait(&now).await? {
+                return Ok(ShardEnd::Stopped);
+            }
+        }
+    }
+
+    /// Stops the session if the mapping has changed, and resets the retry counts if the function was recreated.
+    fn apply_updates(&mut self, current: &Mapping) {
+        if !current.runs() || current.settings != self.mapping.settings {
+            self.batches.stop();
+        }
+        let function = function_id(self.mapped.triggers, current);
+        if function.is_some() && function != self.function {
+            self.function = function;
+            self.batches.reset_attempts();
+        }
+    }
+
+    /// Waits for an event, or until a batch, read, save or result is due. Returns `false` if the node is shutting down.
+    async fn wait(&mut self, now: &Now) -> Result<bool, SessionError> {
+        let batch_due = self.paused_until.or_else(|| self.batches.wake_at(now));
+        let save_due = (!self.checkpoint.is_saving && self.batches.has_moved()).then(|| self.save_due());
+        let read_due = (self.read_after > now.elapsed).then_some(self.read_after);
+        let retry_due = (self.checkpoint.save_after > now.elapsed).then_some(self.checkpoint.save_after);
+        let due = [batch_due, save_due, read_due, retry_due, self.result.due()].into_iter().flatten().min();
+        let left = due.map(|due| due.saturating_sub(now.elapsed).max(Duration::from_millis(1)));
+        let environment = self.mapped.triggers.node.environment().clone();
+        tokio::select! {
+            event = self.waiting.next(), if !self.waiting.is_empty() => {
+                if let Some(event) = event {
+                    self.handle_event(event)?;
+                }
+            }
+            () = self.mapped.leader.changed() => {}
+            changed = self.mapped.catalog.changed() => return Ok(changed.is_ok()),
+            () = environment.sleep(left.unwrap_or_default()), if left.is_some() => {}
+        }
+        Ok(true)
+    }
+
+    fn act(&mut self, action: Action) {
+        let caller = self.caller.clone();
+        self.waiting.push(Box::pin(async move {
+            let work = async {
+                match action {
+                    Action::Call { lane, event, hops, .. } => {
+                        Event::Called { lane, answer: caller.call(event, hops).await }
+                    }
+                    Action::Report { lane, discard } => {
+                        let outcome = caller.report_discard(&discard).await;
+                        Event::Reported { lane, discard, outcome }
+                    }
+                }
+            };
+            caller.while_leading(work).await.unwrap_or(Event::LeadershipLost)
+        }));
+    }
+
+    /// Starts reading more records if any are available and the buffer has space.
+    fn read(&mut self, now: &Now) {
+        let Some((from, records_max)) = self.batches.next_read().filter(|_| self.buffer.may_grow()) else { return };
+        if self.is_reading || self.paused_until.is_some() || now.last_change < from || self.read_after > now.elapsed {
+            return;
+        }
+        if self.is_denied() {
+            self.result.unsaved = Some(ProcessingResult::Denied);
+            self.read_after = now.elapsed + DENIED_RETRY_DELAY;
+            return;
+        }
+        self.is_reading = true;
+        let (stream, shard) = (self.mapping.stream, self.shard);
+        self.ask(ReadShard { stream, shard, from, records_max, wait_ms: 0 }, Event::Read);
+    }
+
+    fn is_denied(&mut self) -> bool {
+        let Triggers { node, policies_are_enforced, .. } = &**self.mapped.triggers;
+        let now_ms = node.environment().clock.wall_ms();
+        *policies_are_enforced && self.permission.is_denied(&node.catalog(), &self.mapping, now_ms)
+    }
+
+    fn save_due(&self) -> Duration {
+        // Save less often with a tumbling window, because its state is saved with the read position and can reach 1 MB.
+        let is_caught_up = self.batches.pending_count() == 0 && self.mapping.settings.tumbling_window_s == 0;
+        self.checkpoint.saved_at
+            + if is_caught_up && self.batches.has_moved() { CAUGHT_UP_SAVE_INTERVAL } else { SAVE_INTERVAL }
+    }
+
+    /// Starts saving the position. Returns `false` if the position has not changed.
+    fn save(&mut self) -> bool {
+        self.checkpoint.saved_at = self.mapped.elapsed();
+        let position = self.batches.position();
+        if position == self.checkpoint.saved {
+            self.batches.mark_saved();
+            return false;
+        }
+        self.checkpoint.is_saving = true;
+        self.batches.mark_saved();
+        let (mapping, session) = (self.mapping.id, self.number);
+        let change = TriggerChange::Move { mapping, session, position: Box::new(position.clone()) };
+        self.ask(change, |outcome| Event::Saved { position, outcome });
+        true
+    }
+
+    fn ask<A: Ask + Send + 'static>(
+        &mut self,
+        command: A,
+        to_event: impl FnOnce(Result<A::Answer, Refusal>) -> Event + Send + 'static,
+    ) {
+        let replica = self.mapped.leader.replica.clone();
+        self.waiting.push(Box::pin(async move { to_event(replica.ask(command).await) }));
+    }
+
+    fn handle_event(&mut self, event: Event) -> Result<(), SessionError> {
+        let now = self.now();
+        let metrics = &self.mapped.triggers.metrics;
+        match event {
+            Event::Called { lane, answer } => {
+                metrics.calls.inc();
+                let is_answered = matches!(answer, CallResult::Returned(_));
+                if !is_answered {
+                    metrics.failures.inc();
+                }
+                self.result.unsaved = Some(if is_answered { ProcessingResult::Ok } else { ProcessingResult::Problem });
+                self.batches.call_finished(lane, answer, &now);
+            }
+            Event::Reported { lane, discard, outcome } => {
+                // Do not retry after a recursive loop was detected, because every retry would fail the same way.
+                let is_final = matches!(outcome, Ok(()) | Err(ReportError::Invoke(InvokeError::RecursiveLoop)));
+                let is_lost = self.batches.report_finished(lane, is_final, &now);
+                if is_final || is_lost {
+                    metrics.record_discard(&self.mapping, &discard, outcome.as_ref().err());
+                } else if let Err(error) = outcome {
+                    tracing::debug!(
+                        mapping = %self.mapping.id, %error, "could not report to the on-failure destination"
+                    );
+                }
+            }
+            Event::LeadershipLost => {
+                tracing::info!(mapping = %self.mapping.id, shard = %self.shard,
+                    "cancelling the invocations of an event source mapping: the leader cannot reach a quorum");
+                return Err(SessionError::LeadershipLost);
+            }
+            Event::Read(outcome) => {
+                self.is_reading = false;
+                self.handle_read(outcome, &now)?;
+            }
+            Event::Saved { position, outcome } => {
+                self.checkpoint.is_saving = false;
+                match outcome {
+                    Ok(()) => self.checkpoint.saved = position,
+                    // A newer session is open, or another replica is the leader.
+                    Err(refusal @ (Refusal::Invalid(_) | Refusal::NotLeader { .. })) => return Err(refusal.into()),
+                    // Retry later. The next save covers this position too.
+                    Err(_) => {
+                        self.batches.mark_unsaved();
+                        self.checkpoint.save_after = now.elapsed + RETRY_DELAY;
+                    }
+                }
+            }
+            Event::ResultSaved => self.result.is_saving = false,
+        }
+        Ok(())
+    }
+
+    fn handle_read(&mut self, outcome: Result<Box<ShardRecords>, Refusal>, now: &Now) -> Result<(), SessionError> {
+        let ShardRecords { records, next } = match outcome {
+            Ok(read) => *read,
+            Err(Refusal::NoSuchShard) => {
+                // `next_shard` counts the unread records, and warns if there were any.
+                tracing::info!(mapping = %self.mapping.id, shard = %self.shard, read = %self.batches.last_read(),
+                    "the shard that an event source mapping was reading has expired");
+                self.batches.add_records(Vec::new(), true, now);
+                return Ok(());
+            }
+            Err(refusal @ Refusal::NotLeader { .. }) => return Err(refusal.into()),
+            Err(_) => {
+                self.read_after = now.elapsed + RETRY_DELAY;
+                return Ok(());
+            }
+        };
+        let taken = records.iter().map(|record| self.source.convert_record(record, self.shard));
+        let taken = taken.collect::<Result<Vec<_>, _>>().map_err(|error| SessionError::Record(format!("{error:?}")))?;
+        self.batches.add_records(taken, next.is_none(), now);
+        Ok(())
+    }
+
+    /// Moves the saved position to the beginning of the next shard, or to the end of the stream if there is none.
+    async fn next_shard(&mut self) -> Result<TriggerPosition, SessionError> {
+        let (stream, after) = (self.mapping.stream, Some(self.shard));
+        let shards = self.mapped.leader.ask(ShowShards { stream, after, shards_max: 1 }).await?;
+        let read = self.batches.last_read().max(self.checkpoint.saved.done);
+        let (position, expired) = match shards.first() {
+            Some(shard) => {
+                let done = SequenceNumber(shard.starting.0.saturating_sub(1));
+                (
+                    TriggerPosition::at(Some(shard.id), done.max(self.checkpoint.saved.done)),
+                    expired::before_shard(read, shard),
+                )
+            }
+            None => (TriggerPosition::at(None, read), expired::before_end(read, self.stream_end)),
+        };
+        let (mapping, session) = (self.mapping.id, self.number);
+        self.mapped.change(TriggerChange::Move { mapping, session, position: Box::new(position.clone()) }).await?;
+        self.mapped.triggers.metrics.record_expired(&self.mapping, expired);
+        Ok(position)
+    }
+
+    /// Saves the last invocation result in the catalog without waiting for the update interval, because there may never
+    /// be another invocation.
+    async fn flush_result(&mut self) {
+        if !self.mapped.leader.is_leader() || self.mapped.current().is_none() {
+            return;
+        }
+        self._transfer_guard = None;
+        self.wait_for_result_save().await;
+        self.result.saved_at = None;
+        self.save_result(&self.now());
+        self.wait_for_result_save().await;
+    }
+
+    /// Waits until the result is saved. Other events are ignored, because only a read can still be running by now.
+    async fn wait_for_result_save(&mut self) {
+        while self.result.is_saving {
+            self.result.is_saving = !matches!(self.waiting.next().await, Some(Event::ResultSaved) | None);
+        }
+    }
+
+    /// Updates the mapping's last result in the catalog, if it has changed.
+    fn save_result(&mut self, now: &Now) {
+        let Some(result) = self.result.unsaved.filter(|_| !self.result.is_saving) else { return };
+        // Forget this invocation result once the catalog has it, so that it cannot overwrite newer results of other
+        // partitions.
+        if self.mapped.current().is_none_or(|mapping| mapping.result == result) {
+            self.result.unsaved = None;
+        }
+        if self.result.due().is_none_or(|due| due > now.elapsed) {
+            return;
+        }
+        self.result.is_saving = true;
+        self.result.saved_at = Some(now.elapsed);
+        let (node, id) = (self.mapped.triggers.node.clone(), self.mapping.id);
+        let deadline = Deadline(now.elapsed + RESULT_TIMEOUT);
+        self.waiting.push(Box::pin(async move {
+            let change = Change::from(MappingChange::Result { id, result });
+            if let Err(error) = node.change(change, deadline).await {
+                tracing::debug!(mapping = %id, %error, "could not save a trigger's last result in the catalog");
+            }
+            Event::ResultSaved
+        }));
+    }
+}
+
+fn source(mapped: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, SessionError> {
+    let catalog = mapped.triggers.node.catalog();
+    let identity = catalog.identity().ok_or(SessionError::NoStream)?;
+    let owner = Owner::new(&identity.region, &identity.account_id);
+    // This also finds the stream of a deleted table while the catalog retains it.
+    let stream = catalog.stream_of(mapping.table, mapping.stream, 0).ok_or(SessionError::NoStream)?;
+    Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
+}
+
+fn function_id(triggers: &Triggers, mapping: &Mapping) -> Option<FunctionId> {
+    let catalog = triggers.node.catalog();
+    catalog.functions().get(function_name(&mapping.settings.function)).map(|function| function.id)
+}

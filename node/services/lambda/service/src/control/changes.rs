@@ -1,0 +1,114 @@
+//! Changes functions: checks the parts of a request that depend on the cluster, stores code, and updates the catalog.
+
+use super::{Body, ControlCall, change_error};
+use bytes::Bytes;
+use stator_aws::model::ToJson;
+use stator_catalog::{Change, Outcome};
+use stator_functions::missing_runtime;
+use stator_lambda_api::{
+    LambdaError,
+    operation::{ChangeRequest, CreateFunction, Destination, UpdateFunctionCode, VersionView},
+    package,
+};
+use stator_lambda_state::{Function, FunctionRefusal, Functions, LambdaCatalog};
+use std::{mem, sync::Arc};
+
+impl ControlCall<'_> {
+    pub(super) async fn create_function(&self) -> Body {
+        let mut input = CreateFunction::new(self.input()?, &self.owner)?;
+        input.function.check(&self.owner)?;
+        self.check_runtime(&input.spec.configuration.runtime).await?;
+        if self.functions.tables.catalog().functions().get(&input.function.name).is_some() {
+            // Reject a duplicate name early, before the code is stored.
+            return Err(FunctionRefusal::FunctionExists(input.function.name).into());
+        }
+        if let Some(arn) = &input.spec.configuration.dead_letter {
+            self.check_destination(arn).await?;
+        }
+        self.check_package(input.zip.clone()).await?;
+        let code = self.functions.code.write(mem::take(&mut input.zip), self.deadline).await?;
+        let publish = input.publish;
+        self.change_version(input.change(code, self.functions.settings.code_bytes_max), publish).await
+    }
+
+    pub(super) async fn update_code(&self) -> Body {
+        let mut input = UpdateFunctionCode::new(self.input()?)?;
+        input.function.check(&self.owner)?;
+        let known = self.functions.resolve(&input.function, self.deadline).await?;
+        self.check_package(input.zip.clone()).await?;
+        if input.is_dry_run {
+            return Ok(VersionView::latest(&known).describe(&self.owner).to_json());
+        }
+        let code = self.functions.code.write(mem::take(&mut input.zip), self.deadline).await?;
+        let publish = input.publish;
+        self.change_version(input.change(code, self.functions.settings.code_bytes_max), publish).await
+    }
+
+    /// Applies a change, and describes the published version if `publish` is set, or else `$LATEST`.
+    pub(super) async fn change_version(&self, request: ChangeRequest, publish: bool) -> Body {
+        let function = self.change(request).await?;
+        Ok(VersionView::published_or_latest(&function, publish).describe(&self.owner).to_json())
+    }
+
+    /// Applies a change, and returns the updated function.
+    pub(super) async fn change(&self, request: ChangeRequest) -> Result<Arc<Function>, LambdaError> {
+        let reference = request.function.clone();
+        match self.submit(request).await?.get::<Functions>() {
+            Some(function) => Ok(function.clone()),
+            // The change had no effect, so return the function as it is.
+            None => self.find(&reference).await,
+        }
+    }
+
+    /// Applies a change whose response has no content.
+    pub(super) async fn apply(&self, request: ChangeRequest) -> Body {
+        self.submit(request).await.map(|_| Vec::new())
+    }
+
+    /// Checks a change and sends it to the catalog leader.
+    async fn submit(&self, request: ChangeRequest) -> Result<Outcome, LambdaError> {
+        request.function.check(&self.owner)?;
+        if let Some(runtime) = request.runtime() {
+            self.check_runtime(runtime).await?;
+        }
+        for arn in request.destinations() {
+            self.check_destination(arn).await?;
+        }
+        let change = request.into_change(self.functions.environment.random.next_u128());
+        self.functions.lease.change(Change::from(change), self.deadline).await.map_err(change_error)
+    }
+
+    /// Rejects a runtime that this node cannot run.
+    async fn check_runtime(&self, runtime: &str) -> Result<(), LambdaError> {
+        let refused = |reason: &str| LambdaError::invalid(format!("The runtime {runtime} is unavailable: {reason}"));
+        if let Some(reason) = missing_runtime(runtime) {
+            return Err(refused(reason));
+        }
+        self.functions.runner.refusal(runtime).await.map_or(Ok(()), |error| Err(refused(&error.to_string())))
+    }
+
+    /// Rejects a destination that does not exist or cannot receive events.
+    async fn check_destination(&self, arn: &str) -> Result<(), LambdaError> {
+        let refused = |why: &str| Err(LambdaError::invalid(format!("The destination ARN {arn} is invalid: {why}")));
+        match Destination::parse(arn, &self.owner) {
+            None => refused("it names neither a function nor a table of this cluster"),
+            Some(Destination::Function(reference)) => match self.functions.resolve(&reference, self.deadline).await {
+                Err(LambdaError::Refused(_)) => refused("there is no such function"),
+                other => other.map(drop),
+            },
+            Some(Destination::Table(name)) => {
+                match self.functions.partition_client.table(&name, self.deadline).await? {
+                    None => refused("there is no such table"),
+                    Some(table) if table.has_only_string_hash_key() => Ok(()),
+                    Some(_) => refused("the table must have a string hash key and no range key"),
+                }
+            }
+        }
+    }
+
+    /// Validates a zip file on the blocking thread pool, so that other requests are not delayed.
+    async fn check_package(&self, zip: Bytes) -> Result<(), LambdaError> {
+        let checked = self.functions.environment.blocking(move || package::check(&zip)).await;
+        checked.unwrap_or_else(|| Err(LambdaError::internal()))
+    }
+}

@@ -1,0 +1,46 @@
+//! Implements the operations on event source mappings.
+
+use super::{Body, ControlCall};
+use stator_aws::model::ToJson;
+use stator_catalog::{CatalogRefusal, Change};
+use stator_cluster::ChangeError;
+use stator_lambda_api::{
+    LambdaError,
+    operation::{create_mapping, create_mapping_error, describe_mapping, read_mapping_id, update_mapping},
+};
+use stator_lambda_state::{LambdaCatalog, MappingChange, Mappings};
+
+impl ControlCall<'_> {
+    pub(super) async fn create_mapping(&self) -> Body {
+        let (input, catalog, environment) = (self.input()?, self.catalog().await, &self.functions.environment);
+        let (random, now_ms) = (environment.random.next_u128(), environment.clock.wall_ms());
+        let change = create_mapping(&input, &catalog, &self.owner, random, now_ms)?;
+        self.change_mapping(change, |refusal| create_mapping_error(&input, refusal)).await
+    }
+
+    pub(super) async fn update_mapping(&self) -> Body {
+        let change = update_mapping(self.input()?, &*self.catalog().await, &self.owner)?;
+        self.change_mapping(change, LambdaError::from).await
+    }
+
+    pub(super) async fn delete_mapping(&self) -> Body {
+        self.change_mapping(MappingChange::Delete { id: read_mapping_id(self.request)? }, LambdaError::from).await
+    }
+
+    pub(super) async fn get_mapping(&self) -> Body {
+        let (id, catalog) = (read_mapping_id(self.request)?, self.catalog().await);
+        let mapping = catalog.mappings().get(id).ok_or_else(LambdaError::no_such_mapping)?;
+        Ok(describe_mapping(mapping, &self.owner).to_json())
+    }
+
+    /// Applies a mapping change through the catalog leader, and describes the updated mapping.
+    async fn change_mapping(&self, change: MappingChange, refused: impl FnOnce(CatalogRefusal) -> LambdaError) -> Body {
+        let outcome = match self.functions.tables.change(Change::from(change), self.deadline).await {
+            Ok(outcome) => outcome,
+            // The outcome is unknown: the change may still be applied.
+            Err(ChangeError::DeadlinePassed) => return Err(LambdaError::internal()),
+            Err(ChangeError::Refused(refusal)) => return Err(refused(refusal)),
+        };
+        Ok(describe_mapping(outcome.get::<Mappings>().ok_or_else(LambdaError::internal)?, &self.owner).to_json())
+    }
+}

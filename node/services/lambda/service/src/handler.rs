@@ -1,0 +1,268 @@
+//! The Lambda API, whose request paths start with an API version date such as `/2015-03-31`.
+
+use crate::{CODE_PATH, Functions, LambdaResponse, RequestContext};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
+use serde_json::Value;
+use stator_audit::truncate_text;
+use stator_aws::{
+    Error,
+    arn::Owner,
+    memory,
+    rest::{Header, HttpRequest, RouteMatch, query},
+    sigv4::Credential,
+};
+use stator_catalog::Catalog;
+use stator_environment::BoxFuture;
+use stator_gateway::{
+    ANY_RESOURCE, Action, Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, OpenSession,
+    PendingReply, ReplyBody, RequestId, RequestMemory, Service, Session, parameter_name, reply,
+    wait_for_end_of_overdraft,
+};
+use stator_lambda_api::{
+    CODE_BODY_BYTES_MAX, FunctionReference, LambdaError, Operation, SessionKey, function_arn, is_lambda_path,
+    lineage::{self, TRACE_HEADER},
+};
+use stator_lambda_state::LambdaCatalog;
+use std::{borrow::Cow, sync::Arc};
+
+const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+/// The `Retry-After` value for throttled requests, in seconds.
+const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
+/// Function code, environment variables and event filters are never logged.
+const AUDITED_FIELDS: Allowlist = Allowlist {
+    strings: "FunctionName FunctionVersion Name Role Runtime Handler EventSourceArn StartingPosition StatementId \
+        Action Principal SourceArn RecursiveLoop S3Bucket",
+    others: "Timeout MemorySize Publish Enabled BatchSize DestinationConfig ReservedConcurrentExecutions Tags",
+};
+
+/// Adapts HTTP headers to the header trait of the Lambda API.
+#[derive(Debug)]
+struct Headers<'a>(&'a HeaderMap);
+
+impl Header for Headers<'_> {
+    fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).and_then(|value| value.to_str().ok())
+    }
+}
+
+/// The Lambda service. Without a backend, every operation is reported as unknown.
+pub struct Lambda(pub Option<Arc<Functions>>);
+
+impl Handler for Lambda {
+    const NAME: &'static str = "lambda";
+    /// The operation and its path parameters, or `None` if the operation is unknown.
+    type Request = Option<RouteMatch<Operation>>;
+    type Reply = Response<ReplyBody>;
+    type Error = LambdaError;
+
+    fn operation(request: &Self::Request) -> Option<Cow<'static, str>> {
+        request.as_ref().map(|routed| routed.operation.name().into())
+    }
+
+    fn category(request: &Self::Request) -> Category {
+        match request.as_ref().map(|routed| routed.operation) {
+            Some(Operation::Invoke | Operation::InvokeAsync) => Category::Data,
+            _ => Category::Management,
+        }
+    }
+
+    fn resource(request: &Self::Request) -> Option<&str> {
+        request.as_ref()?.members.first().map(|(_, name)| name.as_str())
+    }
+
+    fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
+        let (Some(routed), Some(operation)) = (request, Self::operation(request)) else { return Ok(()) };
+        let name: &str = if routed.operation == Operation::Invoke { "InvokeFunction" } else { &operation };
+        let action = Action { service: Self::NAME, name };
+        let arn = match routed.members.first() {
+            Some(("UUID", id)) => call.gateway.owner()?.arn(Self::NAME, format_args!("event-source-mapping:{id}")),
+            Some((_, function)) => resource_arn(&call.gateway.owner()?, function, qualifier(call.head)),
+            None if routed.operation == Operation::CreateFunction => {
+                return call.authorize_fields(action, &["FunctionName"], |owner, name| resource_arn(owner, name, None));
+            }
+            None => ANY_RESOURCE.to_owned(),
+        };
+        call.authorize(action, &arn.as_str())
+    }
+
+    async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, LambdaError> {
+        let functions = self.0.as_ref().ok_or(LambdaError::UnknownOperation)?;
+        let admitted = call.admitted().map_err(|error| match (error, &*request) {
+            (Error::RequestTooLarge, Some(RouteMatch { operation, .. })) => LambdaError::EntityTooLarge(*operation),
+            (Error::RequestTooLarge, None) => LambdaError::UnknownOperation,
+            (error, _) => error.into(),
+        })?;
+        let routed = request.as_ref().ok_or(LambdaError::UnknownOperation)?;
+        let (head, headers) = (call.head, Headers(&call.head.headers));
+        let is_synchronous = !matches!(headers.text("x-amz-invocation-type"), Some("Event" | "DryRun"));
+        if routed.operation == Operation::Invoke && is_synchronous {
+            wait_for_end_of_overdraft(call).await?;
+        }
+        let _memory = RequestMemory::new(call.gateway, parsed_bytes(routed.operation, &admitted.body.bytes)?).await?;
+        let parameters = query(head.uri.query().unwrap_or_default());
+        let request =
+            HttpRequest { path: &routed.members, query: &parameters, header: &headers, body: &admitted.body.bytes };
+        let host = headers.text("host").or(head.uri.authority().map(|authority| authority.as_str()));
+        let (host, trace) = (host.unwrap_or_default(), trusted_trace(call));
+        let context = RequestContext { request_id: call.id.as_str(), host, trace_id: trace.as_deref() };
+        let LambdaResponse { status, headers, body } = functions.answer(routed.operation, &request, context).await?;
+        let mut response = reply::plain(status, body);
+        for (name, value) in headers {
+            if let Ok(value) = HeaderValue::from_str(&value) {
+                response.headers_mut().insert(HeaderName::from_static(name), value);
+            }
+        }
+        Ok(response)
+    }
+
+    fn audit_parameters(&self, (_, category): (&str, Category), head: &request::Parts, body: &[u8]) -> Value {
+        // The body of an invocation is the function's payload.
+        let mut logged = AUDITED_FIELDS.parameters(if category == Category::Data { &[] } else { body });
+        let in_path =
+            Operation::route(head.method.as_str(), head.uri.path()).into_iter().flat_map(|routed| routed.members);
+        let in_url = in_path.chain(qualifier(head).map(|qualifier| ("Qualifier", qualifier)));
+        logged.extend(in_url.map(|(name, value)| (parameter_name(name), truncate_text(&value).into())));
+        logged.into()
+    }
+}
+
+impl Service for Lambda {
+    const SESSIONS: Option<OpenSession> = Some(function_session);
+
+    fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
+        let path = head.uri.path();
+        is_lambda_path(path).then(|| Operation::route(head.method.as_str(), path))
+    }
+
+    fn refuse(_: &Self::Request, gateway: &Gateway, error: LambdaError) -> ErrorReply {
+        let wire = error.into_response(&gateway.owner().unwrap_or_else(|_| Owner::new("", "")));
+        let mut response = reply::typed(wire.status, wire.rest_json(), JSON);
+        response.headers_mut().insert(ERROR_TYPE, HeaderValue::from_static(wire.short_name()));
+        if wire.status == 429 {
+            response.headers_mut().insert(header::RETRY_AFTER, RETRY_AFTER);
+        }
+        (wire.short_name().into(), response)
+    }
+
+    fn body_bytes_max(request: &Self::Request) -> usize {
+        request.as_ref().map_or(BODY_BYTES_MAX, |routed| routed.operation.body_bytes_max())
+    }
+
+    fn download<'a>(
+        &'a self,
+        gateway: &'a Gateway,
+        path: &'a str,
+        id: &'a RequestId,
+    ) -> Option<BoxFuture<'a, Response<ReplyBody>>> {
+        Some(Box::pin(self.code(gateway, path.strip_prefix(CODE_PATH)?, id)))
+    }
+}
+
+/// Returns the session of a function's access key id. A session becomes invalid when its function is deleted.
+fn function_session(catalog: &Catalog, access_key: &str, now_ms: u64) -> Option<Session> {
+    let session = SessionKey::of(catalog, now_ms)?.open(access_key, now_ms)?;
+    let function = catalog.functions().iter().find(|function| function.id == session.function)?;
+    let credential =
+        Credential { secret: session.secret.into(), session_token: Some(session.token.into()), disabled: false };
+    Some(Session { credential, role_arn: function.latest.configuration.role.clone(), name: function.name.clone() })
+}
+
+/// Returns the request's trace header. Its loop-detection counter (the number of preceding invocations) is removed
+/// unless a function sent the request, because any other client could forge it.
+fn trusted_trace(call: &Call<'_>) -> Option<String> {
+    let trace = call.head.headers.get(TRACE_HEADER)?.to_str().ok()?;
+    if lineage::hops(trace) == 0 || call.may_be_session() {
+        return Some(trace.to_owned());
+    }
+    Some(lineage::without_hops(trace)).filter(|trace| !trace.is_empty())
+}
+
+fn qualifier(head: &request::Parts) -> Option<String> {
+    query(head.uri.query()?).into_iter().find(|(name, _)| name == "Qualifier").map(|(_, qualifier)| qualifier)
+}
+
+/// Returns the ARN of a function that is given in any of Lambda's forms. Any other text is returned unchanged.
+fn resource_arn(owner: &Owner, given: &str, qualifier: Option<String>) -> String {
+    let Some(function) = FunctionReference::parse(given) else { return given.to_owned() };
+    function_arn(owner, &function.name, function.qualifier.or(qualifier).as_deref())
+}
+
+/// Returns the bytes of memory to reserve for the parsed form of a request body.
+fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError> {
+    match operation {
+        // Reserve nothing: a payload is never parsed into a tree, and a long invocation must not block other requests.
+        Operation::Invoke | Operation::InvokeAsync => Ok(0),
+        Operation::CreateFunction | Operation::UpdateFunctionCode => memory::of_upload(body).ok_or_else(|| {
+            let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
+            LambdaError::InvalidRequestContent(text)
+        }),
+        _ => Ok(memory::of_json(body)),
+    }
+}
+
+impl Lambda {
+    /// Serves a function's code as a zip file to a client that has a download token.
+    async fn code(&self, gateway: &Gateway, token: &str, id: &RequestId) -> Response<ReplyBody> {
+        let Some(functions) = &self.0 else { return reply::text(StatusCode::NOT_FOUND, "", id) };
+        let try_again = || reply::text(StatusCode::SERVICE_UNAVAILABLE, "try again\n", id);
+        let refuse = || reply::text(StatusCode::FORBIDDEN, "The token is unknown or has expired.\n", id);
+        let Some(_permit) = gateway.request_permit() else {
+            return try_again();
+        };
+        // The token is checked first, so that an unauthenticated client cannot queue for memory.
+        let download = match functions.fetch_code(token) {
+            Ok(Some(download)) => download,
+            Ok(None) => return refuse(),
+            Err(_) => return try_again(),
+        };
+        let reserving = gateway.replies.reserve(CODE_BODY_BYTES_MAX);
+        let Some(mut reservation) = gateway.environment.timeout(gateway.settings.request_timeout, reserving).await
+        else {
+            return try_again();
+        };
+        match download.await {
+            Ok(Some(zip)) => {
+                reservation.force_to(zip.len());
+                let mut response = reply::typed(200, zip, HeaderValue::from_static("application/zip"));
+                response.body_mut().pending = Some(PendingReply::new(reservation));
+                response
+            }
+            Ok(None) => refuse(),
+            Err(_) => try_again(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invoke_reserves_no_parsing_memory_and_code_upload_with_too_many_json_values_is_rejected() {
+        let zip = format!(r#"{{"ZipFile":"{}"}}"#, "A".repeat(1 << 20));
+        let charged = parsed_bytes(Operation::UpdateFunctionCode, zip.as_bytes())
+            .expect("an upload with one JSON value should be accepted");
+        assert!((2 << 20..3 << 20).contains(&charged), "{charged}");
+        let list = format!("[{}0]", "0,".repeat(memory::UPLOAD_VALUES_MAX));
+        let of_list = |operation| parsed_bytes(operation, list.as_bytes());
+        assert!(matches!(of_list(Operation::CreateFunction), Err(LambdaError::InvalidRequestContent(_))));
+        assert!(of_list(Operation::TagResource).is_ok_and(|bytes| bytes > 16 * list.len()));
+        assert_eq!(of_list(Operation::Invoke), Ok(0));
+    }
+
+    #[test]
+    fn authentication_error_uses_lambda_status_and_error_type() {
+        let wire = LambdaError::from(Error::MissingAuthenticationToken).into_response(&Owner::new("", ""));
+        assert_eq!((wire.status, wire.short_name()), (403, "MissingAuthenticationTokenException"));
+    }
+
+    #[test]
+    fn function_resource_is_the_same_arn_for_every_form_of_the_name() {
+        let (owner, arn) =
+            (Owner::new("eu-west-1", "000000000000"), "arn:aws:lambda:eu-west-1:000000000000:function:f:1");
+        for (given, qualifier) in [("f:1", None), ("f", Some("1")), ("000000000000:function:f:1", None), (arn, None)] {
+            assert_eq!(resource_arn(&owner, given, qualifier.map(str::to_owned)), arn, "{given}");
+        }
+    }
+}

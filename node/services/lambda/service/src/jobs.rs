@@ -1,0 +1,77 @@
+//! Starts the consumer and the controller of event source mappings, and lists the unfinished work of functions.
+
+use crate::{
+    Invoker,
+    consumer::{Triggers, function_name},
+    controller,
+};
+use prometheus_client::registry::Registry;
+use stator_catalog::Catalog;
+use stator_cluster::{
+    Node,
+    progress::{PendingWork, WorkId, WorkKind},
+};
+use stator_environment::BoxFuture;
+use stator_item::TableId;
+use stator_jobs::{Jobs, MONITOR_INTERVAL, Scan, WorkSource, scan_partitions};
+use stator_lambda_state::{LambdaCatalog, Mapping};
+use stator_partition::cursors;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The settings of triggers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JobSettings {
+    /// Whether triggers obey the resource policy of the stream that they read. `false` on nodes without authentication.
+    pub policies_are_enforced: bool,
+}
+
+impl Default for JobSettings {
+    fn default() -> JobSettings {
+        JobSettings { policies_are_enforced: true }
+    }
+}
+
+/// Starts the jobs that complete changes to event source mappings and pass their stream records to `invoker`.
+pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, invoker: Arc<dyn Invoker>, registry: &mut Registry) {
+    jobs.node.run("mappings", controller::run(jobs.node.clone(), jobs.poll_interval));
+    jobs.run_consumer(Triggers::new(&jobs.node, settings, invoker.clone(), registry));
+    jobs.monitor(FunctionWork(invoker));
+}
+
+struct FunctionWork(Arc<dyn Invoker>);
+
+impl WorkSource for FunctionWork {
+    fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+        for mapping in catalog.mappings().iter().filter(|mapping| controller::is_changing(mapping)) {
+            let name = format!("mapping {} of table {} ({})", mapping.id, mapping.table_name, mapping.state.name());
+            pending.push(PendingWork::new(WorkId::new(WorkKind::Mapping, mapping.id.0), name).at(mapping.version));
+        }
+    }
+
+    /// Lists queued events and unprocessed stream records. This replaces `in_partition`, so that the mappings are
+    /// grouped by table only once.
+    fn on_node<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Vec<PendingWork>> {
+        Box::pin(async move {
+            let mut pending = self.0.pending_events(node.deadline(MONITOR_INTERVAL)).await;
+            let catalog = node.catalog();
+            let mut mappings: BTreeMap<TableId, Vec<&Mapping>> = BTreeMap::new();
+            for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
+                mappings.entry(mapping.table).or_default().push(mapping);
+            }
+            if !mappings.is_empty() {
+                pending.extend(scan_partitions(node, &catalog, |scan| unprocessed_records(scan, &mappings)));
+            }
+            pending
+        })
+    }
+}
+
+fn unprocessed_records(scan: &mut Scan, mappings: &BTreeMap<TableId, Vec<&Mapping>>) {
+    for mapping in mappings.get(&scan.replica.table_id()).into_iter().flatten() {
+        let Some(processed) = cursors::mapping(scan.state, mapping.id, mapping.stream) else { continue };
+        let function = function_name(&mapping.settings.function);
+        let name = || format!("mapping {} from table {} to function {function}", mapping.id, mapping.table_name);
+        let work = scan.log(WorkKind::Mapping, mapping.id.0, processed.0, name);
+        scan.pending.extend(work.map(|work| work.paused_if(!mapping.runs())));
+    }
+}

@@ -1,0 +1,132 @@
+//! Connects Lambda's state to the catalog.
+
+use crate::{
+    Function, FunctionChange, FunctionId, FunctionRefusal, Functions, LambdaCatalog, Mapping, MappingChange, Mappings,
+};
+use serde::{Deserialize, Serialize};
+use stator_catalog::{
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    section::{Event, Section, Unused, number},
+};
+use stator_item::TableId;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The first cluster format in which a changed function description causes a new version to be published.
+const DESCRIPTION_FORMAT: u32 = 5;
+
+/// The description that `$LATEST` had when a function's last version was published, if PublishVersion gave that version
+/// a different one. PublishVersion creates a new version if the description of `$LATEST` has changed since then.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LatestDescriptions(pub BTreeMap<FunctionId, String>);
+
+stator_format::first_version!(1, LatestDescriptions => "catalog's function descriptions");
+
+impl Section for LatestDescriptions {
+    const NUMBER: u8 = number::DESCRIPTIONS;
+    type Change = Unused;
+    type Outcome = Unused;
+    type Refusal = Unused;
+
+    fn apply(change: Unused, _catalog: &mut Catalog, _at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        match change {}
+    }
+
+    fn format(change: &Unused) -> u32 {
+        match *change {}
+    }
+}
+
+stator_format::first_version!(1, Functions => "catalog's functions");
+
+impl Section for Functions {
+    const NUMBER: u8 = number::FUNCTIONS;
+    type Change = FunctionChange;
+    type Outcome = Arc<Function>;
+    type Refusal = FunctionRefusal;
+
+    fn apply(change: FunctionChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        let before =
+            catalog.functions().get(&change.function).filter(|_| catalog.format() >= DESCRIPTION_FORMAT).cloned();
+        let has_new_description = before.as_ref().is_some_and(|function| {
+            let published =
+                catalog.section::<LatestDescriptions>().0.get(&function.id).or(last_version_description(function));
+            published != Some(&function.latest.configuration.description)
+        });
+        let mut last_id = *catalog.last_function_id();
+        let outcome = catalog.section_mut::<Functions>().change(change, has_new_description, &mut last_id, at)?;
+        *catalog.last_function_id() = last_id;
+        let Some(before) = before else { return Ok(outcome) };
+        let after = catalog.functions().get(&before.name).cloned();
+        let LatestDescriptions(descriptions) = catalog.section_mut::<LatestDescriptions>();
+        match &after {
+            Some(after) if after.last_version == before.last_version => {}
+            Some(after) if last_version_description(after) != Some(&after.latest.configuration.description) => {
+                descriptions.insert(after.id, after.latest.configuration.description.clone());
+            }
+            _ => drop(descriptions.remove(&before.id)),
+        }
+        Ok(outcome)
+    }
+
+    fn format(_change: &FunctionChange) -> u32 {
+        0
+    }
+}
+
+fn last_version_description(function: &Function) -> Option<&String> {
+    function.versions.get(&function.last_version).map(|version| &version.configuration.description)
+}
+
+stator_format::first_version!(1, Mappings => "catalog's event source mappings");
+
+impl Section for Mappings {
+    const NUMBER: u8 = number::MAPPINGS;
+    type Change = MappingChange;
+    type Outcome = Arc<Mapping>;
+    type Refusal = Unused;
+
+    fn apply(change: MappingChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        let table = match &change {
+            MappingChange::Create { table, .. } => catalog.table_by_id(*table).cloned(),
+            _ => None,
+        };
+        catalog.section_mut::<Mappings>().change(change, table.as_deref(), at)
+    }
+
+    fn format(_change: &MappingChange) -> u32 {
+        0
+    }
+
+    fn streams_in_use(&self) -> Vec<TableId> {
+        self.iter().map(|mapping| mapping.table).collect()
+    }
+
+    fn on_event(catalog: &mut Catalog, event: Event<'_>) {
+        let mappings = catalog.section_mut::<Mappings>();
+        match event {
+            Event::StreamsRemoved { table, now_ms } => mappings.delete_without_stream(table, now_ms),
+            // The mappings' stream positions were stored in the table's partitions, so nothing is left to clean up.
+            Event::DeletedTableRemoved(table) => mappings.0.retain(|_, mapping| mapping.table != table),
+            Event::Cloned(at) => mappings.disable_all(at),
+            _ => {}
+        }
+    }
+}
+
+impl From<FunctionChange> for Change {
+    fn from(change: FunctionChange) -> Change {
+        Change::of::<Functions>(change)
+    }
+}
+
+impl From<MappingChange> for Change {
+    fn from(change: MappingChange) -> Change {
+        Change::of::<Mappings>(change)
+    }
+}
+
+impl From<FunctionRefusal> for CatalogRefusal {
+    fn from(refusal: FunctionRefusal) -> CatalogRefusal {
+        CatalogRefusal::of::<Functions>(refusal)
+    }
+}

@@ -1,0 +1,56 @@
+//! Tests Lambda's sections through the catalog's state machine.
+
+mod functions;
+mod mappings;
+
+use crate::*;
+use stator_catalog::{
+    Catalog, CatalogRefusal, Change, MappingId, Outcome, STREAM_RETENTION_MS, Secret, Stamp, StartingPosition,
+    StreamLabel, StreamStatus, StreamUpdate, StreamView, SystemTable, TableDescription, TableSpec, TableUpdate,
+    testing::*,
+};
+use stator_item::{TableId, Token};
+use std::collections::BTreeMap;
+
+#[test]
+fn changes_keep_their_encoding_deduplication_and_cluster_format() {
+    let kind = FunctionChangeKind::Delete { version: None };
+    let function = FunctionChange { function: "f".into(), kind, revision: 1, expected_revision: None };
+    check_change(function.into(), &[28, 1, b'f', 3, 0, 1, 0], (true, 0));
+    check_change(MappingChange::Delete { id: MappingId(1) }.into(), &[29, 2, 1], (true, 0));
+}
+
+#[test]
+fn refusals_keep_their_encoding() {
+    check_encoding(CatalogRefusal::from(FunctionRefusal::FunctionExists("f".into())), &[35, 1, 1, b'f']);
+}
+
+#[test]
+fn function_descriptions_keep_their_snapshot_record() {
+    let mut catalog = Catalog::default();
+    catalog.section_mut::<sections::LatestDescriptions>().0.insert(FunctionId(7), "d".into());
+    check_snapshot(&catalog, 26, &[1, 1, 7, 1, b'd']);
+}
+
+#[test]
+fn mapping_keeps_its_encoding_as_outcome_and_in_a_snapshot() {
+    let mapping = std::sync::Arc::new(Mapping {
+        id: MappingId(7),
+        table: TableId(2),
+        table_name: "t".into(),
+        stream: StreamLabel(3),
+        starting: StartingPosition::Latest,
+        settings: MappingSettings::new("f".into()),
+        state: MappingState::Enabled,
+        enabled: true,
+        version: 4,
+        modified_ms: 5,
+        result: ProcessingResult::Ok,
+        tags: BTreeMap::new(),
+    });
+    let bytes: &[u8] = &[7, 2, 1, b't', 3, 1, 1, b'f', 100, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 4, 5, 1, 0];
+    check_encoding(Outcome::of::<Mappings>(mapping.clone()), &[&[6], bytes].concat());
+    let mut catalog = Catalog::default();
+    catalog.section_mut::<Mappings>().0.insert(mapping.id, mapping);
+    check_snapshot(&catalog, 11, &[&[1, 1, 7], bytes].concat());
+}

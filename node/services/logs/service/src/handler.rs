@@ -1,0 +1,66 @@
+//! The CloudWatch Logs API, whose requests are recognized by their `X-Amz-Target` header.
+
+use crate::Logs;
+use http::{Response, request};
+use serde_json::Value;
+use stator_aws::{Error, memory};
+use stator_gateway::{
+    Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
+    reply::{self, JSON_1_1},
+    target, wait_for_end_of_overdraft,
+};
+use stator_logs_api::{LogsError, Operation, group_name_of, operation_of, targets_logs};
+use std::{borrow::Cow, sync::Arc};
+
+const AUDITED_FIELDS: Allowlist =
+    Allowlist { strings: "logGroupName logGroupIdentifier logStreamName", others: "retentionInDays" };
+/// The request fields that name a log group, by its name or its ARN.
+const GROUP_FIELDS: [&str; 3] = ["logGroupName", "logGroupIdentifier", "resourceArn"];
+
+/// The CloudWatch Logs service. Without a backend, every operation is reported as unknown.
+pub struct LogsService(pub Option<Arc<Logs>>);
+
+impl Handler for LogsService {
+    const NAME: &'static str = "logs";
+    /// The operation, or the error for an unknown operation.
+    type Request = Result<Operation, LogsError>;
+    type Reply = Response<ReplyBody>;
+    type Error = LogsError;
+
+    fn operation(request: &Self::Request) -> Option<Cow<'static, str>> {
+        request.as_ref().ok().map(|operation| operation.name().into())
+    }
+
+    fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
+        let Ok(operation) = request else { return Ok(()) };
+        let fields: &[&str] = if *operation == Operation::DescribeLogGroups { &[] } else { &GROUP_FIELDS };
+        call.authorize_fields(Action { service: Self::NAME, name: operation.name() }, fields, |owner, group| {
+            owner.arn(Self::NAME, format_args!("log-group:{}", group_name_of(group)))
+        })
+    }
+
+    async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, LogsError> {
+        wait_for_end_of_overdraft(call).await?;
+        let body = &call.admitted()?.body.bytes;
+        let operation = request.clone()?;
+        let logs = self.0.as_ref().ok_or(LogsError::UnknownOperation)?;
+        let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
+        Ok(reply::typed(200, logs.answer(operation, body).await?, JSON_1_1))
+    }
+
+    fn audit_parameters(&self, _: (&str, Category), _: &request::Parts, body: &[u8]) -> Value {
+        AUDITED_FIELDS.parameters(body).into()
+    }
+}
+
+impl Service for LogsService {
+    const HAS_CHECKSUM: bool = true;
+
+    fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
+        target(head).filter(|target| targets_logs(target.as_bytes()) && is_json(head)).map(operation_of)
+    }
+
+    fn refuse(_: &Self::Request, _: &Gateway, error: LogsError) -> ErrorReply {
+        reply::json_error(error, JSON_1_1)
+    }
+}

@@ -1,0 +1,64 @@
+"""Checks the generator of the AWS APIs' wire layers, and that its checked-in output is up to date."""
+
+import re
+import sys
+
+import counts
+import pytest
+
+sys.path.append(str(counts.ROOT / "node/core/aws/generator"))
+
+import generate  # noqa: E402
+import patterns  # noqa: E402
+
+
+@pytest.mark.parametrize("settings", generate.all_settings(), ids=lambda path: path.parts[-3])
+def test_generated_files_match_the_pinned_models(settings):
+    checked_in = {path: path.read_text() for path in (settings.parent / "src/generated").iterdir()}
+    assert checked_in == generate.generate(settings), "the generated files are out of date: run `make generate`"
+
+
+def test_every_generated_folder_has_settings():
+    crates = sorted(path.parents[1] for path in counts.ROOT.glob("node/services/*/*/src/generated"))
+    assert crates and crates == [path.parent for path in generate.all_settings()]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "accepted", "rejected"),
+    [
+        (r"[a-z0-9-_]+", ["a-_9"], ["", "A", ":", "a\n"]),
+        (r"a|b", ["a", "b"], ["ab"]),
+        (r"(?!^[0-9]+$)([a-z0-9]+)", ["1a"], ["12"]),
+        (r"[a-z\.]*(?<!\.)", ["a.b"], ["a."]),
+        (r"\p{Print}+", ["a ~"], ["\t", "\xe9"]),
+        (r"[\u0020-\uD7FF\uD800\uDC00-\uDBFF\uDFFF\t]*", ["\t\xe9\U0001f600"], ["\0", "\uffff"]),
+    ],
+)
+def test_translated_pattern_accepts_the_same_texts(pattern, accepted, rejected):
+    def search(expression, text):
+        python = re.sub(r"\\x\{(\w+)\}", lambda found: f"\\U{int(found[1], 16):08x}", expression).replace("$", r"\Z")
+        return re.search(python, text)
+
+    allowed, *denied = patterns.translate(pattern)
+    for text in accepted + rejected:
+        matches = bool(search(allowed, text)) and not any(search(expression, text) for expression in denied)
+        assert matches == (text in accepted), text
+
+
+@pytest.mark.parametrize("pattern", [r"a(?=b)", r"(?!a)b|c", r"(a)\1", r"a*+", r"\p{Greek}", r"[a-z&&[^b]]"])
+def test_pattern_without_an_equivalent_is_rejected(pattern):
+    with pytest.raises(patterns.Untranslatable):
+        patterns.translate(pattern)
+
+
+@pytest.mark.parametrize(
+    ("settings", "words"),
+    [
+        ({"model": "logs", "operations": [], "unsuported": {}}, "unknown settings"),
+        ({"model": "logs", "operations": [], "ignored": {"LogGroup": ["size"]}}, "LogGroup has no members"),
+        ({"model": "logs", "operations": ["StartLiveTail"]}, "not supported"),
+    ],
+)
+def test_settings_that_do_not_fit_the_model_are_rejected(settings, words):
+    with pytest.raises(generate.ModelError, match=words):
+        generate.Api(settings)
