@@ -23,10 +23,10 @@ def sources(suite):
         for release, component, uri in (line.split(" ", 2) for line in reversed(lines))
         if component == "main"
     }
-    sources = {f"{suite}{part}": mirrors.get(f"{own.get('VERSION_CODENAME')}{part}") for part in ("", "-security")}
-    if own["ID"] != "debian" or None in sources.values():
+    uris = {f"{suite}{part}": mirrors.get(f"{own.get('VERSION_CODENAME')}{part}") for part in ("", "-security")}
+    if own["ID"] != "debian" or None in uris.values():
         raise SystemExit("Debian with the main and security apt sources is required: see docs/guides/install.md")
-    return "".join(f"deb [signed-by={KEYRING}] {uri} {release} main\n" for release, uri in sources.items())
+    return "".join(f"deb [signed-by={KEYRING}] {uri} {release} main\n" for release, uri in uris.items())
 
 
 def download(suite, names):

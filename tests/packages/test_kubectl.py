@@ -93,7 +93,7 @@ def api(programs, network, tmp_path):
         wait_until(is_ready, 120, "the API server")
         start(SERVERS[2])
         api = Api(certificate, variables)
-        # The strictest of the Pod Security Standards.
+        # Enforce `restricted`, the strictest of the Pod Security Standards, in the namespace.
         api.call(
             "POST",
             "",

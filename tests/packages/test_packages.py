@@ -88,7 +88,7 @@ def test_service_restarts_after_crash_and_reboot_and_purge_keeps_data(machine):
 
     output = machine.run(from_guide("systemctl enable"))
     key = machine.run(f"{output}echo $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY").split()
-    # This includes functions: the systemd unit allows the full sandbox.
+    # Check functions too, because the systemd unit must allow the full function sandbox.
     User(machine, "127.0.0.1", certificate, key).check_tables_and_functions()
     assert machine.run(f"stat --format %U /proc/{service('MainPID')}") == "stator\n"
     assert "Started stator.service" in machine.run(from_guide("journalctl"))

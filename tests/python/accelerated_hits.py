@@ -293,7 +293,7 @@ def main():
     options.add_argument("--seconds", type=float, default=4)
     options = options.parse_args()
     for name in options.only:
-        os.sched_setaffinity(0, {0})  # The servers inherit it.
+        os.sched_setaffinity(0, {0})  # Pin to one CPU. The servers inherit this.
         parts[name](options)
 
 

@@ -70,6 +70,7 @@ class Node:
 
     def __init__(self, arguments, port, log, data=None):
         self.arguments, self.port, self.log, self.data = arguments, port, Path(log), data
+        self.binary = binary()
         self.accelerator = None
         self.process = None
         self.variables = {}
@@ -83,7 +84,7 @@ class Node:
         environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET} | self.variables
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [binary(), *self.arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
+                [self.binary, *self.arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
             )
         return self
 
@@ -122,7 +123,7 @@ class Node:
 
     def ask(self, *command):
         """Runs a `stator` command against this node with `--json`. Returns the parsed output, or None if it fails."""
-        command = [binary(), *command, "--json", "--data", str(self.data)]
+        command = [self.binary, *command, "--json", "--data", str(self.data)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=20)
         return json.loads(done.stdout) if done.returncode in (0, DEGRADED, UNAVAILABLE) else None
 

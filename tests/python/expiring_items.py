@@ -22,9 +22,9 @@ from measuring import temporary_node, read_arguments, log, write_batch
 
 BATCH = 25
 WRITERS = 4
-# Ignored time at the start of each half. The items that expire in one second are deleted within 1.3 s.
+# Time ignored at the start of each measured phase (with or without expiry). Expired items are deleted within 1.3 s.
 WARM_UP_S = 1.5
-# Writes that a half needs for a meaningful p99. On a busy host, all of its writes may be excluded.
+# Writes that a measured phase needs for a meaningful p99. On a busy host, all of its writes may be excluded.
 SAMPLES_MIN = 1_000
 # Time that `stator bench` needs to create its tables and warm up.
 PREPARED_S = 4

@@ -141,7 +141,7 @@ def main():
 
 def run(cluster, arguments):
     create(cluster, arguments.tables, arguments.at_once)
-    # The extra group is the catalog.
+    # Each table has four Raft groups, and the catalog has one.
     groups = 4 * arguments.tables + 1
     wait_quiescent(cluster)
     log("all groups are quiescent")

@@ -6,7 +6,7 @@ import subprocess
 from botocore.exceptions import ClientError
 
 import cluster as clusters
-from cluster import binary, wait_until
+from cluster import wait_until
 
 
 class Region:
@@ -25,7 +25,7 @@ class Region:
     def run(self, *command, secret=""):
         """Runs `stator regions COMMAND`. Returns its standard output, or its standard error if it fails."""
         done = subprocess.run(
-            [binary(), "regions", *command, "--data", str(self.node.data)],
+            [self.node.binary, "regions", *command, "--data", str(self.node.data)],
             capture_output=True,
             text=True,
             timeout=30,
@@ -43,7 +43,7 @@ class Region:
         return self.run("add", other.address, *more, secret=other.secret(*more))
 
     def keys(self, *command):
-        command = [binary(), "keys", *command, "--data", str(self.node.data)]
+        command = [self.node.binary, "keys", *command, "--data", str(self.node.data)]
         return subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout
 
     def new_key(self):

@@ -14,9 +14,9 @@ class TcpProxy:
 
     def __init__(self, port, target_port):
         self.port, self.target_port = port, target_port
-        # Added in each direction.
+        # Latency that the proxy adds in each direction.
         self.delay_seconds = 0
-        # The sum of both directions.
+        # Bytes forwarded so far, summed over both directions.
         self.bytes_passed = 0
         self._connections = set()
         self._loop = asyncio.new_event_loop()

@@ -140,7 +140,7 @@ def test_raising_the_consistency_level_discards_entries_cached_under_a_weaker_on
     assert [get(client, table, 1) for client in clients] == [4] * 3
 
 
-def test_consistent_read_bypasses_a_stale_cache_at_dax_level(cached_cluster, table):
+def test_consistent_read_bypasses_a_stale_cache_at_the_dax_consistency_level(cached_cluster, table):
     clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 1)
     assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
@@ -154,7 +154,7 @@ def test_consistent_read_bypasses_a_stale_cache_at_dax_level(cached_cluster, tab
     assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
 
 
-def test_read_at_dax_level_sees_own_transactions_despite_concurrent_reads(cached_cluster, table):
+def test_read_at_the_dax_consistency_level_sees_own_transactions_despite_concurrent_reads(cached_cluster, table):
     client, other, done = cached_cluster.client(), f"{table}-other", threading.Event()
     # With two tables the transaction has two phases, and a read can come between them.
     create_table(client, other)
@@ -173,7 +173,8 @@ def test_read_at_dax_level_sees_own_transactions_despite_concurrent_reads(cached
         try:
             for value in range(1, 31):
                 item = {"h": {"S": "a"}, "r": {"N": "1"}, "v": {"N": str(value)}}
-                # The first item's partition decides the transaction, so the cached item is only prepared at first.
+                # The first item's partition records the commit, so the write to the cached item is applied only
+                # afterwards.
                 puts = [{"Put": {"TableName": name, "Item": item}} for name in (other, table)]
                 client.transact_write_items(TransactItems=puts)
                 assert get(client, table, 1) == value

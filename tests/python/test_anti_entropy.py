@@ -74,7 +74,7 @@ def start(tmp_path):
         region.cluster.kill()
 
 
-def test_anti_entropy_after_a_rollback_repairs_by_version_and_reports_undecided_items(start, tmp_path):
+def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_cannot_repair(start, tmp_path):
     home, away = start()
     for name in ("same", "updated", "deleted"):
         put(home, name, "old")

@@ -11,36 +11,35 @@ import pytest
 # Code that already exceeded its size limit when the limit was introduced. An entry must not grow, and must be removed
 # once it is within the limit.
 OVERSIZED = {
-    "node/services/dynamodb/api/src/fuzz.rs: parse_any": 94,
-    "node/core/catalog: Catalog": 87,
+    "node/core/catalog: Catalog": 76,
     "node/core/expression: Parser": 44,
     "node/services/dynamodb/partiql: Parser": 55,
     "node/services/lambda/trigger: Batches": 44,
     "node/engine/cluster: Node": 42,
-    "node/gateway: OperationHandler": 78,
-    "node/services/lambda/service: Functions": 47,
-    "node/server/src/assembly.rs: start": 115,
     "node/simulation/src/wire.rs: request": 82,
 }
 
+LIMITS = [
+    (counts.lines_of_crates, 8_000),
+    (counts.lines_of_files, 500),
+    (counts.lines_of_functions, 70),
+    (counts.functions_of_types, 40),
+    (counts.fields_of_structs, 20),
+]
 
-@pytest.mark.parametrize(
-    ("count", "limit"),
-    [
-        (counts.lines_of_crates, 8_000),
-        (counts.lines_of_files, 500),
-        (counts.lines_of_functions, 70),
-        (counts.functions_of_types, 40),
-        (counts.fields_of_structs, 20),
-    ],
-    ids=lambda of: getattr(of, "__name__", None),
-)
+
+@pytest.mark.parametrize(("count", "limit"), LIMITS, ids=lambda of: getattr(of, "__name__", None))
 def test_crates_files_functions_and_types_stay_within_size_limits(count, limit):
     measured = count()
     too_large = {name: number for name, number in measured.items() if number > OVERSIZED.get(name, limit)}
     assert not too_large, f"over the limit of {limit}: split these. `make counts` lists the largest"
     within = [name for name in OVERSIZED if name in measured and measured[name] <= limit]
     assert not within, "these are now within the limit: remove them from OVERSIZED"
+
+
+def test_every_size_limit_exemption_names_existing_code():
+    names = {name for count, _ in LIMITS for name in count()}
+    assert not OVERSIZED.keys() - names, "these no longer exist: remove them from OVERSIZED"
 
 
 LAYERS = ["core", "engine", "gateway", "services"]

@@ -87,7 +87,7 @@ def is_signed(method, path, headers):
 
 
 def test_backup_and_restore_succeed_despite_transient_s3_faults(cluster, client, node, proxy, orders):
-    # The first fault hits the file with which the cluster claims its archive.
+    # The first injected fault hits the file that marks the archive as owned by this cluster.
     faults = [proxy.fault(kind, "PUT", after=after, times=1) for after, kind in enumerate(["lose", "error", "cut"])]
     faults += [proxy.fault(kind, "GET", "/data/", times=2) for kind in ("halve", "error")]
     back_up(node, orders)
@@ -173,7 +173,8 @@ def test_stalled_restore_can_be_cancelled(client, node, proxy, orders):
         stator(node, "restore", orders, "--to", f"{orders}-back", "--no-wait")
         fault.wait_hit()
         assert f"no restore into table {orders} is in progress" in stator(node, "restore", orders, "--cancel", exits=1)
-        # The backup is no longer the latest state, so a restore of that must not report the running one as its own.
+        # With point-in-time recovery on, the same command means a later time, so it must not attach to the running
+        # restore.
         recovery = {"PointInTimeRecoveryEnabled": True}
         client.update_continuous_backups(TableName=orders, PointInTimeRecoverySpecification=recovery)
         assert "use --time" in stator(node, "restore", orders, "--to", f"{orders}-back", exits=1)

@@ -112,13 +112,13 @@ def test_cloned_cluster_does_not_modify_the_archive_until_the_original_stops(sta
     wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
 
 
-def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_path):
+def test_starting_an_older_copy_of_the_cluster_leaves_later_writes_restorable(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()
     create_archived_table(node, client, tmp_path)
     node.stop()
     shutil.copytree(node.data, tmp_path / "older" / node.data.name)
-    # One item, so only one of the three partitions diverges. The others store only empty segments.
+    # Write one item, so that only one of the three partitions diverges. The others archive no changes.
     write_and_archive(node.start().wait_ready(), client, tmp_path, range(5, 6))
     moment = point_in_time().isoformat()
     backup = back_up(node, "orders")
@@ -146,7 +146,7 @@ def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_p
     assert FORKED not in warnings(node)
 
 
-def test_a_cluster_whose_chain_was_deleted_while_it_was_down_restarts_recovery(start, tmp_path):
+def test_point_in_time_recovery_restarts_if_its_files_were_deleted_during_downtime(start, tmp_path):
     node, client = start()
     create_archived_table(node, client, tmp_path)
     node.stop()
@@ -157,7 +157,7 @@ def test_a_cluster_whose_chain_was_deleted_while_it_was_down_restarts_recovery(s
     check_restores(node, client, numbered(5))
 
 
-def test_a_rollback_of_the_archive_restarts_recovery_and_reports_the_lost_backup(start, tmp_path):
+def test_archive_rollback_restarts_point_in_time_recovery_and_reports_the_lost_backup(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()
     create_archived_table(node, client, tmp_path)
@@ -168,7 +168,7 @@ def test_a_rollback_of_the_archive_restarts_recovery_and_reports_the_lost_backup
         path.unlink(missing_ok=True)
 
     def is_detected():
-        # Repeated, because a renewal that has already begun overwrites the file.
+        # Restore the old lease file on every poll, because a lease renewal in progress may overwrite it.
         (tmp_path / "lease").write_bytes(lease)
         (tmp_path / "lease").replace(archive / "stator-lease.json")
         return f"has lost backup {backup}" in warnings(node)

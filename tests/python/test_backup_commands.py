@@ -57,7 +57,7 @@ def wait_archived(node, table, *more, **variables):
         return [one["until_ms"] for one in listed if one["kind"] == "continuous"]
 
     written_ms = point_in_time().timestamp() * 1000
-    # A backup puts a barrier into the table's log, which makes the node archive the changes immediately.
+    # Creating a backup makes the node write the table's pending changes to the archive immediately.
     stator(node, "backup", "delete", back_up(node, table))
     wait_until(lambda: max(archived_until_ms(), default=0) >= written_ms, description="the changes in the archive")
 
@@ -195,7 +195,7 @@ def test_restore_of_a_recreated_table_suggests_the_backup_of_the_deleted_table(c
 
 
 def test_archive_test_restore_distinguishes_later_writes_from_items_missing_in_the_backup(client, node, orders):
-    # Pages of the two tables end at different keys.
+    # Add large items, so that scan pages of the table and of its restored copy end at different keys.
     for number in range(100, 112):
         client.put_item(TableName=orders, Item=item(number, large={"B": bytes(150_000)}))
     back_up(node, orders)
@@ -251,7 +251,7 @@ def test_another_cluster_restores_from_the_archive_files_alone(surviving_archive
     for count, options in {30: ["--backup", backup], 40: ["--time", moment.isoformat()], 50: []}.items():
         stator(node, "archive", "restore", folder, "--table", "kept", "--to", f"kept-{count}", *options)
         assert items(other.client(), f"kept-{count}", IndexName="by-g") == numbered(count)
-    # This cluster would give a new table one partition.
+    # Restored tables keep their three partitions, although this cluster creates new tables with one.
     assert {table["partitions"] for table in node.status()["tables"] if table["name"].startswith("kept-")} == {3}
     for message, options in {
         "no data for table unknown": ["unknown"],
@@ -294,7 +294,7 @@ def test_backups_work_again_in_an_empty_folder_after_the_archive_is_lost(tmp_pat
         wait_until(
             lambda: [one["status"] for one in backups(node, "deleted")] == ["AVAILABLE"], description="its last backup"
         )
-        # In one step, because the node keeps writing its lease there.
+        # Remove the archive with an atomic rename, because the node keeps writing its lease file there.
         (tmp_path / "archive").rename(tmp_path / "lost")
         assert "does not exist" in stator(node, "backup", "create", "stays", exits=1)
         (tmp_path / "archive").mkdir()
@@ -348,7 +348,7 @@ def change(path):
 )
 def test_damaged_archive_file_fails_verify_and_restore(surviving_archive, other, tmp_path, table_name, pattern, damage):
     (node,), folder = other.nodes, shutil.copytree(surviving_archive[0], tmp_path / "archive")
-    # Skip empty segments and the last segment of each partition, because their loss cannot be detected.
+    # Skip empty change log files and the last one of each partition, because their loss cannot be detected.
     files = [path for path in sorted(folder.rglob(pattern)) if path.stat().st_size > 100]
     damage(
         next(path for path, following in zip(files, files[1:]) if path.parent == following.parent)

@@ -8,7 +8,7 @@ import pytest
 from conftest import NUMBERS, drop_table
 from refusals import refused
 
-# 300 units to write, 75 to read.
+# An item with this value costs 300 capacity units to write and 75 to read.
 LARGE = {"S": "x" * (300 * 1024 - 100)}
 
 

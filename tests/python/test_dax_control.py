@@ -106,7 +106,7 @@ def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(da
 
     assert subnet_group() == (name, "near", {"subnet-1", "subnet-2"})
 
-    # More nodes than one_node has, and as many as three_nodes has.
+    # Request three DAX nodes: more than the `one_node` fixture has, and as many as `three_nodes` has.
     configuration = {
         "cluster_name": name,
         "cluster_endpoint_encryption_type": "NONE",
@@ -192,7 +192,7 @@ def test_built_in_dax_cluster_lists_all_nodes(cluster, dax):
     assert described["ClusterDiscoveryEndpoint"]["URL"] in {f"dax://{address}" for address in addresses}
 
 
-def test_parameter_group_ttl_applies_to_tables_at_dax_level(three_nodes, name):
+def test_parameter_group_ttl_applies_to_tables_cached_at_the_dax_consistency_level(three_nodes, name):
     dax, clients = dax_client(three_nodes), [three_nodes.client(node=node) for node in range(2)]
     create_table(clients[0], name)
     for options in [], ["--consistency", "dax"]:

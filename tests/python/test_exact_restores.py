@@ -101,7 +101,7 @@ def test_policy_protects_the_test_restore_table_and_the_backups_of_a_deleted_tab
     (last,) = client.list_backups(BackupType="SYSTEM")["BackupSummaries"]
     with refused("AccessDeniedException"):
         client.restore_table_from_backup(TargetTableName="mine", BackupArn=last["BackupArn"])
-    # A new table of that name, without a policy, does not unlock it. The operator's command is not subject to policies.
+    # The CLI restore ignores policies. The new table has no policy, but the old backup stays protected.
     stator(node, "restore", "salaries")
     with refused("AccessDeniedException"):
         client.restore_table_from_backup(TargetTableName="mine", BackupArn=last["BackupArn"])

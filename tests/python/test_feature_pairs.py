@@ -301,7 +301,7 @@ def test_a_cached_index_query_follows_writes_to_the_table(cluster, client, table
         return client.query(TableName=table_name, IndexName=index, **condition)["Items"]
 
     def assert_query_returns(expected):
-        # Only a global index is eventually consistent.
+        # Wait only for the global index, because only that index is updated asynchronously.
         if index == "by-g":
             wait_until(lambda: query() == expected, description="the global index")
         assert query() == expected
@@ -314,7 +314,7 @@ def test_a_cached_index_query_follows_writes_to_the_table(cluster, client, table
     assert_query_returns([])
 
 
-def test_streams_and_recovery_keep_their_changes_when_the_other_is_disabled(home, client, streams, table_name):
+def test_disabling_streams_or_pitr_keeps_changes_that_the_other_needs(home, client, streams, table_name):
     """Both read the partition's change log, which must keep a record until its last consumer has it."""
     create_table(client, table_name, StreamSpecification=STREAM)
     recover(client, table_name)
@@ -335,7 +335,7 @@ def test_streams_and_recovery_keep_their_changes_when_the_other_is_disabled(home
     assert items(client, restore_to(home.node, table_name, moment)) == [item(number) for number in range(12)]
 
 
-def test_a_stream_policy_denies_reads_with_an_iterator_from_before_it(client, streams, source):
+def test_stream_policy_also_denies_reads_with_iterators_created_before_the_policy(client, streams, source):
     arn = source["LatestStreamArn"]
     client.put_item(TableName=source["TableName"], Item=text(pk="a"))
     (shard,) = shards(streams, arn)

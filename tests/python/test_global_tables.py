@@ -425,7 +425,7 @@ def test_conflicts_command_lists_same_conflicts_on_every_node(tmp_path):
     for name in (REGION, AWAY):
         (tmp_path / name).mkdir()
     home, away = Region(tmp_path / REGION, REGION, nodes=2), Region(tmp_path / AWAY, AWAY)
-    # Too large for one reply.
+    # The conflicts on these items are too large for one reply, so listing them needs several pages.
     items = [{"h": {"S": name}, "v": {"S": "x" * 200_000}} for name in "abc"]
 
     def conflicts(node, *more):
@@ -461,7 +461,7 @@ def test_conflicts_command_lists_same_conflicts_on_every_node(tmp_path):
         away.cluster.kill()
 
 
-# For each number of its own parity, writes the next number, which triggers the function in the other region.
+# Each region handles either even or odd numbers, and writes the next number, which triggers the other region.
 PING_PONG_CODE = """
 import os
 import boto3

@@ -421,7 +421,7 @@ def test_bulk_put_respects_max_write_request_units(client, bucket, table_name):
     create_table(client, table_name)
     source = bucket({"1": "".join(line("a", r, {"v": {"S": "v" * 10_000}}) for r in range(384))})
     description = puts_when(client, start_puts(client, table_name, source, MaxWriteRequestUnits=1024))
-    # Nothing waits for the capacity that the last batch of 128 items consumes.
+    # Three batches of 128 items wait for write capacity only twice, because no wait follows the last batch.
     assert (
         put_counts(description) == ("COMPLETED", None, 384, 0)
         and (description["EndTime"] - description["StartTime"]).total_seconds() > 2

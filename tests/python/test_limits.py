@@ -77,7 +77,7 @@ def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes
         for key in KEYS:
             client.put_item(TableName="large", Item=key | {"text": {"S": TEXT}})
         if nodes == 2:
-            # The node must have seen that the items are large, or the first requests flood the link to the other node.
+            # Let the node learn that the items are large, or it forwards too many reads at once to the other node.
             read_batch(cluster, node)
         for _ in range(stalled):
             stack.enter_context(send_without_reading(cluster, node))
@@ -90,7 +90,7 @@ def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes
         wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "all stalled replies to be released")
 
 
-def test_only_stream_with_images_reaches_quota_and_status_names_it(tmp_path):
+def test_stream_with_item_images_is_the_only_one_to_reach_its_quota_and_status_names_it(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--stream-quota", "4MiB"))
     try:
         client, (node,) = cluster.client(attempts_max=1), cluster.nodes
@@ -180,7 +180,7 @@ def test_transaction_on_item_with_largest_encoding_finishes_and_releases_locks(t
         # Each element of the list counts as one byte, and is stored in four.
         for key, body in zip(keys, [{"S": "x" * 350_000}, {"L": [{"SS": [""]}] * 400_000}]):
             client.put_item(TableName="indexed", Item=key | dict.fromkeys(names, {"S": "x"}) | {"body": body})
-        # The commit decision is made in the first table, so the large items are written after the commit.
+        # The first table's partition records the commit, so the large items are written after the commit.
         updates = [increment("first", KEYS[0]), *(increment("indexed", key) for key in keys)]
         client.transact_write_items(TransactItems=[{"Update": update} for update in updates])
         assert wait_until(lambda: increment_if_unlocked(keys[0]), description="the release of the locks") == {

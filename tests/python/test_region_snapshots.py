@@ -86,7 +86,7 @@ def test_copy_of_running_region_is_rejected_by_linked_region(start, tmp_path):
     assert "stator clone" in copy.node.log.read_text() and "may be a copy" in away.node.log.read_text()
     assert away.cluster.metric("stator_transport_refused_region_calls_total") > 0
 
-    # The copy does not take over while the original restarts.
+    # The copied region stays rejected even while the original region restarts.
     home.node.stop()
     assert copy.linked() == {AWAY: False}
     home.node.start().wait_ready()

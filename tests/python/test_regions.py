@@ -108,7 +108,7 @@ def test_regions_add_explains_why_link_is_rejected(region):
     assert us.linked().keys() == {"eu-west-1"} and same_region.linked() == other.linked() == {}
 
 
-def test_access_keys_are_copied_only_if_both_sides_pass_with_keys(region, tmp_path):
+def test_access_keys_are_copied_only_if_both_regions_use_the_with_keys_flag(region, tmp_path):
     own_secret = tmp_path / "secret"
     own_secret.write_text("another-root-secret-0123456789abcdefghijk")
     us, eu = region("us-east-1"), region("eu-west-1", "--root-secret-key-file", str(own_secret))

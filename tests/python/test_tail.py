@@ -158,7 +158,7 @@ def test_tail_exits_when_stream_is_disabled(nodes, table):
     assert versions(json.loads(line) for line in done.stdout.splitlines()) == {"a": [1]}
 
 
-def test_tail_to_full_disk_fails_with_token_that_loses_no_record(nodes, table):
+def test_tail_to_a_full_disk_fails_and_prints_a_resume_token_that_skips_no_record(nodes, table):
     put(nodes.client(), table, "a", 1)
     words = command(nodes, table, "--from", "beginning", "--limit", "1")
     with open("/dev/full", "w") as full:

@@ -166,7 +166,7 @@ def test_client_request_token_makes_transaction_idempotent(client, keys):
         other = [add(targets[0], amount=2)] + [add(target) for target in targets[1:]]
         with refused("IdempotentParameterMismatchException"):
             client.transact_write_items(ClientRequestToken=token, TransactItems=other)
-        # The mismatch is detected whichever item the other request starts with.
+        # Reusing the client token is rejected whichever item comes first in the different request.
         for other_target in keys[6:]:
             with refused("IdempotentParameterMismatchException"):
                 client.transact_write_items(ClientRequestToken=token, TransactItems=[add(other_target)])

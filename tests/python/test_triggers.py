@@ -47,7 +47,8 @@ def handle(event, context):
             "pk": {"S": record["eventID"]}, "name": {"S": event["requestContext"]["condition"]},
             "of": record["dynamodb"]["Keys"]["pk"]})
 """
-# For each number, writes the next one through one of three APIs, up to 20 in a row. Fails on 120.
+# A function that triggers itself: for each number, it writes the next one through one of three APIs, up to 20 in a row.
+# It fails on the number 120.
 LOOP_CODE = """
 import boto3
 
@@ -311,7 +312,7 @@ def test_recursive_loop_is_stopped_unless_allowed(client, functions, source, fun
         functions.put_function_recursion_config(FunctionName=function, RecursiveLoop="Allow")
         client.put_item(TableName=name, Item={"pk": {"S": "100"}})
         wait_until(lambda: numbers(client, name)[17:] == list(range(100, 121)), 60)
-        # A record that fails deep in an allowed loop reaches the destination, too.
+        # A record that fails late in an allowed recursive loop also reaches the on-failure destination.
         wait_until(lambda: client.scan(TableName=sink, ConsistentRead=True)["Count"] == 2, 60)
         conditions = {item["condition"]["S"] for item in client.scan(TableName=sink, ConsistentRead=True)["Items"]}
         assert conditions == {"RecursiveInvocation", "RetryAttemptsExhausted"}

@@ -13,7 +13,7 @@ from conftest import NUMBERS, create_table
 from refusals import refused
 
 HOUR_S = 60 * 60
-# Issue 6 requires deletion within 10 s of expiry. The margin is for three nodes on a busy machine.
+# Items must be deleted within 10 s of expiry. The margin is for three nodes on a busy machine.
 DELETION_TIMEOUT_SECONDS = 30
 FIVE_YEARS_S = 5 * 365 * 24 * HOUR_S
 
@@ -177,7 +177,7 @@ def test_item_renewed_before_deletion_is_kept(ttl_client):
                 renewed.add(round)
             except ttl_client.exceptions.ConditionalCheckFailedException:
                 pass
-            # Spread the renewals, so that they happen before, at or after the expiry.
+            # Spread the TTL extensions, so that they happen before, at or after the item's expiry.
             time.sleep(0.15)
     expected = [f"renewed {round}" for round in renewed]
     put(ttl_client, table, "marker", expires=number(now()))

@@ -26,7 +26,7 @@ from measuring import peak_resident_mib, read_arguments, log
 LIMIT_MIB = 512
 TABLE = "worst"
 INDEXES = [f"index{number}" for number in range(5)]
-# For `large_effects`, which needs many partitions.
+# Partitions of the table in the `large_effects` scenario, which needs many.
 PARTITIONS = 16
 STORED_ITEMS = 32
 

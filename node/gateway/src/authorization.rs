@@ -18,6 +18,12 @@ use std::{
 /// Capacity of the cache of parsed policies.
 const POLICIES_MAX: usize = 1_000;
 
+/// Maximum number of values that [`Call::authorize_fields`] decides on. Only a body that repeats a field has more.
+const FIELD_VALUES_MAX: usize = 16;
+
+/// No resource has a longer name or ARN. A longer value is not copied into an ARN, and the service rejects it later.
+const FIELD_VALUE_BYTES_MAX: usize = 4_096;
+
 /// Information about the client side of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Peer {
@@ -124,17 +130,28 @@ impl Call<'_> {
     /// Authorizes `action` on the resources that the top-level string `fields` of the JSON body name, or on
     /// [`ANY_RESOURCE`] if they name none. `arn` converts a field's value. A repeated field is authorized with each of
     /// its values, so that the decision covers whichever value the service's parser keeps.
+    ///
+    /// # Errors
+    /// `AccessDenied`, or `Validation` if the fields occur more than 16 times in total.
     pub fn authorize_fields(
         &self,
         action: Action<'_>,
         fields: &[&str],
         arn: impl Fn(&Owner, &str) -> String,
     ) -> Result<(), Error> {
-        let (owner, mut decision) = (self.gateway.owner()?, None);
+        let (owner, mut decision, mut count) = (self.gateway.owner()?, None, 0);
         for_each_string(&self.admitted()?.body.bytes, fields, |value| {
-            if !matches!(decision, Some(Err(_))) {
-                decision = Some(self.authorize(action, &arn(&owner, value).as_str()));
+            count += 1;
+            if matches!(decision, Some(Err(_))) {
+                return;
             }
+            decision = Some(if count > FIELD_VALUES_MAX {
+                Err(Error::validation(format!("The request repeats {}. Send each member once.", fields.join(" or "))))
+            } else if value.len() > FIELD_VALUE_BYTES_MAX {
+                self.authorize(action, &ANY_RESOURCE)
+            } else {
+                self.authorize(action, &arn(&owner, value).as_str())
+            });
         });
         decision.unwrap_or_else(|| self.authorize(action, &ANY_RESOURCE))
     }

@@ -75,6 +75,9 @@ impl Handler for Bell {
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         match request.ok_or(Error::UnknownOperation)? {
             "Forget" => Ok(()),
+            name @ "Find" => {
+                call.authorize_fields(Action { service: Self::NAME, name }, &["BellName"], |_, name| name.to_owned())
+            }
             name => call.authorize(Action { service: Self::NAME, name }, self),
         }
     }
@@ -95,7 +98,7 @@ impl Service for Bell {
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
         let name = target(head)?.strip_prefix(self.prefix)?;
-        Some(["Ring", "Melt", "Forget"].into_iter().find(|known| *known == name))
+        Some(["Ring", "Melt", "Find", "Forget"].into_iter().find(|known| *known == name))
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, error: Error) -> ErrorReply {
@@ -146,12 +149,16 @@ impl Fixture {
 
     /// Sends a request that is signed with the root key.
     async fn call(&self, target: &str) -> String {
+        self.call_with(target, BODY).await
+    }
+
+    async fn call_with(&self, target: &str, body: &str) -> String {
         let headers: [(&str, &[u8]); 2] = [("host", b"h"), ("x-amz-target", target.as_bytes())];
-        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: BODY.as_bytes() };
+        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
         let now_ms = Environment::system().clock.wall_ms();
         let signed = Signer::new(ACCESS_KEY, SECRET, "eu-central-1").sign(&request, now_ms);
         let signature = format!("authorization: {}\r\nx-amz-date: {}", signed.authorization, signed.date);
-        self.send(&format!("POST / HTTP/1.1\r\nx-amz-target: {target}\r\n{signature}"), BODY).await
+        self.send(&format!("POST / HTTP/1.1\r\nx-amz-target: {target}\r\n{signature}"), body).await
     }
 
     /// Closes the audit log and returns the toy service's events.
@@ -189,6 +196,17 @@ async fn registered_service_is_routed_authorized_audited_and_counted() {
     let events: Vec<Value> = fixture.events().iter().map(summary).collect();
     let parameters = json!({ "bellName": "front" });
     assert_eq!(events, [json!(["Ring", parameters, null]), json!(["Melt", parameters, denial])]);
+}
+
+#[tokio::test]
+async fn request_that_repeats_its_resource_field_too_often_is_rejected_before_it_runs() {
+    let fixture = Fixture::start().await;
+    for (repeats, status) in [(16, "HTTP/1.1 200"), (17, "HTTP/1.1 400")] {
+        let body = format!("{{{}}}", vec![r#""BellName":"front""#; repeats].join(","));
+        let response = fixture.call_with("Bell.Find", &body).await;
+        assert!(response.starts_with(status), "{response}");
+    }
+    assert_eq!(fixture.bell.executed.load(Ordering::Relaxed), 1);
 }
 
 #[cfg(debug_assertions)]

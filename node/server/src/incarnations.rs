@@ -199,7 +199,7 @@ async fn advance_periodically(incarnations: Arc<Incarnations>, network: Arc<Toni
         }
         match spawn_blocking(move || incarnations.advance(peers)).await {
             Ok(Ok(Some(generation))) => network.set_generation(generation),
-            Ok(Err(error)) => tracing::warn!("a rollback of a data directory may go unnoticed: {}", error.explain()),
+            Ok(Err(error)) => tracing::warn!("cannot save the disk rollback detection counter: {}", error.explain()),
             Ok(Ok(None)) | Err(_) => return,
         }
     }

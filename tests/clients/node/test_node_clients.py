@@ -15,7 +15,7 @@ SCRIPTS = sorted(script.stem for script in HERE.glob("*.js") if script.stem not 
 SECONDS_MAX = 60
 
 
-def test_scripts_are_found():
+def test_npm_client_script_list_is_not_empty():
     assert "aws_sdk" in SCRIPTS
 
 

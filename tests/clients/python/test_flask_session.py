@@ -18,7 +18,7 @@ def application(table):
         SESSION_DYNAMODB=boto3.resource("dynamodb"),
         SESSION_DYNAMODB_TABLE=table,
         SESSION_PERMANENT=True,
-        # Otherwise each request writes back the session that it read, which may be stale.
+        # With refresh on, each request would write back the session that it read, which may be stale.
         SESSION_REFRESH_EACH_REQUEST=False,
     )
     Session(app)

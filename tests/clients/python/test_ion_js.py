@@ -17,7 +17,7 @@ console.log(JSON.stringify({ exact, converted: JSON.stringify(Item.numbers[0]) }
 """
 
 
-def test_ion_js_keeps_numbers_exact_by_decimal_value_but_not_in_json(three_nodes, table_name, tmp_path):
+def test_ion_js_reads_exact_numbers_as_decimals_but_rounds_them_in_json(three_nodes, table_name, tmp_path):
     client = three_nodes.client()
     client.create_table(
         TableName=table_name,

@@ -119,7 +119,7 @@ class Machines:
             node.process.send_signal(signal.SIGCONT)
         for host in HOSTS:
             self.lists(host, HOSTS)
-        # Otherwise killing the next node could leave a Raft group without a majority.
+        # Wait for recovery, or killing the next node could leave a Raft group without a majority.
         wait_until(self.is_healthy, SECONDS_MAX, "a healthy cluster")
 
     def is_healthy(self):
@@ -317,7 +317,7 @@ def test_alternator_client_stays_in_its_configured_zone(machines):
     with Writer(machines, "alternator-zone", in_python(names + program)) as writer:
         writer.wait_for_progress()
         wait_until(lambda: machines.writes(HOSTS[2]) > before[HOSTS[2]] + 30, SECONDS_MAX, "writes in the zone")
-    # The seed node may receive the first writes. This node is neither a seed nor in the zone.
+    # `HOSTS[1]` gets no writes, because it is neither the client's seed node nor in the client's zone.
     assert machines.writes(HOSTS[1]) == before[HOSTS[1]]
 
 

@@ -353,6 +353,18 @@ macro_rules! section_change {
 }
 pub(crate) use section_change;
 
+/// Implements the conversion of a section's change to [`Change`], or of its refusal to [`CatalogRefusal`].
+#[macro_export]
+macro_rules! section_from {
+    ($section:ty: $source:ty => $target:ty) => {
+        impl From<$source> for $target {
+            fn from(value: $source) -> $target {
+                <$target>::of::<$section>(value)
+            }
+        }
+    };
+}
+
 impl Change {
     /// Wraps a change of the section `S`.
     pub fn of<S: Section>(change: S::Change) -> Change {

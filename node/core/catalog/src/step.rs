@@ -61,29 +61,31 @@ impl Catalog {
             Change::ChangeInsights { table, index, mode } => self.change_insights(&table, index.as_deref(), mode, at),
             Change::ChangeTimeToLive { table, attribute, enabled, at_any_time } => {
                 let requested = (attribute, enabled);
-                let change = |catalog: &mut Catalog| catalog.change_time_to_live(&table, requested, at_any_time, at);
+                let change = |catalog: &mut Catalog| time_to_live::change(catalog, &table, requested, at_any_time, at);
                 global_tables::apply_client_change(self, &table, at, change)
             }
-            Change::TimeToLiveReady { table, changed_ms } => Ok(self.time_to_live_ready(table, changed_ms)),
-            Change::PlanMembers(plan) => self.plan_members(&plan),
-            Change::DropPlan { partition, epoch } => Ok(self.drop_plan(partition, epoch)),
+            Change::TimeToLiveReady { table, changed_ms } => Ok(time_to_live::ready(self, table, changed_ms)),
+            Change::PlanMembers(plan) => partitions::plan_members(self, &plan),
+            Change::DropPlan { partition, epoch } => Ok(partitions::drop_plan(self, partition, epoch)),
             Change::ReversePlan { partition, epoch } => Ok(partitions::reverse_plan(self, partition, epoch)),
-            Change::MembersChanged { partition, epoch, members } => self.members_changed(partition, epoch, members),
-            Change::ReplicaLost { replica } => Ok(self.replica_lost(replica)),
+            Change::MembersChanged { partition, epoch, members } => {
+                partitions::members_changed(self, partition, epoch, members)
+            }
+            Change::ReplicaLost { replica } => Ok(partitions::replica_lost(self, replica)),
             Change::CreateAccessKey { id, secret, description, is_root } => {
                 let created_ms = at.now_ms;
                 self.access_keys.create(AccessKey { id, secret, created_ms, disabled: false, description, is_root })
             }
             Change::SetAccessKeyDisabled { id, disabled } => self.access_keys.set_disabled(id, disabled),
             Change::DeleteAccessKey { id } => self.access_keys.delete(id),
-            Change::IndexBackfilled { table, index } => Ok(self.index_backfilled(table, index)),
-            Change::ResourcePolicy(change) => self.change_resource_policy(*change, at),
+            Change::IndexBackfilled { table, index } => Ok(global_indexes::backfilled(self, table, index)),
+            Change::ResourcePolicy(change) => resource_policies::change(self, *change, at),
             Change::Region(change) => change.apply(self, at).map_err(CatalogRefusal::from),
             Change::Authority(change) => change.apply(self).map_err(CatalogRefusal::from),
             Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
             section_change!(change) => (change.section.apply)(&change, self, at),
-            Change::IndexDeleted { table, index } => Ok(self.index_deleted(table, index)),
+            Change::IndexDeleted { table, index } => Ok(global_indexes::deleted(self, table, index)),
             Change::ForgetStreams { table, now_ms } => Ok(self.forget_streams(table, now_ms)),
             Change::Accelerator(change) => change.apply(self, at),
             Change::Archive(change) => change.apply(self, at),

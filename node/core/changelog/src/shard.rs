@@ -108,11 +108,6 @@ impl Lineage {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
-    /// Returns the direct children of the shard `parent`.
-    pub fn children(&self, parent: ShardId) -> impl Iterator<Item = &Shard> {
-        self.shards.iter().filter(move |shard| shard.parent == Some(parent))
-    }
-
     /// Opens a shard without a parent.
     pub fn open(&mut self, id: ShardId, starting: SequenceNumber) -> Result<(), LineageError> {
         self.insert(Shard { id, parent: None, starting, closed: None })
@@ -216,7 +211,7 @@ mod tests {
         lineage.split(id(1, 1), closed(9, 5), &children).unwrap();
         assert_eq!(lineage.split(id(1, 1), closed(9, 5), &children), Err(LineageError::Closed));
         assert_eq!(lineage.get(id(1, 1)).unwrap().closed, Some(closed(9, 5)));
-        assert_eq!(lineage.children(id(1, 1)).count(), 2);
+        assert_eq!(lineage.shards.iter().filter(|shard| shard.parent == Some(id(1, 1))).count(), 2);
         let order: Vec<ShardId> = lineage.shards().iter().map(|shard| shard.id).collect();
         assert_eq!(order, [id(1, 1), id(5, 1), id(5, 2)]);
     }

@@ -8,7 +8,7 @@ mod tests;
 pub use layout::{
     Bounds, RowKey, TOKEN_PREFIX_BYTES, compound_hash_prefix, compound_row_key, decode_compound_row_key,
     decode_row_key, hash_bounds, hash_prefix, index_row_key, prefix_bounds, prefix_end, row_key, row_key_index,
-    row_key_token, successor, table_bounds, token_bounds,
+    row_key_token, successor, token_bounds,
 };
 
 use crate::number::Number;

@@ -244,12 +244,6 @@ impl PartitionState {
         ChangeLog { size: &self.log_size, written_bytes: self.progress.change_bytes }
     }
 
-    /// Returns the size in bytes of the change log from the first retained record on, including records that were
-    /// dropped in gaps.
-    pub fn change_log_bytes(&self) -> u64 {
-        self.change_log().kept_bytes()
-    }
-
     /// Returns the key ranges in the `Items` column family that hold the partition's rows.
     pub fn items_bounds(&self) -> Vec<Bounds> {
         let local = self.local_indexes().iter().map(|index| index.number);

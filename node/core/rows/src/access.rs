@@ -48,7 +48,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Creates a [`ReadError::Damaged`] for a record of the kind `what`.
+    /// Creates a [`ReadError::Damaged`] for a record of the kind `record_name`.
     pub fn damaged(record_name: &'static str, reason: impl ToString) -> ReadError {
         ReadError::Damaged { record_name, reason: reason.to_string() }
     }

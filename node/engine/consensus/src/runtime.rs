@@ -94,19 +94,12 @@ impl Instant for StatorInstant {
 }
 
 /// The reason why an openraft task ended without a result.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum TaskError {
+    #[error("the task panicked")]
     Panicked,
+    #[error("the task was stopped")]
     Stopped,
-}
-
-impl fmt::Display for TaskError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            TaskError::Panicked => "the task panicked",
-            TaskError::Stopped => "the task was stopped",
-        })
-    }
 }
 
 /// A future for the result of a spawned task. Dropping it does not cancel the task.

@@ -153,7 +153,7 @@ impl Placement {
         match self.node.change(Change::PlanMembers(plan), self.node.deadline(PLAN_TIMEOUT)).await {
             Ok(Outcome::Planned(plan)) => self.execute(partition, plan.epoch, plan.members),
             Ok(_) => {}
-            Err(error) => tracing::info!(%partition, %error, "could not record a membership plan; will retry"),
+            Err(error) => tracing::info!(%partition, %error, "could not save a planned replica change; will retry"),
         }
     }
 

@@ -4,10 +4,8 @@ use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-    registry::Registry,
 };
 use stator_commands::capacity::Throttled;
-use stator_environment::Register;
 use std::collections::BTreeSet;
 
 /// Labels that identify the exceeded capacity. Only tables and indexes with throttled requests get a time series.
@@ -20,66 +18,35 @@ struct ThrottledLabels {
     reason: &'static str,
 }
 
-/// Metrics aggregated over all replicas of a node, so that thousands of partitions do not create thousands of time
-/// series.
-pub struct Metrics {
-    commands_evaluated: Counter,
-    commands_refused_overload: Counter,
-    entries_applied: Counter,
-    noop_entries: Counter,
-    pub(crate) evaluation_restarts: Counter,
-    commands_per_entry: Histogram,
-    pub(crate) reads_under_lease: Counter,
-    pub(crate) reads_by_quorum: Counter,
-    pub(crate) commands_prefetched: Counter,
-    pub(crate) commands_deferred: Counter,
-    pub(crate) reads_from_disk: Counter,
-    pub(crate) leaders: Gauge,
-    throttled: Family<ThrottledLabels, Counter>,
-    /// The label sets in use in `throttled`, tracked separately because a metric family cannot list them.
-    throttled_labels: Mutex<BTreeSet<ThrottledLabels>>,
+stator_environment::metrics! {
+    /// Metrics aggregated over all replicas of a node, so that thousands of partitions do not create thousands of time
+    /// series.
+    pub struct Metrics in "stator_replica" {
+        commands_evaluated: Counter => "Commands evaluated by leaders on this node",
+        commands_refused_overload: Counter =>
+            "Commands refused because a partition's mailbox was full or a memory limit was reached",
+        entries_applied: Counter => "Log entries that were applied and took effect",
+        noop_entries: Counter =>
+            "Log entries applied as no-ops because they were evaluated in another term or depended on a lost entry",
+        pub(crate) evaluation_restarts: Counter =>
+            "Times a leader discarded its in-flight writes, such as after a lost proposal or lost leadership",
+        commands_per_entry: Histogram = Histogram::new([1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0]) =>
+            "Commands packed into one log entry",
+        pub(crate) reads_under_lease: Counter => "Strong reads served under the leader's lease",
+        pub(crate) reads_by_quorum: Counter => "Strong reads that had to confirm leadership with a quorum",
+        pub(crate) commands_prefetched: Counter =>
+            "Commands that were delayed while their rows were prefetched from disk",
+        pub(crate) commands_deferred: Counter => "Times that a write to a large item was moved to the next batch",
+        pub(crate) reads_from_disk: Counter => "Reads that needed at least one row from disk",
+        pub(crate) leaders: Gauge => "Partitions that this node leads and serves",
+        throttled: Family<ThrottledLabels, Counter> as "commands_throttled" =>
+            "Commands refused because a table or index has no capacity left, by reason",
+        /// The label sets in use in `throttled`, tracked separately because a metric family cannot list them.
+        throttled_labels: Mutex<BTreeSet<ThrottledLabels>>,
+    }
 }
 
 impl Metrics {
-    pub fn new(registry: &mut Registry) -> Metrics {
-        let registry = registry.sub_registry_with_prefix("stator_replica");
-        Metrics {
-            commands_evaluated: registry.metric("commands_evaluated", "Commands evaluated by leaders on this node"),
-            commands_refused_overload: registry.metric(
-                "commands_refused_overload",
-                "Commands refused because a partition's mailbox was full or a memory limit was reached",
-            ),
-            entries_applied: registry.metric("entries_applied", "Log entries that were applied and took effect"),
-            noop_entries: registry.metric(
-                "noop_entries",
-                "Log entries applied as no-ops because they were evaluated in another term or depended on a lost entry",
-            ),
-            evaluation_restarts: registry.metric(
-                "evaluation_restarts",
-                "Times a leader discarded its in-flight writes, such as after a lost proposal or lost leadership",
-            ),
-            commands_per_entry: registry.metric_of(
-                "commands_per_entry",
-                "Commands packed into one log entry",
-                Histogram::new([1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0]),
-            ),
-            reads_under_lease: registry.metric("reads_under_lease", "Strong reads served under the leader's lease"),
-            reads_by_quorum: registry
-                .metric("reads_by_quorum", "Strong reads that had to confirm leadership with a quorum"),
-            commands_prefetched: registry
-                .metric("commands_prefetched", "Commands that were delayed while their rows were prefetched from disk"),
-            commands_deferred: registry
-                .metric("commands_deferred", "Times that a write to a large item was moved to the next batch"),
-            reads_from_disk: registry.metric("reads_from_disk", "Reads that needed at least one row from disk"),
-            leaders: registry.metric("leaders", "Partitions that this node leads and serves"),
-            throttled: registry.metric(
-                "commands_throttled",
-                "Commands refused because a table or index has no capacity left, by reason",
-            ),
-            throttled_labels: Mutex::default(),
-        }
-    }
-
     pub(crate) fn applied(&self, had_effect: bool, commands: usize) {
         if had_effect {
             self.entries_applied.inc();
@@ -122,7 +89,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prometheus_client::encoding::text::encode;
+    use prometheus_client::{encoding::text::encode, registry::Registry};
     use stator_catalog::CapacityKind;
     use stator_commands::capacity::Limit;
 

@@ -192,7 +192,7 @@ impl Shared {
     /// consume it, has changed.
     pub fn publish_feed_status(&self, state: &PartitionState) {
         self.feed_status.send_if_modified(|status| {
-            let is_read = state.is_feeding()
+            let is_read = state.feeds().next().is_some()
                 || state.has_streams()
                 || state.regions().next().is_some()
                 || !state.archive().chains.is_empty();

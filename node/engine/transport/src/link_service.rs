@@ -77,7 +77,7 @@ impl link_server::Link for LinkService {
             return Err(Status::unavailable("the node is starting"));
         }
         let lane = Lane::from_number(hello.lane)
-            .ok_or_else(|| Status::failed_precondition("the hello message names an unknown lane"))?;
+            .ok_or_else(|| Status::failed_precondition("the hello message names an unknown traffic class"))?;
         let session = local.trust(&hello, &caller).map_err(|error| self.refuse(&hello.cluster_id, error))?;
         local.learn_address(&hello);
 

@@ -46,7 +46,7 @@ impl TonicNetwork {
             match in_use {
                 None => break,
                 Some(reason) if environment.clock.elapsed() >= until => return Err(reason),
-                Some(reason) => tracing::warn!("{reason}, or has just died. Waiting for it to disconnect"),
+                Some(reason) => tracing::warn!("{reason}, unless it has just died; waiting for it to disconnect"),
             }
             environment.sleep(RETRY_DELAY).await;
         }

@@ -253,33 +253,31 @@ pub(super) fn ready(index: &mut GlobalIndex, table_is_new: bool) {
     };
 }
 
-impl Catalog {
-    pub(super) fn index_backfilled(&mut self, table: TableId, index: TableId) -> Outcome {
-        let Some(table) = self.tables.get(&table) else { return Outcome::Unchanged };
-        let mut changed = TableDescription::clone(table);
-        let backfilled = changed.global_indexes.iter_mut().find(|backfilled| backfilled.id == index);
-        let Some(backfilled) = backfilled.filter(|backfilled| backfilled.status == IndexStatus::Backfilling) else {
-            return Outcome::Unchanged;
-        };
-        backfilled.status = IndexStatus::Active;
-        Outcome::Table(self.put_table(changed))
-    }
+pub(super) fn backfilled(catalog: &mut Catalog, table: TableId, index: TableId) -> Outcome {
+    let Some(table) = catalog.tables.get(&table) else { return Outcome::Unchanged };
+    let mut changed = TableDescription::clone(table);
+    let backfilled = changed.global_indexes.iter_mut().find(|backfilled| backfilled.id == index);
+    let Some(backfilled) = backfilled.filter(|backfilled| backfilled.status == IndexStatus::Backfilling) else {
+        return Outcome::Unchanged;
+    };
+    backfilled.status = IndexStatus::Active;
+    Outcome::Table(catalog.put_table(changed))
+}
 
-    /// Removes a DELETING index from the catalog. The table's version is not incremented, because the table's
-    /// partitions already know about the deletion.
-    pub(super) fn index_deleted(&mut self, table: TableId, index: TableId) -> Outcome {
-        let Some(table) = self.tables.get(&table) else { return Outcome::Unchanged };
-        let is_match = |candidate: &&GlobalIndex| candidate.id == index && candidate.status == IndexStatus::Deleting;
-        if table.status != TableStatus::Active || !table.global_indexes.iter().any(|candidate| is_match(&candidate)) {
-            return Outcome::Unchanged;
-        }
-        let mut changed = TableDescription::clone(table);
-        changed.global_indexes.retain(|other| other.id != index);
-        self.per_table.scalable_targets.retain(|dimension, _| dimension.index != Some(index));
-        self.per_table.insights.remove(&index);
-        self.remove_partitions(index);
-        let table = self.put_table(changed);
-        self.notify(Event::IndexDeleted(index));
-        Outcome::Table(table)
+/// Removes a DELETING index from the catalog. The table's version is not incremented, because the table's
+/// partitions already know about the deletion.
+pub(super) fn deleted(catalog: &mut Catalog, table: TableId, index: TableId) -> Outcome {
+    let Some(table) = catalog.tables.get(&table) else { return Outcome::Unchanged };
+    let is_match = |candidate: &&GlobalIndex| candidate.id == index && candidate.status == IndexStatus::Deleting;
+    if table.status != TableStatus::Active || !table.global_indexes.iter().any(|candidate| is_match(&candidate)) {
+        return Outcome::Unchanged;
     }
+    let mut changed = TableDescription::clone(table);
+    changed.global_indexes.retain(|other| other.id != index);
+    catalog.per_table.scalable_targets.retain(|dimension, _| dimension.index != Some(index));
+    catalog.per_table.insights.remove(&index);
+    catalog.remove_partitions(index);
+    let table = catalog.put_table(changed);
+    catalog.notify(Event::IndexDeleted(index));
+    Outcome::Table(table)
 }

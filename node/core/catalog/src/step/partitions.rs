@@ -16,85 +16,81 @@ pub(super) fn reverse_plan(catalog: &mut Catalog, partition: PartitionId, epoch:
     Outcome::Done
 }
 
-impl Catalog {
-    /// Accepts a proposed membership change: stores it as the partition's pending change (plan) and assigns ids to the
-    /// new replicas. Fails if the partition's epoch has changed since the proposal was made.
-    pub(super) fn plan_members(&mut self, proposal: &MembershipProposal) -> Result<Outcome, CatalogRefusal> {
-        let id = proposal.partition;
-        let partition = self.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
-        if partition.epoch != proposal.epoch {
-            return Err(CatalogRefusal::StaleEpoch { partition: id, current: partition.epoch });
-        }
-        if self.placement.plans.contains_key(&id) {
-            return Err(CatalogRefusal::PlanExists(id));
-        }
-        if !self.is_valid_proposal(partition, proposal) {
-            return Err(CatalogRefusal::BadPlan(id));
-        }
-        let mut members = proposal.keep.clone();
-        for (node, role) in &proposal.add {
-            self.last_ids.replica.0 += 1;
-            members.push(Member { replica: self.last_ids.replica, node: *node, role: *role });
-        }
-        let plan = MembershipPlan { epoch: proposal.epoch, members };
-        self.placement.plans.insert(id, plan.clone());
-        Ok(Outcome::Planned(plan))
+/// Accepts a proposed membership change: stores it as the partition's pending change (plan) and assigns ids to the
+/// new replicas. Fails if the partition's epoch has changed since the proposal was made.
+pub(super) fn plan_members(catalog: &mut Catalog, proposal: &MembershipProposal) -> Result<Outcome, CatalogRefusal> {
+    let id = proposal.partition;
+    let partition = catalog.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
+    if partition.epoch != proposal.epoch {
+        return Err(CatalogRefusal::StaleEpoch { partition: id, current: partition.epoch });
     }
+    if catalog.placement.plans.contains_key(&id) {
+        return Err(CatalogRefusal::PlanExists(id));
+    }
+    if !is_valid_proposal(catalog, partition, proposal) {
+        return Err(CatalogRefusal::BadPlan(id));
+    }
+    let mut members = proposal.keep.clone();
+    for (node, role) in &proposal.add {
+        catalog.last_ids.replica.0 += 1;
+        members.push(Member { replica: catalog.last_ids.replica, node: *node, role: *role });
+    }
+    let plan = MembershipPlan { epoch: proposal.epoch, members };
+    catalog.placement.plans.insert(id, plan.clone());
+    Ok(Outcome::Planned(plan))
+}
 
-    /// Returns whether a membership proposal is valid: no node has two members, there is at least one voter, the kept
-    /// members exist, and new members are on nodes that belong to the cluster.
-    fn is_valid_proposal(&self, partition: &PartitionDescription, proposal: &MembershipProposal) -> bool {
-        let nodes: Vec<NodeId> =
-            proposal.keep.iter().map(|member| member.node).chain(proposal.add.iter().map(|(node, _)| *node)).collect();
-        let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
-        let is_member = |kept: &Member| {
-            partition.members.iter().any(|member| member.replica == kept.replica && member.node == kept.node)
-        };
-        let is_joined =
-            |node: &NodeId| self.membership.nodes.get(node).is_some_and(|node| node.state == NodeState::Joined);
-        let roles = proposal.keep.iter().map(|member| member.role).chain(proposal.add.iter().map(|(_, role)| *role));
-        distinct.len() == nodes.len()
-            && !proposal.keep.is_empty()
-            && proposal.keep.iter().all(is_member)
-            && proposal.add.iter().all(|(node, _)| is_joined(node))
-            && roles.into_iter().any(|role| role == Role::Voter)
-    }
+/// Returns whether a membership proposal is valid: no node has two members, there is at least one voter, the kept
+/// members exist, and new members are on nodes that belong to the cluster.
+fn is_valid_proposal(catalog: &Catalog, partition: &PartitionDescription, proposal: &MembershipProposal) -> bool {
+    let nodes: Vec<NodeId> =
+        proposal.keep.iter().map(|member| member.node).chain(proposal.add.iter().map(|(node, _)| *node)).collect();
+    let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
+    let is_member = |kept: &Member| {
+        partition.members.iter().any(|member| member.replica == kept.replica && member.node == kept.node)
+    };
+    let is_joined =
+        |node: &NodeId| catalog.membership.nodes.get(node).is_some_and(|node| node.state == NodeState::Joined);
+    let roles = proposal.keep.iter().map(|member| member.role).chain(proposal.add.iter().map(|(_, role)| *role));
+    distinct.len() == nodes.len()
+        && !proposal.keep.is_empty()
+        && proposal.keep.iter().all(is_member)
+        && proposal.add.iter().all(|(node, _)| is_joined(node))
+        && roles.into_iter().any(|role| role == Role::Voter)
+}
 
-    pub(super) fn drop_plan(&mut self, partition: PartitionId, epoch: u64) -> Outcome {
-        let is_current = self.placement.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
-        super::done_if(is_current && self.placement.plans.remove(&partition).is_some())
-    }
+pub(super) fn drop_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
+    let is_current = catalog.placement.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
+    super::done_if(is_current && catalog.placement.plans.remove(&partition).is_some())
+}
 
-    pub(super) fn members_changed(
-        &mut self,
-        id: PartitionId,
-        epoch: u64,
-        members: Vec<Member>,
-    ) -> Result<Outcome, CatalogRefusal> {
-        let known = self.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
-        let Some(plan) = self.placement.plans.get(&id) else { return Ok(Outcome::Unchanged) };
-        let is_current = plan.epoch + 1 == epoch && target(self, known) == members;
-        if !is_current && !stator_mutants::is(Mutant::AcceptStaleReport) {
-            return Ok(Outcome::Unchanged);
-        }
-        for removed in
-            known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica))
-        {
-            self.placement.lost_replicas.remove(&removed.replica);
-        }
-        let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
-        self.derived.routing.put(&partition);
-        self.placement.partitions.insert(id, partition);
-        self.placement.plans.remove(&id);
-        Ok(Outcome::Done)
+pub(super) fn members_changed(
+    catalog: &mut Catalog,
+    id: PartitionId,
+    epoch: u64,
+    members: Vec<Member>,
+) -> Result<Outcome, CatalogRefusal> {
+    let known = catalog.placement.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
+    let Some(plan) = catalog.placement.plans.get(&id) else { return Ok(Outcome::Unchanged) };
+    let is_current = plan.epoch + 1 == epoch && target(catalog, known) == members;
+    if !is_current && !stator_mutants::is(Mutant::AcceptStaleReport) {
+        return Ok(Outcome::Unchanged);
     }
+    for removed in known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica)) {
+        catalog.placement.lost_replicas.remove(&removed.replica);
+    }
+    let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
+    catalog.derived.routing.put(&partition);
+    catalog.placement.partitions.insert(id, partition);
+    catalog.placement.plans.remove(&id);
+    Ok(Outcome::Done)
+}
 
-    pub(super) fn replica_lost(&mut self, replica: ReplicaId) -> Outcome {
-        let is_member = self
-            .placement
-            .partitions
-            .values()
-            .any(|partition| partition.members.iter().any(|member| member.replica == replica));
-        super::done_if(is_member && self.placement.lost_replicas.insert(replica))
-    }
+pub(super) fn replica_lost(catalog: &mut Catalog, replica: ReplicaId) -> Outcome {
+    let is_member = catalog
+        .placement
+        .partitions
+        .values()
+        .any(|partition| partition.members.iter().any(|member| member.replica == replica));
+    super::done_if(is_member && catalog.placement.lost_replicas.insert(replica))
 }

@@ -7,27 +7,30 @@ use crate::{
 use stator_item::TableId;
 use std::sync::Arc;
 
-impl Catalog {
-    pub(super) fn change_resource_policy(
-        &mut self,
-        change: ResourcePolicyChange,
-        at: &Stamp,
-    ) -> Result<Outcome, CatalogRefusal> {
-        let table = self.policy_holder(&change.table, change.stream, at)?;
-        self.per_table.resource_policies.change(table, change, &mut self.last_ids.resource_policy, at)
-    }
+pub(super) fn change(
+    catalog: &mut Catalog,
+    change: ResourcePolicyChange,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    let table = policy_holder(catalog, &change.table, change.stream, at)?;
+    catalog.per_table.resource_policies.change(table, change, &mut catalog.last_ids.resource_policy, at)
+}
 
-    /// Returns the id of the table that a policy, or the policy's stream, belongs to. For a stream, the table may
-    /// already be deleted.
-    fn policy_holder(&self, name: &str, stream: Option<StreamLabel>, at: &Stamp) -> Result<TableId, CatalogRefusal> {
-        if let Some(label) = stream {
-            return self.stream(name, label, at.now_ms).map(|(table, _)| table.id).ok_or(CatalogRefusal::NoSuchStream);
-        }
-        let table = self.table_named(name)?;
-        match table.status {
-            TableStatus::Deleting => Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status }),
-            TableStatus::Creating | TableStatus::Active | TableStatus::Updating => Ok(table.id),
-        }
+/// Returns the id of the table that a policy, or the policy's stream, belongs to. For a stream, the table may
+/// already be deleted.
+fn policy_holder(
+    catalog: &Catalog,
+    name: &str,
+    stream: Option<StreamLabel>,
+    at: &Stamp,
+) -> Result<TableId, CatalogRefusal> {
+    if let Some(label) = stream {
+        return catalog.stream(name, label, at.now_ms).map(|(table, _)| table.id).ok_or(CatalogRefusal::NoSuchStream);
+    }
+    let table = catalog.table_named(name)?;
+    match table.status {
+        TableStatus::Deleting => Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status }),
+        TableStatus::Creating | TableStatus::Active | TableStatus::Updating => Ok(table.id),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
         | ScalingChange::DeletePolicy { resource, .. } => Some(resource.clone()),
         ScalingChange::ChangeTags { .. } | ScalingChange::Scale { .. } => None,
     };
-    let outcome = catalog.change_scaling(change, at)?;
+    let outcome = change_scaling(catalog, change, at)?;
     if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
         && catalog.format >= SHARED_FORMAT
         && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
@@ -67,172 +67,168 @@ pub(super) fn adopt_shared_target(
     let request =
         Registration { min: Some(min), max: Some(max), role_arn, suspended: Some(suspended), tags: BTreeMap::new() };
     // Ignore errors so that they do not block other settings. The originating region has already run the same checks.
-    let _ = catalog.register(dimension, request, at);
+    let _ = register(catalog, dimension, request, at);
     for (name, tracking) in policies {
-        let _ = catalog.put_policy(dimension, name, tracking, at);
+        let _ = put_policy(catalog, dimension, name, tracking, at);
     }
 }
 
-impl Catalog {
-    fn change_scaling(&mut self, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
-        match change {
-            ScalingChange::Register { resource, min, max, role_arn, suspended, tags } => {
-                let dimension = self.existing_dimension(&resource)?;
-                let request = Registration { min, max, role_arn, suspended, tags };
-                self.register(dimension, request, at)
+fn change_scaling(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    match change {
+        ScalingChange::Register { resource, min, max, role_arn, suspended, tags } => {
+            let dimension = existing_dimension(catalog, &resource)?;
+            let request = Registration { min, max, role_arn, suspended, tags };
+            register(catalog, dimension, request, at)
+        }
+        ScalingChange::Deregister { resource } => {
+            let dimension = registered_dimension(catalog, &resource)?;
+            catalog.per_table.scalable_targets.remove(&dimension);
+            Ok(Outcome::Done)
+        }
+        ScalingChange::PutPolicy { resource, name, tracking } => {
+            let dimension = registered_dimension(catalog, &resource)?;
+            put_policy(catalog, dimension, name, tracking, at)
+        }
+        ScalingChange::DeletePolicy { resource, name } => {
+            let dimension = registered_dimension(catalog, &resource)?;
+            let target = catalog.per_table.scalable_targets.get_mut(&dimension);
+            match target.and_then(|target| target.policies.remove(&name)) {
+                Some(_) => Ok(Outcome::Done),
+                None => Err(CatalogRefusal::NoSuchPolicy { resource, name }),
             }
-            ScalingChange::Deregister { resource } => {
-                let dimension = self.registered_dimension(&resource)?;
-                self.per_table.scalable_targets.remove(&dimension);
-                Ok(Outcome::Done)
+        }
+        ScalingChange::ChangeTags { target, set, remove } => change_target_tags(catalog, target, set, &remove),
+        ScalingChange::Scale { dimension, from, to, cause } => Ok(scale(catalog, dimension, (from, to), cause, at)),
+    }
+}
+
+fn existing_dimension(catalog: &Catalog, resource: &ScalingResource) -> Result<ScalableDimension, CatalogRefusal> {
+    catalog.dimension(resource).ok_or_else(|| CatalogRefusal::NothingToScale(resource.clone()))
+}
+
+fn registered_dimension(catalog: &Catalog, resource: &ScalingResource) -> Result<ScalableDimension, CatalogRefusal> {
+    let dimension =
+        catalog.dimension(resource).filter(|dimension| catalog.per_table.scalable_targets.contains_key(dimension));
+    dimension.ok_or_else(|| CatalogRefusal::NoSuchTarget(resource.clone()))
+}
+
+fn register(
+    catalog: &mut Catalog,
+    dimension: ScalableDimension,
+    request: Registration,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    let known = catalog.per_table.scalable_targets.get(&dimension);
+    let min = request.min.or(known.map(|target| target.min));
+    let max = request.max.or(known.map(|target| target.max));
+    let (Some(min), Some(max)) = (min, max) else {
+        return invalid("MinCapacity and MaxCapacity must both be specified for a new scalable target");
+    };
+    if min > max {
+        return invalid("Maximum capacity cannot be less than minimum capacity");
+    }
+    if known.is_some() && !request.tags.is_empty() {
+        return invalid("Tags can only be specified when creating a scalable target. Use the TagResource API instead");
+    }
+    let mut target = match known {
+        Some(target) => target.clone(),
+        None => {
+            catalog.last_ids.scaling += 1;
+            ScalableTarget {
+                number: catalog.last_ids.scaling,
+                min,
+                max,
+                role_arn: None,
+                created_ms: at.now_ms,
+                suspended: SuspendedState::default(),
+                tags: request.tags,
+                policies: BTreeMap::new(),
+                activities: VecDeque::new(),
+                last_out_ms: None,
+                last_in_ms: None,
+                last_failed_ms: None,
             }
-            ScalingChange::PutPolicy { resource, name, tracking } => {
-                let dimension = self.registered_dimension(&resource)?;
-                self.put_policy(dimension, name, tracking, at)
-            }
-            ScalingChange::DeletePolicy { resource, name } => {
-                let dimension = self.registered_dimension(&resource)?;
-                let target = self.per_table.scalable_targets.get_mut(&dimension);
-                match target.and_then(|target| target.policies.remove(&name)) {
-                    Some(_) => Ok(Outcome::Done),
-                    None => Err(CatalogRefusal::NoSuchPolicy { resource, name }),
-                }
-            }
-            ScalingChange::ChangeTags { target, set, remove } => self.change_target_tags(target, set, &remove),
-            ScalingChange::Scale { dimension, from, to, cause } => Ok(self.scale(dimension, (from, to), cause, at)),
         }
-    }
+    };
+    (target.min, target.max) = (min, max);
+    target.role_arn = request.role_arn.or(target.role_arn);
+    target.suspended = request.suspended.unwrap_or(target.suspended);
+    // Let a failed scaling attempt be retried without the usual delay, because it may succeed with the new minimum
+    // and maximum.
+    target.last_failed_ms = None;
+    catalog.per_table.scalable_targets.insert(dimension, target);
+    Ok(Outcome::Done)
+}
 
-    fn existing_dimension(&self, resource: &ScalingResource) -> Result<ScalableDimension, CatalogRefusal> {
-        self.dimension(resource).ok_or_else(|| CatalogRefusal::NothingToScale(resource.clone()))
+fn put_policy(
+    catalog: &mut Catalog,
+    dimension: ScalableDimension,
+    name: String,
+    tracking: TargetTracking,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    let Some(target) = catalog.per_table.scalable_targets.get_mut(&dimension) else { return Ok(Outcome::Unchanged) };
+    if let Some(policy) = target.policies.get_mut(&name) {
+        policy.tracking = tracking;
+        return Ok(Outcome::Done);
     }
+    if target.policies.len() >= SCALING_POLICIES_MAX {
+        let text = format!("A scalable target can have at most {SCALING_POLICIES_MAX} scaling policies");
+        return Err(CatalogRefusal::LimitExceeded(text));
+    }
+    catalog.last_ids.scaling += 1;
+    let policy = ScalingPolicy { number: catalog.last_ids.scaling, created_ms: at.now_ms, tracking };
+    target.policies.insert(name, policy);
+    Ok(Outcome::Done)
+}
 
-    fn registered_dimension(&self, resource: &ScalingResource) -> Result<ScalableDimension, CatalogRefusal> {
-        let dimension =
-            self.dimension(resource).filter(|dimension| self.per_table.scalable_targets.contains_key(dimension));
-        dimension.ok_or_else(|| CatalogRefusal::NoSuchTarget(resource.clone()))
+fn change_target_tags(
+    catalog: &mut Catalog,
+    number: u64,
+    set: BTreeMap<String, String>,
+    remove: &[String],
+) -> Result<Outcome, CatalogRefusal> {
+    let target = catalog.per_table.scalable_targets.values_mut().find(|target| target.number == number);
+    let target = target.ok_or(CatalogRefusal::NoSuchTargetNumber(number))?;
+    let mut tags = target.tags.clone();
+    tags.extend(set);
+    tags.retain(|name, _| !remove.contains(name));
+    if tags.len() > SCALING_TAGS_MAX {
+        return Err(CatalogRefusal::TooManyTags { max: SCALING_TAGS_MAX });
     }
+    target.tags = tags;
+    Ok(Outcome::Done)
+}
 
-    fn register(
-        &mut self,
-        dimension: ScalableDimension,
-        request: Registration,
-        at: &Stamp,
-    ) -> Result<Outcome, CatalogRefusal> {
-        let known = self.per_table.scalable_targets.get(&dimension);
-        let min = request.min.or(known.map(|target| target.min));
-        let max = request.max.or(known.map(|target| target.max));
-        let (Some(min), Some(max)) = (min, max) else {
-            return invalid("MinCapacity and MaxCapacity must both be specified for a new scalable target");
-        };
-        if min > max {
-            return invalid("Maximum capacity cannot be less than minimum capacity");
-        }
-        if known.is_some() && !request.tags.is_empty() {
-            return invalid(
-                "Tags can only be specified when creating a scalable target. Use the TagResource API instead",
-            );
-        }
-        let mut target = match known {
-            Some(target) => target.clone(),
-            None => {
-                self.last_ids.scaling += 1;
-                ScalableTarget {
-                    number: self.last_ids.scaling,
-                    min,
-                    max,
-                    role_arn: None,
-                    created_ms: at.now_ms,
-                    suspended: SuspendedState::default(),
-                    tags: request.tags,
-                    policies: BTreeMap::new(),
-                    activities: VecDeque::new(),
-                    last_out_ms: None,
-                    last_in_ms: None,
-                    last_failed_ms: None,
-                }
-            }
-        };
-        (target.min, target.max) = (min, max);
-        target.role_arn = request.role_arn.or(target.role_arn);
-        target.suspended = request.suspended.unwrap_or(target.suspended);
-        // Let a failed scaling attempt be retried without the usual delay, because it may succeed with the new minimum
-        // and maximum.
-        target.last_failed_ms = None;
-        self.per_table.scalable_targets.insert(dimension, target);
-        Ok(Outcome::Done)
+/// Changes provisioned capacity as UpdateTable would. A rejected change is recorded as a failed scaling activity.
+/// Does nothing while the table is busy.
+fn scale(
+    catalog: &mut Catalog,
+    dimension: ScalableDimension,
+    (from, to): (u64, u64),
+    cause: ScalingCause,
+    at: &Stamp,
+) -> Outcome {
+    let Some(table) = catalog.tables.get(&dimension.table).cloned() else { return Outcome::Unchanged };
+    let is_expected_capacity = provisioned(&table, &dimension) == Some(from);
+    if !catalog.per_table.scalable_targets.contains_key(&dimension)
+        || !is_expected_capacity
+        || table.status != TableStatus::Active
+    {
+        return Outcome::Unchanged;
     }
-
-    fn put_policy(
-        &mut self,
-        dimension: ScalableDimension,
-        name: String,
-        tracking: TargetTracking,
-        at: &Stamp,
-    ) -> Result<Outcome, CatalogRefusal> {
-        let Some(target) = self.per_table.scalable_targets.get_mut(&dimension) else { return Ok(Outcome::Unchanged) };
-        if let Some(policy) = target.policies.get_mut(&name) {
-            policy.tracking = tracking;
-            return Ok(Outcome::Done);
-        }
-        if target.policies.len() >= SCALING_POLICIES_MAX {
-            let text = format!("A scalable target can have at most {SCALING_POLICIES_MAX} scaling policies");
-            return Err(CatalogRefusal::LimitExceeded(text));
-        }
-        self.last_ids.scaling += 1;
-        let policy = ScalingPolicy { number: self.last_ids.scaling, created_ms: at.now_ms, tracking };
-        target.policies.insert(name, policy);
-        Ok(Outcome::Done)
+    let Some(update) = update(&table, &dimension, to) else { return Outcome::Unchanged };
+    let failure = match catalog.update_table(&table.name, &update, None, &[], at) {
+        Ok(_) => None,
+        Err(CatalogRefusal::LimitExceeded(text) | CatalogRefusal::Invalid(text)) => Some(text),
+        Err(_) => return Outcome::Unchanged,
+    };
+    catalog.last_ids.scaling += 1;
+    let activity = ScalingActivity { number: catalog.last_ids.scaling, cause, from, to, at_ms: at.now_ms, failure };
+    if let Some(target) = catalog.per_table.scalable_targets.get_mut(&dimension) {
+        target.record(activity);
     }
-
-    fn change_target_tags(
-        &mut self,
-        number: u64,
-        set: BTreeMap<String, String>,
-        remove: &[String],
-    ) -> Result<Outcome, CatalogRefusal> {
-        let target = self.per_table.scalable_targets.values_mut().find(|target| target.number == number);
-        let target = target.ok_or(CatalogRefusal::NoSuchTargetNumber(number))?;
-        let mut tags = target.tags.clone();
-        tags.extend(set);
-        tags.retain(|name, _| !remove.contains(name));
-        if tags.len() > SCALING_TAGS_MAX {
-            return Err(CatalogRefusal::TooManyTags { max: SCALING_TAGS_MAX });
-        }
-        target.tags = tags;
-        Ok(Outcome::Done)
-    }
-
-    /// Changes provisioned capacity as UpdateTable would. A rejected change is recorded as a failed scaling activity.
-    /// Does nothing while the table is busy.
-    fn scale(
-        &mut self,
-        dimension: ScalableDimension,
-        (from, to): (u64, u64),
-        cause: ScalingCause,
-        at: &Stamp,
-    ) -> Outcome {
-        let Some(table) = self.tables.get(&dimension.table).cloned() else { return Outcome::Unchanged };
-        let is_expected_capacity = provisioned(&table, &dimension) == Some(from);
-        if !self.per_table.scalable_targets.contains_key(&dimension)
-            || !is_expected_capacity
-            || table.status != TableStatus::Active
-        {
-            return Outcome::Unchanged;
-        }
-        let Some(update) = update(&table, &dimension, to) else { return Outcome::Unchanged };
-        let failure = match self.update_table(&table.name, &update, None, &[], at) {
-            Ok(_) => None,
-            Err(CatalogRefusal::LimitExceeded(text) | CatalogRefusal::Invalid(text)) => Some(text),
-            Err(_) => return Outcome::Unchanged,
-        };
-        self.last_ids.scaling += 1;
-        let activity = ScalingActivity { number: self.last_ids.scaling, cause, from, to, at_ms: at.now_ms, failure };
-        if let Some(target) = self.per_table.scalable_targets.get_mut(&dimension) {
-            target.record(activity);
-        }
-        Outcome::Done
-    }
+    Outcome::Done
 }
 
 /// The parameters of a RegisterScalableTarget request.

@@ -7,54 +7,51 @@ use stator_item::TableId;
 /// during this one hour duration result in a ValidationException" (AWS API reference, UpdateTimeToLive).
 const CHANGE_INTERVAL_MS_MIN: u64 = 60 * 60 * 1_000;
 
-impl Catalog {
-    /// Enables or disables time to live. The table stays ACTIVE while its partitions apply the change.
-    pub(super) fn change_time_to_live(
-        &mut self,
-        name: &str,
-        (attribute, enabled): (String, bool),
-        at_any_time: bool,
-        at: &Stamp,
-    ) -> Result<Outcome, CatalogRefusal> {
-        let table = self.table_named(name)?;
-        if table.status != TableStatus::Active {
-            return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status });
-        }
-        let before = table.time_to_live.as_ref();
-        check(before, &attribute, enabled)?;
-        let is_interval_over =
-            |before: &TimeToLive| before.changed_ms.saturating_add(CHANGE_INTERVAL_MS_MIN) <= at.now_ms;
-        // Partitions apply one time to live change at a time, so a change in progress blocks the next one, even if
-        // `at_any_time` waives the one-hour interval.
-        if before.is_some_and(|before| before.is_changing() || !at_any_time && !is_interval_over(before)) {
-            return invalid("Time to live has been modified multiple times within a fixed interval".to_owned());
-        }
-        let changed = changed(before, attribute, enabled, at);
-        let mut table = TableDescription::clone(table);
-        table.time_to_live = Some(changed);
-        table.version += 1;
-        Ok(Outcome::Table(self.put_table(table)))
+/// Enables or disables time to live. The table stays ACTIVE while its partitions apply the change.
+pub(super) fn change(
+    catalog: &mut Catalog,
+    name: &str,
+    (attribute, enabled): (String, bool),
+    at_any_time: bool,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    let table = catalog.table_named(name)?;
+    if table.status != TableStatus::Active {
+        return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status });
     }
+    let before = table.time_to_live.as_ref();
+    check(before, &attribute, enabled)?;
+    let is_interval_over = |before: &TimeToLive| before.changed_ms.saturating_add(CHANGE_INTERVAL_MS_MIN) <= at.now_ms;
+    // Partitions apply one time to live change at a time, so a change in progress blocks the next one, even if
+    // `at_any_time` waives the one-hour interval.
+    if before.is_some_and(|before| before.is_changing() || !at_any_time && !is_interval_over(before)) {
+        return invalid("Time to live has been modified multiple times within a fixed interval".to_owned());
+    }
+    let changed = changed(before, attribute, enabled, at);
+    let mut table = TableDescription::clone(table);
+    table.time_to_live = Some(changed);
+    table.version += 1;
+    Ok(Outcome::Table(catalog.put_table(table)))
+}
 
-    /// Completes a time to live change once all partitions have applied it. The table's version is not incremented,
-    /// because partitions do not need the final status.
-    pub(super) fn time_to_live_ready(&mut self, id: TableId, changed_ms: u64) -> Outcome {
-        let Some(table) = self.tables.get(&id).filter(|table| table.status == TableStatus::Active) else {
-            return Outcome::Unchanged;
-        };
-        let Some(before) = table.time_to_live.as_ref().filter(|before| before.changed_ms == changed_ms) else {
-            return Outcome::Unchanged;
-        };
-        let status = match before.status {
-            TimeToLiveStatus::Enabling => TimeToLiveStatus::Enabled,
-            TimeToLiveStatus::Disabling => TimeToLiveStatus::Disabled,
-            TimeToLiveStatus::Enabled | TimeToLiveStatus::Disabled => return Outcome::Unchanged,
-        };
-        let after = TimeToLive { status, ..before.clone() };
-        let mut table = TableDescription::clone(table);
-        table.time_to_live = Some(after);
-        Outcome::Table(self.put_table(table))
-    }
+/// Completes a time to live change once all partitions have applied it. The table's version is not incremented,
+/// because partitions do not need the final status.
+pub(super) fn ready(catalog: &mut Catalog, id: TableId, changed_ms: u64) -> Outcome {
+    let Some(table) = catalog.tables.get(&id).filter(|table| table.status == TableStatus::Active) else {
+        return Outcome::Unchanged;
+    };
+    let Some(before) = table.time_to_live.as_ref().filter(|before| before.changed_ms == changed_ms) else {
+        return Outcome::Unchanged;
+    };
+    let status = match before.status {
+        TimeToLiveStatus::Enabling => TimeToLiveStatus::Enabled,
+        TimeToLiveStatus::Disabling => TimeToLiveStatus::Disabled,
+        TimeToLiveStatus::Enabled | TimeToLiveStatus::Disabled => return Outcome::Unchanged,
+    };
+    let after = TimeToLive { status, ..before.clone() };
+    let mut table = TableDescription::clone(table);
+    table.time_to_live = Some(after);
+    Outcome::Table(catalog.put_table(table))
 }
 
 /// Returns the time to live state that results from enabling or disabling it at `at`.

@@ -31,10 +31,10 @@ pub struct Receiver {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SessionError {
     /// An index partition is missing changes that precede the delivery.
-    #[error("an index partition is missing changes that precede the delivery")]
+    #[error("an index partition is missing changes that precede the batch being sent to it")]
     Gap,
     /// An index row could not be routed to any index partition.
-    #[error("an index row has an invalid key, or no index partition covers its token")]
+    #[error("an index row has an invalid key, or no index partition covers the hash of its partition key")]
     NoReceiver,
 }
 

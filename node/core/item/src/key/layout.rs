@@ -93,11 +93,6 @@ fn write_prefix(table: TableId, index: IndexNumber, token: Token, out: &mut Vec<
     out.extend_from_slice(&token.0.to_be_bytes());
 }
 
-/// Returns the key range of all rows of a table, including its local secondary indexes.
-pub fn table_bounds(table: TableId) -> Bounds {
-    prefix_bounds(table.0.to_be_bytes().to_vec())
-}
-
 /// Returns the key range of the rows with tokens from `first` to `last`, both inclusive.
 pub fn token_bounds(table: TableId, index: IndexNumber, first: Token, last: Token) -> Bounds {
     let (mut start, mut end) = (Vec::with_capacity(TOKEN_PREFIX_BYTES), Vec::with_capacity(TOKEN_PREFIX_BYTES));

@@ -73,12 +73,10 @@ proptest! {
         prop_assert_eq!(decode_row_key(&index_row_key, &types).unwrap().parts, vec![hash.clone(), range, base]);
 
         for row_key in [&row_key, &index_row_key] {
-            prop_assert!(contains(&table_bounds(TABLE), row_key));
             prop_assert!(contains(&hash_bounds(TABLE, index, &hash), row_key));
             prop_assert!(contains(&token_bounds(TABLE, index, token, token), row_key));
             prop_assert!(contains(&token_bounds(TABLE, index, Token::MIN, Token::MAX), row_key));
             prop_assert!(!contains(&token_bounds(TABLE, IndexNumber(index.0 + 1), Token::MIN, Token::MAX), row_key));
-            prop_assert!(!contains(&table_bounds(TableId(8)), row_key));
         }
         prop_assert_eq!(decode_row_key(&row_key, &types[..1]), Err(KeyError::TrailingBytes));
         prop_assert!(decode_row_key(&row_key[..row_key.len() - 1], &types[..2]).is_err());
@@ -104,7 +102,6 @@ proptest! {
 
 #[test]
 fn end_of_a_prefix_range_skips_trailing_0xff_bytes_and_is_unbounded_if_all_bytes_are_0xff() {
-    assert_eq!(table_bounds(TableId(u64::MAX)).1, None);
     assert_eq!(prefix_end(&[]), None);
     assert_eq!(prefix_end(&[1, 0xff, 0xff]), Some(vec![2]));
     assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));

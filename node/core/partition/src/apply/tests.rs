@@ -90,7 +90,7 @@ fn stored_sequences(leader: &Leader) -> Vec<u64> {
     let (state, records) = (&leader.replica.state, records(leader));
     let ends = records.first().zip(records.last()).map(|(first, last)| (first.sequence, last.sequence));
     assert_eq!(state.changes(), ends);
-    assert_eq!(state.change_log_bytes() == 0, records.is_empty());
+    assert_eq!(state.change_log().kept_bytes() == 0, records.is_empty());
     records.iter().map(|record| record.sequence.0).collect()
 }
 
@@ -128,7 +128,7 @@ fn partition_reports_unconsumed_changes_until_consumers_catch_up_or_are_removed(
     written(&mut leader, "put a=1");
     let stored = leader.replica.store.family(FamilyKind::Changes).map(|(_, record)| record.len() as u64).sum();
     assert_eq!(
-        (leader.replica.state.change_log_bytes(), leader.replica.state.has_unconsumed_changes()),
+        (leader.replica.state.change_log().kept_bytes(), leader.replica.state.has_unconsumed_changes()),
         (stored, true)
     );
     leader.evaluate(&move_feed(1));
@@ -147,7 +147,7 @@ fn reported_change_log_size_shrinks_as_the_log_is_trimmed() {
     for to in 1..=7 {
         leader.write(&move_feed(to)).unwrap();
         let stored: u64 = leader.replica.store.family(FamilyKind::Changes).map(|(_, record)| record.len() as u64).sum();
-        let reported = leader.replica.state.change_log_bytes();
+        let reported = leader.replica.state.change_log().kept_bytes();
         assert!((stored..stored + (1 << 20)).contains(&reported), "reported {reported} bytes, but {stored} are stored");
     }
 }

@@ -181,9 +181,4 @@ impl PartitionState {
     pub fn feeds(&self) -> impl Iterator<Item = TableId> {
         self.parts.feeds.0.keys().copied()
     }
-
-    /// Returns whether this partition sends its changes to any global index.
-    pub fn is_feeding(&self) -> bool {
-        !self.parts.feeds.0.is_empty()
-    }
 }

@@ -379,7 +379,7 @@ impl Cluster {
             let rows = source.replica.store.family(FamilyKind::Items);
             items.extend(rows.map(|(_, stored)| row::decode_row(stored).expect("the row is valid").1));
             assert_eq!(source.replica.state.changes(), None, "fully delivered records must be trimmed");
-            assert_eq!(source.replica.state.change_log_bytes().min(1), 0);
+            assert_eq!(source.replica.state.change_log().kept_bytes().min(1), 0);
         }
         for index in &self.fed {
             let description = global_index(*index);

@@ -410,7 +410,7 @@ fn lagging_region_catches_up_by_copying_recent_items_so_the_change_log_can_be_tr
     fixture.send_all(0, 2);
     fixture.write(1, "put a=91 x=1");
     assert!(release(&mut fixture));
-    assert_eq!(fixture.0[0].replica.state.change_log_bytes(), 0, "the change log should be fully trimmed");
+    assert_eq!(fixture.0[0].replica.state.change_log().kept_bytes(), 0, "the change log should be fully trimmed");
     let sent = fixture.send_all(0, 1);
     assert!((19..22).contains(&sent), "sent {sent} items, expected about 18 new ones and one delete");
     fixture.exchange_all();

@@ -32,14 +32,16 @@ pub(super) enum Rejection {
     /// Another process runs as the same node. This rejection is permanent, so that the copy cannot take over while the
     /// original restarts.
     #[error(
-        "the region refuses this node as a copy, because another process runs as node {node} at {address}. {}",
+        "the region refuses this node as a copy, because a process with the same node id, {node}, is already running \
+         at {address}. {}",
         ADVICE
     )]
     Duplicate { node: u64, address: String },
     /// The caller's cluster does not know the calling process. This rejection is temporary, because the other nodes may
     /// not have learned of a restart yet.
     #[error(
-        "the region refuses this node, because the cluster at {address} does not know this process. {}. {}",
+        "the region refuses this node, because the linked cluster at {address} does not list this process as one of \
+         its members. {}. {}",
         TEMPORARY,
         ADVICE
     )]
@@ -47,7 +49,8 @@ pub(super) enum Rejection {
     /// Another process recently called as the same node. This rejection is temporary, because that process may have
     /// just stopped.
     #[error(
-        "the region refuses this node, because another process has just called it as node {node}. {}. {}",
+        "the region refuses this node, because another process recently sent it requests with the same node id, \
+         {node}. {}. {}",
         TEMPORARY,
         ADVICE
     )]
@@ -192,7 +195,7 @@ async fn check(region: Arc<Region>, local: Arc<LocalNode>, caller: ProcessKey, d
             region = %id,
             node,
             response = %rejection,
-            "refused a node that may be a copy of a linked region"
+            "refused a request from a process that may be a copy of a node in a linked region"
         );
     }
     drop(done.send(verdict));

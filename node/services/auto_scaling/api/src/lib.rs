@@ -27,5 +27,5 @@ mod tests;
 
 pub use error::catalog_error;
 pub use generated::Operation;
-pub use operation::{DeferredReply, Plan, targets_scaling};
+pub use operation::{DeferredReply, Plan};
 pub use replica_auto_scaling::{DescribeReplicaAutoScaling, UpdateReplicaAutoScaling};

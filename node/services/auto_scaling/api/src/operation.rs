@@ -6,11 +6,6 @@ use stator_aws::model::{Input, ToJson};
 use stator_catalog::{Catalog, Change, ScalingChange};
 use stator_dynamodb_api::ApiError;
 
-/// Returns whether an `X-Amz-Target` header addresses Application Auto Scaling, even with an unknown operation.
-pub fn targets_scaling(target: &[u8]) -> bool {
-    target.starts_with(Operation::TARGET_PREFIX.as_bytes())
-}
-
 /// Builds a response body from the catalog. Fails if the resource to describe does not exist.
 pub type DeferredReply = Box<dyn FnOnce(&Catalog, &Owner) -> Result<Vec<u8>, ApiError> + Send>;
 

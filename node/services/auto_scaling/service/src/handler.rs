@@ -5,7 +5,6 @@ use http::{Response, request};
 use serde_json::Value;
 use stator_auto_scaling_api::{
     DescribeReplicaAutoScaling, Operation, Plan, UpdateReplicaAutoScaling, catalog_error, generated::SIGNING_NAME,
-    targets_scaling,
 };
 use stator_aws::{Error, memory};
 use stator_dynamodb_api::{ApiError, Operation as DynamoDbOperation};
@@ -64,7 +63,9 @@ impl Service for AutoScaling {
     const HAS_CHECKSUM: bool = true;
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
-        target(head).filter(|target| targets_scaling(target.as_bytes()) && is_json(head)).map(Operation::from_target)
+        target(head)
+            .filter(|target| target.starts_with(Operation::TARGET_PREFIX) && is_json(head))
+            .map(Operation::from_target)
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, error: ApiError) -> ErrorReply {

@@ -61,7 +61,7 @@ pub struct Reader {
     /// A syntax error that is held back until the file's checksums are verified. Corruption often shows up first as a
     /// syntax error, and in that case the earlier records may be wrong too.
     text_error: Option<FileReadError>,
-    /// The final result, `Ended` or `FileReadError`, which every later read returns again.
+    /// The final result, `ReadStep::Ended` or `ReadStep::Unreadable`, which every later read returns again.
     end: Option<ReadStep>,
 }
 

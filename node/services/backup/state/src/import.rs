@@ -71,11 +71,7 @@ pub enum ImportChange {
     Step(JobId, Step),
 }
 
-impl From<ImportChange> for Change {
-    fn from(change: ImportChange) -> Change {
-        Change::of::<Imports>(change)
-    }
-}
+stator_catalog::section_from!(Imports: ImportChange => Change);
 
 impl Import {
     /// Returns whether the import's table is kept: the import has not failed, or has failed only because of invalid
@@ -85,11 +81,7 @@ impl Import {
     }
 }
 
-impl From<ImportRefusal> for CatalogRefusal {
-    fn from(refusal: ImportRefusal) -> CatalogRefusal {
-        CatalogRefusal::of::<Imports>(refusal)
-    }
-}
+stator_catalog::section_from!(Imports: ImportRefusal => CatalogRefusal);
 
 stator_format::first_version!(1, Imports => "catalog's imports");
 

@@ -31,11 +31,6 @@ use std::net::SocketAddr;
 /// The maximum and default number of results in a response.
 const RESULTS_MAX: usize = 100;
 
-/// Returns whether an `X-Amz-Target` header addresses the DAX management API, even with an unknown operation.
-pub fn targets_dax(target: &[u8]) -> bool {
-    target.starts_with(Operation::TARGET_PREFIX.as_bytes())
-}
-
 /// The cluster state that DAX management operations read.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use stator_aws::{Error, memory};
 use stator_catalog::Change;
 use stator_cluster::Accelerators;
-use stator_dax_api::control::{DaxFault, Operation, PlanOutcome, View, targets_dax};
+use stator_dax_api::control::{DaxFault, Operation, PlanOutcome, View};
 use stator_gateway::{
     Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
     reply::{self, JSON_1_1},
@@ -72,7 +72,9 @@ impl Handler for DaxControl {
 
 impl Service for DaxControl {
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
-        target(head).filter(|target| targets_dax(target.as_bytes()) && is_json(head)).map(Operation::from_target)
+        target(head)
+            .filter(|target| target.starts_with(Operation::TARGET_PREFIX) && is_json(head))
+            .map(Operation::from_target)
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, fault: DaxFault) -> ErrorReply {

@@ -433,17 +433,8 @@ impl Section for DaxResources {
     }
 }
 
-impl From<DaxChange> for Change {
-    fn from(change: DaxChange) -> Change {
-        Change::of::<DaxResources>(change)
-    }
-}
-
-impl From<DaxRefusal> for CatalogRefusal {
-    fn from(refusal: DaxRefusal) -> CatalogRefusal {
-        CatalogRefusal::of::<DaxResources>(refusal)
-    }
-}
+stator_catalog::section_from!(DaxResources: DaxChange => Change);
+stator_catalog::section_from!(DaxResources: DaxRefusal => CatalogRefusal);
 
 fn with_built_in<'a, T>(
     kind: DaxKind,

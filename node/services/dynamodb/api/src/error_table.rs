@@ -117,11 +117,6 @@ impl ApiError {
         ApiError::Validation(text.into())
     }
 
-    /// Returns a `SerializationException` with this message.
-    pub fn serialization(text: impl Into<String>) -> ApiError {
-        Error::serialization(text).into()
-    }
-
     /// Returns whether this is an authentication or authorization error.
     pub fn is_auth_error(&self) -> bool {
         matches!(self, ApiError::AccessDenied(_)) || matches!(self, ApiError::Common(error) if error.is_auth_error())

@@ -234,7 +234,9 @@ pub trait OneItem: Sized {
     fn table(&self) -> &TableReference;
 
     /// Returns the required read consistency. Writes return `Strong`.
-    fn consistency(&self) -> ReadConsistency;
+    fn consistency(&self) -> ReadConsistency {
+        ReadConsistency::Strong
+    }
 
     /// Validates the request against the table and builds the partition command.
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError>;

@@ -10,10 +10,8 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::Registry,
 };
 use stator_catalog::Catalog;
-use stator_environment::Register;
 use std::{collections::BTreeSet, sync::atomic::AtomicU64};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
@@ -21,44 +19,28 @@ struct RegionLabel {
     region: String,
 }
 
-pub(crate) struct Metrics {
-    up: Family<RegionLabel, Gauge>,
-    call_seconds: Family<RegionLabel, Histogram>,
-    clock_ahead_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>>,
-    forwarded_requests: Family<RegionLabel, Counter>,
-    forwarded_requests_failed: Family<RegionLabel, Counter>,
-    pub failing_replicas: Gauge,
-    /// The region names that currently have metric series.
-    labelled_regions: Mutex<BTreeSet<String>>,
+stator_environment::metrics! {
+    pub(crate) struct Metrics in "stator_regions" {
+        up: Family<RegionLabel, Gauge> => "1 if the region responds to this node, otherwise 0",
+        call_seconds: Family<RegionLabel, Histogram> = Family::new_with_constructor(call_histogram) =>
+            "Round-trip time of a handshake with the region, in seconds",
+        clock_ahead_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> =>
+            "How far the region's clock is ahead of this node's clock, in seconds",
+        forwarded_requests: Family<RegionLabel, Counter> =>
+            "Client requests that were signed for the region, forwarded to it and answered",
+        forwarded_requests_failed: Family<RegionLabel, Counter> =>
+            "Client requests that were forwarded to the region and got no response",
+        pub failing_replicas: Gauge => "Replicas in other regions that do not accept this node's writes",
+        /// The region names that currently have metric series.
+        labelled_regions: Mutex<BTreeSet<String>>,
+    }
+}
+
+fn call_histogram() -> Histogram {
+    Histogram::new(exponential_buckets(0.000_5, 2.0, 14))
 }
 
 impl Metrics {
-    pub fn new(registry: &mut Registry) -> Metrics {
-        let registry = registry.sub_registry_with_prefix("stator_regions");
-        let buckets = || Histogram::new(exponential_buckets(0.000_5, 2.0, 14));
-        Metrics {
-            up: registry.metric("up", "1 if the region responds to this node, otherwise 0"),
-            call_seconds: registry.metric_of(
-                "call_seconds",
-                "Round-trip time of a handshake with the region, in seconds",
-                Family::<RegionLabel, Histogram>::new_with_constructor(buckets),
-            ),
-            clock_ahead_seconds: registry
-                .metric("clock_ahead_seconds", "How far the region's clock is ahead of this node's clock, in seconds"),
-            forwarded_requests: registry.metric(
-                "forwarded_requests",
-                "Client requests that were signed for the region, forwarded to it and answered",
-            ),
-            forwarded_requests_failed: registry.metric(
-                "forwarded_requests_failed",
-                "Client requests that were forwarded to the region and got no response",
-            ),
-            failing_replicas: registry
-                .metric("failing_replicas", "Replicas in other regions that do not accept this node's writes"),
-            labelled_regions: Mutex::default(),
-        }
-    }
-
     /// Removes the metric series of regions that are no longer linked.
     pub fn remove_unlinked(&self, catalog: &Catalog) {
         self.labelled_regions.lock().retain(|region| {

@@ -30,6 +30,8 @@ impl FunctionReference {
             (partition.is_empty() || partition.starts_with("aws")).then_some(())?;
             parts.drain(..3);
         }
+        // A cluster's region may have any name, so also recognize a region by the parts that follow it.
+        let has_region = matches!(parts[..], [region, account, "function", _, ..] if is_word(region) && is_account(account));
         let mut parts = parts.as_slice();
         // A part that looks like a region, an account or `function` is a prefix only if another part follows it.
         let mut take = |matches_prefix: fn(&str) -> bool| match parts {
@@ -39,7 +41,8 @@ impl FunctionReference {
             }
             _ => None,
         };
-        let (region, account_id) = (take(is_region), take(is_account));
+        let region = take(if has_region { is_word } else { is_region });
+        let account_id = take(is_account);
         take(|part| part == "function");
         let (name, qualifier) = match *parts {
             [name] => (name, None),
@@ -235,5 +238,11 @@ mod tests {
                 prop_assert!(text.contains(&found.name));
             }
         }
+    }
+
+    #[test]
+    fn function_arn_parses_if_the_region_has_a_name_that_aws_does_not_use() {
+        let reference = FunctionReference::parse("arn:aws:lambda:home:000000000000:function:f:live").unwrap();
+        assert_eq!((reference.region.as_deref(), reference.name.as_str()), (Some("home"), "f"));
     }
 }

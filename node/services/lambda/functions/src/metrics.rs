@@ -8,9 +8,7 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::Registry,
 };
-use stator_environment::Register;
 use std::{hash::Hash, time::Duration};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
@@ -23,50 +21,28 @@ pub(crate) struct PhaseLabel {
     phase: &'static str,
 }
 
-/// The runner's metrics. Most have one series per function, so the catalog's limit on functions bounds their number.
-pub(crate) struct Metrics {
-    invocations: Family<FunctionLabel, Counter>,
-    errors: Family<FunctionLabel, Counter>,
-    throttles: Family<FunctionLabel, Counter>,
-    cold_starts: Family<FunctionLabel, Counter>,
-    seconds: Family<FunctionLabel, Histogram>,
-    init_seconds: Family<FunctionLabel, Histogram>,
-    cold_start_phase_seconds: Family<PhaseLabel, Histogram>,
-    pub instances: Gauge,
-    pub memory_megabytes: Gauge,
+stator_environment::metrics! {
+    /// The runner's metrics. Most have one series per function, so the limit on functions bounds their number.
+    pub(crate) struct Metrics in "stator_functions" {
+        invocations: Family<FunctionLabel, Counter> =>
+            "Function invocations, including those that failed during initialization",
+        errors: Family<FunctionLabel, Counter> => "Invocations that ended with a function error",
+        throttles: Family<FunctionLabel, Counter> =>
+            "Invocations throttled because the node had no capacity for another instance",
+        cold_starts: Family<FunctionLabel, Counter> => "Function instances started",
+        seconds: Family<FunctionLabel, Histogram> as "invocation_seconds" = histograms() =>
+            "Time from passing an event to a function until its response",
+        init_seconds: Family<FunctionLabel, Histogram> = histograms() =>
+            "Time from starting a function instance until it requests its first event",
+        cold_start_phase_seconds: Family<PhaseLabel, Histogram> = histograms() =>
+            "Duration of each cold start phase: code (fetch and unpack), credentials, sandbox, compile, runtime",
+        pub instances: Gauge => "Function instances on this node, busy or idle",
+        pub memory_megabytes: Gauge as "reserved_memory_megabytes" =>
+            "Total memory reserved for function instances, in MiB",
+    }
 }
 
 impl Metrics {
-    pub fn new(registry: &mut Registry) -> Metrics {
-        let registry = registry.sub_registry_with_prefix("stator_functions");
-        Metrics {
-            invocations: registry
-                .metric("invocations", "Function invocations, including those that failed during initialization"),
-            errors: registry.metric("errors", "Invocations that ended with a function error"),
-            throttles: registry
-                .metric("throttles", "Invocations throttled because the node had no capacity for another instance"),
-            cold_starts: registry.metric("cold_starts", "Function instances started"),
-            seconds: registry.metric_of(
-                "invocation_seconds",
-                "Time from passing an event to a function until its response",
-                histograms(),
-            ),
-            init_seconds: registry.metric_of(
-                "init_seconds",
-                "Time from starting a function instance until it requests its first event",
-                histograms(),
-            ),
-            cold_start_phase_seconds: registry.metric_of(
-                "cold_start_phase_seconds",
-                "Duration of each cold start phase: code (fetch and unpack), credentials, sandbox, compile, runtime",
-                histograms(),
-            ),
-            instances: registry.metric("instances", "Function instances on this node, busy or idle"),
-            memory_megabytes: registry
-                .metric("reserved_memory_megabytes", "Total memory reserved for function instances, in MiB"),
-        }
-    }
-
     pub fn record_invocation(&self, function: &str, failed: bool, took: Duration) {
         let label = label(function);
         self.invocations.get_or_create(&label).inc();

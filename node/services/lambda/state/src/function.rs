@@ -492,6 +492,6 @@ pub enum FunctionRefusal {
         max: u64,
     },
     /// The code was uploaded more than [`UPLOAD_AGE_MS_MAX`] ago and may already have been deleted.
-    #[error("the code was uploaded too long ago")]
+    #[error("the uploaded function code has expired: upload it again")]
     UploadTooOld,
 }

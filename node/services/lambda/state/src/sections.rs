@@ -113,20 +113,6 @@ impl Section for Mappings {
     }
 }
 
-impl From<FunctionChange> for Change {
-    fn from(change: FunctionChange) -> Change {
-        Change::of::<Functions>(change)
-    }
-}
-
-impl From<MappingChange> for Change {
-    fn from(change: MappingChange) -> Change {
-        Change::of::<Mappings>(change)
-    }
-}
-
-impl From<FunctionRefusal> for CatalogRefusal {
-    fn from(refusal: FunctionRefusal) -> CatalogRefusal {
-        CatalogRefusal::of::<Functions>(refusal)
-    }
-}
+stator_catalog::section_from!(Functions: FunctionChange => Change);
+stator_catalog::section_from!(Mappings: MappingChange => Change);
+stator_catalog::section_from!(Functions: FunctionRefusal => CatalogRefusal);

@@ -3,8 +3,6 @@
 
 /// The version of the batch encoding.
 const FORMAT: u8 = 1;
-/// The encoded size of an event in bytes, not counting its text.
-pub const BATCH_OVERHEAD: usize = 12;
 
 /// An error in decoding a stored batch of log events.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -53,6 +51,9 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Vec<(u64, String)>, BatchError> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    /// The encoded size of an event in bytes, not counting its text.
+    const BATCH_OVERHEAD: usize = 12;
 
     proptest! {
         #[test]

@@ -19,12 +19,12 @@ mod names;
 pub mod operation;
 mod pattern;
 
-pub use batch::{BATCH_OVERHEAD, BatchError, decode_batch, encode_batch};
+pub use batch::{BatchError, decode_batch, encode_batch};
 pub use cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken};
 pub use error_table::LogsError;
 pub use generated::Operation;
 pub use names::group_name_of;
-pub use operation::{operation_of, targets_logs};
+pub use operation::operation_of;
 pub use pattern::{FilterPattern, PatternError};
 
 /// A log group.

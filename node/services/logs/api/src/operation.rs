@@ -10,11 +10,6 @@ pub use streams::{DescribeLogStreams, STREAMS_MAX};
 
 use crate::{LogsError, Operation};
 
-/// Returns whether an `X-Amz-Target` header addresses the Logs API, even if the operation is unknown.
-pub fn targets_logs(target: &[u8]) -> bool {
-    target.starts_with(Operation::TARGET_PREFIX.as_bytes())
-}
-
 /// Returns the operation that an `X-Amz-Target` header names, or the error for an unsupported one.
 pub fn operation_of(target: &str) -> Result<Operation, LogsError> {
     if target.strip_prefix(Operation::TARGET_PREFIX) == Some("StartLiveTail") {

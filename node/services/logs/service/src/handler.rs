@@ -9,7 +9,7 @@ use stator_gateway::{
     reply::{self, JSON_1_1},
     target, wait_for_end_of_overdraft,
 };
-use stator_logs_api::{LogsError, Operation, group_name_of, operation_of, targets_logs};
+use stator_logs_api::{LogsError, Operation, group_name_of, operation_of};
 use std::{borrow::Cow, sync::Arc};
 
 const AUDITED_FIELDS: Allowlist =
@@ -57,7 +57,7 @@ impl Service for LogsService {
     const HAS_CHECKSUM: bool = true;
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
-        target(head).filter(|target| targets_logs(target.as_bytes()) && is_json(head)).map(operation_of)
+        target(head).filter(|target| target.starts_with(Operation::TARGET_PREFIX) && is_json(head)).map(operation_of)
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, error: LogsError) -> ErrorReply {

@@ -25,7 +25,7 @@ use prometheus_client::{
 use shipper::Streams;
 use stator_aws::arn::Owner;
 use stator_cluster::{Deadline, PartitionClient, Tables};
-use stator_environment::{Environment, Register, Task};
+use stator_environment::{Environment, Task};
 use stator_logs_api::LogsError;
 use stator_system_tables::SystemItems;
 use std::{
@@ -57,23 +57,12 @@ impl Default for Settings {
     }
 }
 
-struct Metrics {
-    lines: Counter,
-    dropped: Counter,
-    pending_bytes: Gauge,
-}
-
-impl Metrics {
-    fn new(registry: &mut Registry) -> Metrics {
-        let registry = registry.sub_registry_with_prefix("stator_invocation_log");
-        Metrics {
-            lines: registry.metric("lines", "Function log lines stored"),
-            dropped: registry.metric(
-                "lines_dropped",
-                "Function log lines dropped because they arrived faster than they could be stored",
-            ),
-            pending_bytes: registry.metric("pending_bytes", "Bytes of function log lines waiting to be stored"),
-        }
+stator_environment::metrics! {
+    struct Metrics in "stator_invocation_log" {
+        lines: Counter => "Function log lines stored",
+        dropped: Counter as "lines_dropped" =>
+            "Function log lines dropped because they arrived faster than they could be stored",
+        pending_bytes: Gauge => "Bytes of function log lines waiting to be stored",
     }
 }
 

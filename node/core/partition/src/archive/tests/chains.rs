@@ -57,7 +57,7 @@ fn backup_chain_starts_after_the_latest_change_record_and_never_restarts() {
 fn slowest_backup_chain_holds_back_log_trimming_and_fastest_sets_the_backed_up_time() {
     for (slow, fast) in [(FIRST, SECOND), (SECOND, FIRST)] {
         let mut leader = with_chains(&[1, 2]);
-        let all_bytes = leader.replica.state.change_log_bytes();
+        let all_bytes = leader.replica.state.change_log().kept_bytes();
         for (chain, up_to, first_kept, stored_ms) in
             [(fast, 2, 1, Some(3_999)), (slow, 1, 2, Some(3_999)), (fast, 3, 2, None), (slow, 2, 3, None)]
         {

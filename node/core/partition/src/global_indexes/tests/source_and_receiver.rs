@@ -84,7 +84,7 @@ fn index_partition_refuses_client_puts_and_once_closed_also_index_updates() {
 fn full_change_log_refuses_writes_until_the_index_catches_up() {
     let mut source = source();
     source.write(&command("put a=1 n=1")).unwrap();
-    assert!(source.replica.state.change_log_bytes() > 0);
+    assert!(source.replica.state.change_log().kept_bytes() > 0);
     source.replica.state.progress.change_bytes += CHANGE_LOG_BYTES_MAX;
     source.discard_in_flight();
     assert_eq!(source.write(&command("put a=2 n=1")), Err(Refusal::ChangeLogFull));
@@ -182,7 +182,9 @@ fn write_reply_lists_the_resulting_global_index_writes() {
 #[test]
 fn table_partition_has_pending_work_only_while_its_index_is_behind() {
     let mut source = Leader::of(described(1, &[]));
-    let state = |source: &Leader| (source.replica.state.is_feeding(), source.replica.state.has_unconsumed_changes());
+    let state = |source: &Leader| {
+        (source.replica.state.feeds().next().is_some(), source.replica.state.has_unconsumed_changes())
+    };
     let move_to = |source: &mut Leader, to| {
         source.write(&MoveFeed { index: BY_N, to: SequenceNumber(to), backfill: Backfill::Done }.into()).unwrap();
     };

@@ -183,7 +183,7 @@ fn slowest_index_throttles_writes_and_table_deletion_removes_all_index_cursors()
     write_all(&mut source, ["put a=5"]);
     assert_eq!(refusal(&mut source, command("put a=6")), Some(Refusal::ChangeLogFull));
     send_write(&mut source, Close);
-    assert_eq!((source.replica.state.is_feeding(), source.replica.state.changes()), (false, None));
+    assert_eq!((source.replica.state.feeds().next().is_some(), source.replica.state.changes()), (false, None));
 
     // Change records retained only for a stream do not count toward the limit on index lag.
     let mut source = Leader::of(TableDescription { streams: table(false, true).streams, ..described(1, &[BY_N]) });

@@ -129,14 +129,5 @@ impl Section for Exports {
     }
 }
 
-impl From<ExportChange> for Change {
-    fn from(change: ExportChange) -> Change {
-        Change::of::<Exports>(change)
-    }
-}
-
-impl From<ExportRefusal> for CatalogRefusal {
-    fn from(refusal: ExportRefusal) -> CatalogRefusal {
-        CatalogRefusal::of::<Exports>(refusal)
-    }
-}
+stator_catalog::section_from!(Exports: ExportChange => Change);
+stator_catalog::section_from!(Exports: ExportRefusal => CatalogRefusal);

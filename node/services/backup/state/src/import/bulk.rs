@@ -88,11 +88,7 @@ pub enum BulkChange {
     Step(JobId, Step),
 }
 
-impl From<BulkChange> for Change {
-    fn from(change: BulkChange) -> Change {
-        Change::of::<BulkOperations>(change)
-    }
-}
+stator_catalog::section_from!(BulkOperations: BulkChange => Change);
 
 stator_format::first_version!(1, BulkOperations => "catalog's bulk operations");
 

@@ -215,16 +215,7 @@ async fn answer(
         }
         Request::DefineKeySchema(_) => {
             let table = references.tables.values().next().ok_or_else(ApiError::no_such_table)?;
-            let key: Vec<_> = std::iter::once(&table.key.hash).chain(&table.key.range).collect();
-            write(server, handler, |reply| {
-                reply.map(key.len());
-                key.iter().for_each(|attribute| {
-                    reply.text(&attribute.name);
-                    reply.text(attribute.key_type.name());
-                });
-                Ok(())
-            })
-            .await
+            write(server, handler, |reply| reply_to_define_key_schema(table, reply)).await
         }
         Request::DeleteItem(dax_request) => one_item::<DeleteItem>(server, handler, dax_request, references).await,
         Request::GetItem(dax_request) => one_item::<GetItem>(server, handler, dax_request, references).await,
@@ -259,6 +250,15 @@ async fn answer(
             .await
         }
     }
+}
+
+fn reply_to_define_key_schema(table: &TableDescription, reply: &mut Reply<'_>) -> Result<(), ApiError> {
+    reply.map(1 + usize::from(table.key.range.is_some()));
+    for attribute in std::iter::once(&table.key.hash).chain(&table.key.range) {
+        reply.text(&attribute.name);
+        reply.text(attribute.key_type.name());
+    }
+    Ok(())
 }
 
 async fn one_item<T: DaxItem>(

@@ -5,7 +5,7 @@ use super::expressions::ExpressionAttributes;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
-use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
+use super::{OneItem, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::TableDescription;
@@ -49,10 +49,6 @@ impl OneItem for PutItem {
 
     fn table(&self) -> &TableReference {
         &self.write.table
-    }
-
-    fn consistency(&self) -> ReadConsistency {
-        ReadConsistency::Strong
     }
 
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {

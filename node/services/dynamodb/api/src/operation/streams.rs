@@ -10,7 +10,7 @@ mod position;
 mod tests;
 
 pub use describe_stream::DescribeStream;
-pub use get_records::{GetRecords, RecordSource, WAIT_HEADER, WAIT_MS_MAX, write_record};
+pub use get_records::{GetRecords, RecordSource, WAIT_HEADER, write_record};
 pub use get_shard_iterator::GetShardIterator;
 pub use iterator::{ITERATOR_AGE_MS_MAX, IteratorKey, ShardIterator};
 pub use list_streams::ListStreams;

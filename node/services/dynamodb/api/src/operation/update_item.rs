@@ -5,7 +5,7 @@ use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::WriteMembers;
-use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
+use super::{OneItem, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_catalog::TableDescription;
@@ -67,10 +67,6 @@ impl OneItem for UpdateItem {
 
     fn table(&self) -> &TableReference {
         &self.write.table
-    }
-
-    fn consistency(&self) -> ReadConsistency {
-        ReadConsistency::Strong
     }
 
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {

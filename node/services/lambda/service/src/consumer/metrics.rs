@@ -4,11 +4,9 @@ use super::{Triggers, destination::ReportError, function_name};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
 };
 use stator_catalog::MappingId;
 use stator_cluster::Node;
-use stator_environment::Register;
 use stator_jobs::Consumer;
 use stator_lambda_state::{LambdaCatalog, Mapping};
 use stator_trigger::Discard;
@@ -26,51 +24,29 @@ struct FunctionLabel {
     function: String,
 }
 
-#[derive(Clone)]
-pub(super) struct TriggerMetrics {
-    age_seconds: Family<FunctionLabel, Gauge<f64, AtomicU64>>,
-    pub calls: Counter,
-    pub failures: Counter,
-    records_discarded: Counter,
-    records_lost: Counter,
-    windows_discarded: Counter,
-    windows_lost: Counter,
+stator_environment::metrics! {
+    #[derive(Clone)]
+    pub(super) struct TriggerMetrics in "stator_triggers" {
+        age_seconds: Family<FunctionLabel, Gauge<f64, AtomicU64>> =>
+            "Age of the oldest record that was read for a function but not yet delivered, over the partitions \
+                 that this node leads",
+        pub calls: Counter => "Function invocations by event source mappings",
+        pub failures: Counter =>
+            "Invocations by event source mappings that failed for \
+                the whole batch",
+        records_discarded: Counter =>
+            "Records that event source mappings discarded because they were too old or failed too often",
+        records_lost: Counter =>
+            "Discarded records that could not be delivered to the \
+                on-failure destination",
+        windows_discarded: Counter => "Tumbling windows whose final invocation was abandoned",
+        windows_lost: Counter =>
+            "Discarded tumbling windows that could not be delivered to \
+                the on-failure destination",
+    }
 }
 
 impl TriggerMetrics {
-    pub fn new(registry: &mut Registry) -> TriggerMetrics {
-        let registry = registry.sub_registry_with_prefix("stator_triggers");
-        TriggerMetrics {
-            age_seconds: registry.metric(
-                "age_seconds",
-                "Age of the oldest record that was read for a function but not yet delivered, over the partitions \
-                 that this node leads",
-            ),
-            calls: registry.metric("calls", "Function invocations by event source mappings"),
-            failures: registry.metric(
-                "failures",
-                "Invocations by event source mappings that failed for \
-                the whole batch",
-            ),
-            records_discarded: registry.metric(
-                "records_discarded",
-                "Records that event source mappings discarded because they were too old or failed too often",
-            ),
-            records_lost: registry.metric(
-                "records_lost",
-                "Discarded records that could not be delivered to the \
-                on-failure destination",
-            ),
-            windows_discarded: registry
-                .metric("windows_discarded", "Tumbling windows whose final invocation was abandoned"),
-            windows_lost: registry.metric(
-                "windows_lost",
-                "Discarded tumbling windows that could not be delivered to \
-                the on-failure destination",
-            ),
-        }
-    }
-
     /// Counts and logs stream records that expired before they were read, if there are any.
     pub fn record_expired(&self, mapping: &Mapping, records: u64) {
         if records == 0 {
@@ -100,7 +76,7 @@ impl TriggerMetrics {
         tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function),
             shard = %discard.shard, first = first.as_deref(), records, windows,
             condition = discard.condition.name(), %destination,
-            "an event source mapping discarded records or a window's state");
+            "an event source mapping discarded records or the state of a tumbling window");
     }
 }
 

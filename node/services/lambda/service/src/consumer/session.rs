@@ -52,9 +52,9 @@ pub(super) enum SessionEnd {
 pub(crate) enum SessionError {
     #[error("{0}")]
     Refused(#[from] Refusal),
-    #[error("the partition does not know the event source mapping")]
+    #[error("the partition has no record of the event source mapping")]
     Unknown,
-    #[error("a newer session has replaced this one")]
+    #[error("a newer reader has taken over the event source mapping on this partition")]
     Superseded,
     #[error("the replica cannot confirm that it is still the leader")]
     LeadershipLost,

@@ -192,12 +192,6 @@ impl FilterLogEvents {
         })
     }
 
-    /// Returns whether the request includes the stream with this name.
-    pub fn includes_stream(&self, name: &str) -> bool {
-        self.names.as_ref().is_none_or(|names| names.iter().any(|requested| requested == name))
-            && self.prefix.as_ref().is_none_or(|prefix| name.starts_with(prefix))
-    }
-
     /// Starts the search. Events before `retention_cutoff_ms` have expired and are excluded.
     pub fn begin(&self, retention_cutoff_ms: u64) -> EventSearch<'_> {
         let start = GroupCursor { at_ms: self.start_ms.max(retention_cutoff_ms), ..GroupCursor::default() };

@@ -124,7 +124,8 @@ impl Chains {
             Step::Delete if archive.is_chain_shared(catalog, chain).await? => {
                 tracing::info!(
                     folder = folder.data(),
-                    "keeping the files of an expired backup chain, because a diverged history may need them"
+                    "keeping the files of an expired backup chain, because a copy of this cluster, or the cluster \
+                     before a rollback, may have backups that need them"
                 );
                 ChainChange::Forget
             }

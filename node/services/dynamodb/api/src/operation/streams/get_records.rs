@@ -17,7 +17,7 @@ use stator_item::TableId;
 /// Stator-specific request header for long polling: how long GetRecords may wait for the first record, in milliseconds.
 pub const WAIT_HEADER: &str = "x-stator-wait-ms";
 /// Maximum long-polling time that a GetRecords request may specify, in milliseconds.
-pub const WAIT_MS_MAX: u64 = 20_000;
+const WAIT_MS_MAX: u64 = 20_000;
 
 static INPUT: Structure = Structure {
     name: "GetRecordsInput",
