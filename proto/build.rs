@@ -5,7 +5,8 @@ mod wire_names;
 
 use prost_build::{Config, Service, ServiceGenerator};
 
-/// Generates tonic's clients and servers with the `.proto` names in Rust and the wire names in gRPC paths.
+/// Generates tonic's clients and servers. Renamed services and methods have their current names in Rust, but keep their
+/// old names in gRPC paths.
 struct WithWireNames(Box<dyn ServiceGenerator>);
 
 impl ServiceGenerator for WithWireNames {

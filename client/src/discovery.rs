@@ -45,7 +45,8 @@ async fn fetch_nodes_without_timeout(address: &Address) -> Result<Option<Vec<Add
         if response.status() != StatusCode::OK {
             return Ok(None);
         }
-        // A body that is too long or truncated still shows that the server is alive.
+        // A response body that is too long or truncated is not an error, because it still shows that the server is
+        // alive.
         let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
         Ok(body.ok().and_then(|body| parse_nodes(&body.to_bytes())))
     };

@@ -26,7 +26,7 @@ use stator_policy::{Caller, Policy};
 use std::{collections::BTreeMap, hint::black_box};
 
 /// Fuzzes DynamoDB and Application Auto Scaling requests. The input is an operation name on the first line, then the
-/// body. The resulting partition commands must survive an encoding round trip.
+/// body. The commands that a valid request would send to partitions must survive an encoding round trip.
 pub fn request(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("DynamoDB_20120810.{}", String::from_utf8_lossy(operation));
@@ -135,8 +135,8 @@ pub fn statement(input: &[u8]) {
     assert_eq!(read(), read(), "parsing the same statement twice gave different results");
 }
 
-/// Fuzzes trigger filters. The input is a filter pattern on the first line, then a record. If the pattern matches the
-/// record, it must also match when combined with another pattern.
+/// Fuzzes the event filters of Lambda triggers. The input is a filter pattern on the first line, then a stream record.
+/// If the pattern matches the record, it must also match when combined with another pattern.
 pub fn filter(input: &[u8]) {
     let (pattern, record) = split_line(input);
     let Ok(pattern) = std::str::from_utf8(pattern) else { return };

@@ -29,7 +29,8 @@ pub fn row(input: &[u8]) {
             "the size computed from the encoding differs from the item's size"
         );
     }
-    // The JSON writer trusts string tags without validating them, so skip inputs with a wrong tag.
+    // Skip rows in which a string has the wrong type tag, because the JSON writer trusts these tags without validating
+    // them.
     if decoded != Err(RowError::Damaged(Damage::WrongTag)) {
         let written = write_row_item_json(input, &mut Vec::new());
         assert_eq!(

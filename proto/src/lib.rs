@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn method_name_translates_wire_names() {
+    fn method_name_maps_the_old_name_in_a_grpc_path_to_the_current_name() {
         assert_eq!(method_name("/stator.admin.v1.Admin/RenewAuthority"), "RotateCa");
         assert_eq!(method_name("/stator.admin.v1.Admin/Status"), "Status");
     }

@@ -32,7 +32,7 @@ def variables_from_guide():
     return dict(re.findall(r" -e (\w+)=(\S+)", output)), output.splitlines()[-1].split()[1:]
 
 
-def test_guide_docker_run_serves_and_keeps_data(image, network, tmp_path):
+def test_container_started_as_in_the_guide_keeps_its_data_when_recreated(image, network, tmp_path):
     variables, key = variables_from_guide()
     mounts = {"/data": image.volume(tmp_path / "volume")}
     node = image.run(network, "first", variables, mounts)
@@ -68,7 +68,7 @@ def test_guide_commands_work_with_podman(machine):
     assert User(machine, "127.0.0.1", certificate, key).can_read_item()
 
 
-def test_image_serves_https_and_rejects_functions_by_default(image, network, tmp_path):
+def test_container_serves_https_but_refuses_lambda_functions_by_default(image, network, tmp_path):
     certificate = make_certificate(tmp_path / "tls", *ANY_CONTAINER)
     variables = ROOT_VARIABLES | {"STATOR_TLS_CERT": "/tls/tls.crt", "STATOR_TLS_KEY": "/tls/tls.key"}
     node = image.run(

@@ -62,7 +62,7 @@ def install_deb(machine):
     machine.run(line_from_guide("apt install").replace("amd64", machine.run("dpkg --print-architecture").strip()))
 
 
-def test_deb_leaves_service_disabled_and_stator_dev_works(machine):
+def test_stator_dev_runs_after_deb_install_while_the_service_is_disabled(machine):
     begin = time.monotonic()
     install_deb(machine)
     assert (
@@ -74,7 +74,7 @@ def test_deb_leaves_service_disabled_and_stator_dev_works(machine):
     user.write()
 
 
-def test_service_restarts_after_crash_and_reboot_and_purge_keeps_data(machine):
+def test_service_keeps_its_data_through_crash_reboot_upgrade_and_package_purge(machine):
     install_deb(machine)
     machine.run("apt-get install python3 nodejs")
     data, settings = machine.root / "var/lib/stator", machine.root / "etc/stator/stator.toml"

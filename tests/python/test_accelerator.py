@@ -120,7 +120,7 @@ def test_accelerate_fails_for_a_missing_table(cached_cluster):
     assert refused.returncode != 0 and "no-such-table" in refused.stderr, refused
 
 
-def test_raising_the_consistency_level_discards_entries_cached_under_a_weaker_one(cached_cluster, table):
+def test_stricter_cache_consistency_setting_discards_stale_cached_items(cached_cluster, table):
     clients = [cached_cluster.client(node=node) for node in range(3)]
     for consistency, before in (("dax", 1), ("bounded", 2), ("fresh", 3)):
         put(clients[0], table, 1, before)
@@ -140,7 +140,7 @@ def test_raising_the_consistency_level_discards_entries_cached_under_a_weaker_on
     assert [get(client, table, 1) for client in clients] == [4] * 3
 
 
-def test_consistent_read_bypasses_a_stale_cache_at_the_dax_consistency_level(cached_cluster, table):
+def test_consistent_read_returns_the_new_item_while_the_cache_is_stale(cached_cluster, table):
     clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 1)
     assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
@@ -154,7 +154,7 @@ def test_consistent_read_bypasses_a_stale_cache_at_the_dax_consistency_level(cac
     assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
 
 
-def test_read_at_the_dax_consistency_level_sees_own_transactions_despite_concurrent_reads(cached_cluster, table):
+def test_cached_read_sees_a_transaction_committed_through_the_same_node(cached_cluster, table):
     client, other, done = cached_cluster.client(), f"{table}-other", threading.Event()
     # With two tables the transaction has two phases, and a read can come between them.
     create_table(client, other)
@@ -183,7 +183,7 @@ def test_read_at_the_dax_consistency_level_sees_own_transactions_despite_concurr
         reading.result()
 
 
-def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(cached_cluster, table):
+def test_partiql_update_invalidates_the_cached_item(cached_cluster, table):
     client = cached_cluster.client()
     assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
     put(client, table, 1, 1)

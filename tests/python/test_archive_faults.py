@@ -184,7 +184,7 @@ def test_stalled_restore_can_be_cancelled(client, node, proxy, orders):
     check_restores(client, node, orders)
 
 
-def test_restore_resumes_after_a_crash_and_the_command_reattaches(cluster, client, node, proxy, orders):
+def test_restore_command_run_again_after_a_crash_waits_for_the_restore(cluster, client, node, proxy, orders):
     back_up(node, orders)
     restore = ["restore", orders, "--to", f"{orders}-back"]
     with proxy.fault("slow", "GET", "/copy-", after=2) as fault:

@@ -181,7 +181,7 @@ def test_archive_rollback_restarts_point_in_time_recovery_and_reports_the_lost_b
 
 
 @pytest.mark.parametrize(("pattern", "damage"), [("log-*", cut), ("copy-*", change)])
-def test_damaged_archive_file_fails_a_backup_and_a_deleted_table_gets_a_new_base_snapshot(
+def test_damaged_archive_file_fails_a_manual_backup_but_not_the_backup_on_table_deletion(
     start, tmp_path, pattern, damage
 ):
     node, client = start()
@@ -225,7 +225,7 @@ def test_status_reports_an_unusable_archive_before_the_first_backup(s3_proxy, tm
         cluster.kill()
 
 
-def test_command_refuses_the_default_node_if_aws_endpoint_url_names_another(start, tmp_path):
+def test_cli_requires_data_flag_if_aws_endpoint_url_names_another_node(start, tmp_path):
     node, _ = start()
     (tmp_path / "stator").symlink_to(node.data)
     for endpoint, exits in {node.endpoint: 0, "https://db.example:8000": 2}.items():

@@ -75,7 +75,7 @@ def test_scalable_target_and_policy_can_be_created_updated_and_deleted(scaling, 
     )
 
 
-def test_registering_a_target_moves_capacity_within_its_bounds(scaling, client, table):
+def test_auto_scaling_immediately_raises_capacity_to_the_target_minimum(scaling, client, table):
     """Bounds apply immediately. Scaling by consumed capacity takes minutes, so the simulation tests that."""
     for dimension, metric in [
         (TABLE_WRITES, "DynamoDBWriteCapacityUtilization"),

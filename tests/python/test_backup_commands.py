@@ -194,7 +194,7 @@ def test_restore_of_a_recreated_table_suggests_the_backup_of_the_deleted_table(c
     assert f"--backup {second}" in stator(node, "restore", orders, "--to", f"{orders}-third", exits=1)
 
 
-def test_archive_test_restore_distinguishes_later_writes_from_items_missing_in_the_backup(client, node, orders):
+def test_backup_check_reports_missing_items_but_accepts_later_writes(client, node, orders):
     # Add large items, so that scan pages of the table and of its restored copy end at different keys.
     for number in range(100, 112):
         client.put_item(TableName=orders, Item=item(number, large={"B": bytes(150_000)}))
@@ -262,7 +262,7 @@ def test_another_cluster_restores_from_the_archive_files_alone(surviving_archive
     assert before == {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-def test_cluster_cannot_restore_without_the_key_or_write_to_a_foreign_archive(surviving_archive, tmp_path):
+def test_cluster_cannot_use_another_clusters_encrypted_archive(surviving_archive, tmp_path):
     cluster = started(tmp_path, "--archive", surviving_archive[0])
     try:
         (node,), client = cluster.nodes, cluster.client()

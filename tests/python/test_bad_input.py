@@ -245,7 +245,7 @@ def send(one_node):
 
 
 @pytest.mark.parametrize("service, operation, body", CALLS, ids=[f"{at}-{call[1]}" for at, call in enumerate(CALLS)])
-def test_bad_input_is_refused(send, service, operation, body):
+def test_parameter_that_violates_the_aws_api_model_gets_http_400(send, service, operation, body):
     model = boto3.client(service, region_name=REGION).meta.service_model
     mismatches = []
     for path, value, expected in invalid_inputs(model.operation_model(operation).input_shape, body):

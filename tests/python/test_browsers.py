@@ -47,7 +47,7 @@ def test_dev_node_allows_a_localhost_origin(one_node):
         ("OPTIONS", "/"),
     ],
 )
-def test_unlisted_origin_or_host_is_refused_with_the_flag_that_allows_it(one_node, method, path):
+def test_error_for_a_disallowed_origin_or_host_names_the_flag_to_allow_it(one_node, method, path):
     [node] = one_node.nodes
     for headers, flag in (
         ({"Origin": "https://a.example"}, "--allow-origin https://a.example"),

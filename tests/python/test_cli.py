@@ -95,7 +95,7 @@ LIST_TABLES = {
 
 
 @pytest.mark.parametrize("tool", LIST_TABLES)
-def test_shell_settings_printed_by_dev_override_stale_aws_variables(one_node, tool):
+def test_dev_command_prints_exports_that_override_existing_aws_variables(one_node, tool):
     # A node starts serving before it prints its startup banner.
     log = one_node.nodes[0].log
     clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), description="the banner's last line")
@@ -123,7 +123,7 @@ def status_of(url, **more):
             return error.code
 
 
-def test_metrics_listen_moves_metrics_to_a_separate_address(tmp_path):
+def test_metrics_listen_flag_serves_metrics_on_a_separate_address(tmp_path):
     (port,) = clusters.free_ports(1)
     cluster = clusters.started_nodes(tmp_path, 1, "--metrics-listen", f"127.0.0.1:{port}")
     try:

@@ -31,7 +31,7 @@ def output_of(node, output, *words):
         process.wait()
 
 
-def test_a_node_without_an_archive_degrades_the_cluster_and_a_waiting_backup_names_it(tmp_path):
+def test_node_without_an_archive_is_reported_by_status_and_by_the_backup_command(tmp_path):
     cluster = clusters.three_nodes(tmp_path, "--partitions", "6")
     for node in cluster.nodes[:2]:
         node.arguments += ["--archive", str(tmp_path / "archive")]

@@ -49,7 +49,7 @@ def test_every_parameter_of_every_operation_is_on_the_page():
     )
 
 
-def test_every_parameter_of_streams_is_on_the_page():
+def test_compatibility_page_lists_every_streams_api_parameter():
     service = Session().get_service_model("dynamodbstreams")
     section = PAGE.read_text().split("\n## Streams\n")[1].split("\n## ")[0]
     documented = {
@@ -66,7 +66,7 @@ def test_every_parameter_of_streams_is_on_the_page():
 
 
 @pytest.mark.parametrize("operation", sorted(model()))
-def test_page_lists_an_operation_as_supported_only_if_the_node_implements_it(one_node, operation):
+def test_operation_is_documented_as_supported_only_if_it_is_implemented(one_node, operation):
     supported, _ = page()
     error = error_type(one_node, operation)
     assert ("UnknownOperationException" not in error) == (operation in supported), error

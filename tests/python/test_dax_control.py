@@ -192,7 +192,7 @@ def test_built_in_dax_cluster_lists_all_nodes(cluster, dax):
     assert described["ClusterDiscoveryEndpoint"]["URL"] in {f"dax://{address}" for address in addresses}
 
 
-def test_parameter_group_ttl_applies_to_tables_cached_at_the_dax_consistency_level(three_nodes, name):
+def test_cached_item_expires_after_the_ttl_set_in_the_dax_parameter_group(three_nodes, name):
     dax, clients = dax_client(three_nodes), [three_nodes.client(node=node) for node in range(2)]
     create_table(clients[0], name)
     for options in [], ["--consistency", "dax"]:

@@ -58,7 +58,7 @@ def test_restore_to_a_time_with_clock_skew_is_refused_without_ignore_clock_skew(
     assert "is restored with 1 item." in stator(node, "restore", "orders", *then, "--ignore-clock-skew")
 
 
-def test_a_start_with_the_clock_far_ahead_deletes_no_backup_and_warns(cluster):
+def test_restart_with_the_clock_40_days_ahead_does_not_expire_backups(cluster):
     (node,), client = cluster.nodes, cluster.client()
     create_table(client, "orders")
     fill(client, "orders", range(3))
@@ -74,7 +74,7 @@ def test_a_start_with_the_clock_far_ahead_deletes_no_backup_and_warns(cluster):
     assert "is restored with 3 items" in stator(node, "restore", "orders")
 
 
-def test_policy_protects_the_test_restore_table_and_the_backups_of_a_deleted_table(cluster):
+def test_table_policy_also_protects_its_backups_and_test_restores(cluster):
     (node,), client = cluster.nodes, cluster.client()
     create_table(client, "salaries")
     fill(client, "salaries", range(3))
@@ -122,7 +122,7 @@ def regions(tmp_path):
             region.cluster.kill()
 
 
-def test_archive_test_restore_of_a_global_table_accepts_late_replication_and_detects_missing_items(regions):
+def test_verifying_a_global_table_backup_tolerates_late_replicated_writes(regions):
     home, away = regions
     client, away_client = (region.cluster.client(attempts_max=10) for region in regions)
     create_table(client, "orders")

@@ -153,7 +153,7 @@ def from_ion(value):
     }[kind]()
 
 
-def test_ion_is_read_by_amazon_ion(one, s3, bucket):
+def test_ion_export_is_readable_by_the_amazon_ion_library(one, s3, bucket):
     client = one.client()
     files = exported(client, s3, one.arn, bucket, ExportFormat="ION", S3Prefix="ion/")
     assert ordered(from_ion(simpleion.loads(line.encode())["Item"])["M"] for line in files.lines) == ITEMS
@@ -255,7 +255,7 @@ def test_export_completes_despite_transient_s3_errors_and_lost_responses(one, s3
 
 
 @pytest.mark.parametrize(("path", "after"), [("/data/", 2), ("manifest-summary.md5", 0)])
-def test_export_resumes_after_a_crash_and_tolerates_a_delayed_upload(nodes, s3, s3_proxy, bucket, path, after):
+def test_export_completes_if_its_node_crashes_during_a_slow_upload(nodes, s3, s3_proxy, bucket, path, after):
     with s3_proxy.fault("slow", "PUT", f"/{bucket}/.*{path}", after=after, times=1) as fault:
         started = start(nodes.client(), nodes.arn, bucket)
         fault.wait_hit()

@@ -67,7 +67,7 @@ def last_item_in_duckdb(data_file, options):
     return json.loads(rows[-1][0])
 
 
-def test_duckdb_keeps_late_attributes_only_if_it_samples_all_lines(data_file):
+def test_duckdb_sees_attributes_first_used_late_in_a_file_only_if_it_samples_all_lines(data_file):
     sampled = last_item_in_duckdb(data_file, "union_by_name = true")
     assert "late" not in sampled and sampled["v"] == {"N": None}
     for options in ("sample_size = -1, union_by_name = true", "columns = {Item: 'JSON'}"):
@@ -75,14 +75,14 @@ def test_duckdb_keeps_late_attributes_only_if_it_samples_all_lines(data_file):
         assert (item["late"]["S"], item["v"]["S"]) == ("here", "x")
 
 
-def test_duckdb_reads_names_that_differ_in_case_from_a_json_column(nodes, tmp_path):
+def test_duckdb_distinguishes_attribute_names_that_differ_only_in_case(nodes, tmp_path):
     load(nodes, "cased", [{"h": {"S": "a"}, "r": {"N": "1"}, "size": {"S": "lower"}, "Size": {"S": "upper"}}])
     (path,) = exported(nodes, tmp_path, "cased")
     query = f"SELECT Item->>'$.size.S', Item->>'$.Size.S' FROM read_json('{path}', columns = {{Item: 'JSON'}})"
     assert duckdb.sql(query).fetchall() == [("lower", "upper")]
 
 
-def test_pyarrow_keeps_late_attributes_but_cannot_write_an_empty_map_to_parquet(data_file, tmp_path):
+def test_pyarrow_sees_all_attributes_but_cannot_write_an_empty_map_to_parquet(data_file, tmp_path):
     table = pyarrow.json.read_json(data_file)
     item = table["Item"][-1].as_py()
     assert (item["late"]["S"], item["v"]["S"]) == ("here", "x")
@@ -92,7 +92,7 @@ def test_pyarrow_keeps_late_attributes_but_cannot_write_an_empty_map_to_parquet(
 
 # Slow because it installs polars on its first run.
 @pytest.mark.slow
-def test_polars_keeps_late_attributes_only_if_it_infers_from_all_lines(data_file):
+def test_polars_sees_attributes_first_used_late_in_a_file_only_if_it_samples_all_lines(data_file):
     setup = subprocess.run([ROOT / "setup" / "python", "polars"], stdout=subprocess.PIPE, text=True, check=True)
 
     def last_item(options):

@@ -174,7 +174,7 @@ def test_a_restore_to_a_time_before_expiry_has_the_expired_items(request, home, 
     assert items(client, f"{table_name}-latest") == []
 
 
-def test_an_incremental_export_of_a_global_table_has_its_expiries(home, away, client, table_name, tmp_path):
+def test_incremental_export_of_a_global_table_includes_ttl_deletes(home, away, client, table_name, tmp_path):
     create_table(client, table_name)
     replicate(client, table_name)
     recover(client, table_name)
@@ -191,7 +191,7 @@ def test_an_incremental_export_of_a_global_table_has_its_expiries(home, away, cl
     assert [sorted(record) for record in records] == [["Keys", "Metadata", "OldImage"]] * len(written)
 
 
-def test_a_policy_guards_the_ttl_setting_but_does_not_stop_expiry(client, table):
+def test_items_expire_even_if_a_resource_policy_denies_delete_item(client, table):
     arn = table_arn(client, table)
     client.put_item(TableName=table, Item=item(1, **expired()))
     deny(client, arn, "UpdateTimeToLive")
@@ -291,7 +291,7 @@ def test_backfilling_and_updating_an_index_adds_no_stream_records(client, stream
 
 
 @pytest.mark.parametrize("index, attribute", [("by-l", "h"), ("by-g", "g")], ids=["local", "global"])
-def test_a_cached_index_query_follows_writes_to_the_table(cluster, client, table_name, index, attribute):
+def test_cached_index_query_reflects_later_writes_to_the_table(cluster, client, table_name, index, attribute):
     create_table(client, table_name, AttributeDefinitions=TYPES, GlobalSecondaryIndexes=[BY_G])
     enable_cache(cluster, table_name)
     condition = {"KeyConditionExpression": f"{attribute} = :key"}
@@ -314,7 +314,7 @@ def test_a_cached_index_query_follows_writes_to_the_table(cluster, client, table
     assert_query_returns([])
 
 
-def test_disabling_streams_or_pitr_keeps_changes_that_the_other_needs(home, client, streams, table_name):
+def test_streams_and_pitr_each_keep_working_when_the_other_is_disabled(home, client, streams, table_name):
     """Both read the partition's change log, which must keep a record until its last consumer has it."""
     create_table(client, table_name, StreamSpecification=STREAM)
     recover(client, table_name)
@@ -362,7 +362,7 @@ def test_a_write_by_a_triggered_function_invalidates_the_cache(cluster, client, 
     assert wait_until(note, 60, "the function's write")["of"] == {"S": "a"}
 
 
-def test_a_restore_under_the_same_name_calls_no_trigger(home, client, functions, source, function, mapping, notes):
+def test_restoring_a_table_in_place_invokes_no_function_for_its_items(home, client, functions, source, function, mapping, notes):
     table = source["TableName"]
     mapping()
     client.put_item(TableName=table, Item=text(pk="restored"))

@@ -234,6 +234,6 @@ def check_old_release_refuses_data(node):
     node.stop()
     newer, node.arguments = node.arguments, node.arguments + OLD_FORMAT
     assert node.start().process.wait(30) == 1
-    assert "this program reads up to 2: start the version that wrote it" in node.log.read_text()
+    assert "only supports up to 2: upgrade stator on this node" in node.log.read_text()
     node.arguments = newer
     node.start().wait_ready()

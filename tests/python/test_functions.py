@@ -266,7 +266,7 @@ def client_of_tls_node(tmp_path):
     cluster.kill()
 
 
-def test_a_function_reaches_a_node_with_tls_without_its_certificate(client_of_tls_node, name):
+def test_function_can_call_a_tls_node_without_configuring_a_certificate(client_of_tls_node, name):
     database, functions = client_of_tls_node("dynamodb"), client_of_tls_node("lambda")
     records_table(database, name)
     code = (

@@ -18,7 +18,7 @@ def test_generated_files_match_the_pinned_models(settings):
     assert checked_in == generate.generate(settings), "the generated files are out of date: run `make generate`"
 
 
-def test_every_generated_folder_has_settings():
+def test_every_crate_with_generated_code_has_a_generator_settings_file():
     crates = sorted(path.parents[1] for path in counts.ROOT.glob("node/services/*/*/src/generated"))
     assert crates and crates == [path.parent for path in generate.all_settings()]
 
@@ -34,7 +34,7 @@ def test_every_generated_folder_has_settings():
         (r"[\u0020-\uD7FF\uD800\uDC00-\uDBFF\uDFFF\t]*", ["\t\xe9\U0001f600"], ["\0", "\uffff"]),
     ],
 )
-def test_translated_pattern_accepts_the_same_texts(pattern, accepted, rejected):
+def test_translated_regex_matches_the_same_strings_as_the_original(pattern, accepted, rejected):
     def search(expression, text):
         python = re.sub(r"\\x\{(\w+)\}", lambda found: f"\\U{int(found[1], 16):08x}", expression).replace("$", r"\Z")
         return re.search(python, text)
@@ -46,7 +46,7 @@ def test_translated_pattern_accepts_the_same_texts(pattern, accepted, rejected):
 
 
 @pytest.mark.parametrize("pattern", [r"a(?=b)", r"(?!a)b|c", r"(a)\1", r"a*+", r"\p{Greek}", r"[a-z&&[^b]]"])
-def test_pattern_without_an_equivalent_is_rejected(pattern):
+def test_regex_that_cannot_be_translated_is_rejected(pattern):
     with pytest.raises(patterns.Untranslatable):
         patterns.translate(pattern)
 
@@ -59,6 +59,6 @@ def test_pattern_without_an_equivalent_is_rejected(pattern):
         ({"model": "logs", "operations": ["StartLiveTail"]}, "not supported"),
     ],
 )
-def test_settings_that_do_not_fit_the_model_are_rejected(settings, words):
+def test_code_generator_rejects_settings_that_do_not_match_the_api_model(settings, words):
     with pytest.raises(generate.ModelError, match=words):
         generate.Api(settings)

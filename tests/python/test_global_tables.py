@@ -496,6 +496,6 @@ def test_recursive_function_loop_across_two_regions_is_stopped(linked, regions, 
     home = regions[0]
     home.put_item(TableName=global_table, Item={"h": {"S": "0"}})
     wait_until(
-        lambda: "a loop of functions was stopped" in linked[0].nodes[0].log.read_text(), 60, "the loop to be stopped"
+        lambda: "invoking each other" in linked[0].nodes[0].log.read_text(), 60, "the loop to be stopped"
     )
     assert has(home, global_table, "16") and not has(home, global_table, "17")

@@ -40,7 +40,7 @@ def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
 
 
-def test_three_machines_monitoring_and_troubleshooting_guides_work_in_sequence(reader):
+def test_commands_in_the_cluster_operation_guides_work_in_sequence(reader):
     promtool = subprocess.run(
         [ROOT / "setup" / "promtool"], stdout=subprocess.PIPE, text=True, check=True
     ).stdout.strip()

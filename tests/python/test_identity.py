@@ -108,7 +108,7 @@ def test_copies_of_running_nodes_are_rejected_and_originals_keep_running(three_n
     assert_refused(copies[0])
 
 
-def test_rolled_back_node_is_rejected_by_restarted_peer_that_lacks_the_lost_writes(three_node_cluster, tmp_path):
+def test_peer_that_missed_recent_writes_still_rejects_a_rolled_back_node(three_node_cluster, tmp_path):
     first, second, third = three_node_cluster.nodes
     old = snapshot(second, tmp_path / "old")
     wait_witnessed(second, third)
@@ -199,7 +199,7 @@ def test_clone_has_the_data_and_is_independent_of_original(three_node_cluster, t
     assert [node.process.poll() for node in three_node_cluster.nodes] == [None] * 3
 
 
-def test_clone_of_region_has_no_links_or_replicas(tmp_path, cleanup):
+def test_cloned_cluster_has_no_region_links_or_global_table_replicas(tmp_path, cleanup):
     home, away = cleanup.enter_context(two_regions.started(tmp_path))
     two_regions.link(home, away)
     two_regions.make_table(home, away)
@@ -231,7 +231,7 @@ def test_clone_rejects_running_source_and_nonempty_target(tmp_path, cleanup):
     assert "already contains data" in error_of(node.data, other)
 
 
-def test_clone_of_node_with_missing_partitions_names_table_and_leaves_no_data(tmp_path, cleanup):
+def test_clone_command_fails_and_lists_tables_with_missing_partitions(tmp_path, cleanup):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 4, "--partitions", "8"), SECONDS_MAX)
     cleanup.callback(cluster.kill)
     wait_healthy(cluster.nodes[0])

@@ -43,7 +43,7 @@ def test_node_with_stalled_disk_transfers_leadership_and_forwards_writes(three_n
     assert 'stator_cluster_impaired{reason="disk_stalled"} 1' in three_node_cluster.nodes[2].metrics()
 
 
-def test_node_accepts_writes_with_wrong_clock_and_only_deletes_with_full_disk(three_node_cluster):
+def test_node_refuses_puts_if_its_disk_is_full_but_not_if_its_clock_is_off(three_node_cluster):
     form(three_node_cluster, 3)
     third = three_node_cluster.nodes[2]
     for offset in ["+30d", "@1970-01-02 00:00:00"]:

@@ -227,7 +227,7 @@ def test_import_table_with_s3_error_fails_asynchronously_and_leaves_no_table(cli
 
 
 @on_one_node
-def test_running_import_reserves_its_client_token_and_table(client, bucket, table_name, s3_proxy):
+def test_running_import_blocks_other_uses_of_its_client_token_or_table(client, bucket, table_name, s3_proxy):
     source, token = bucket({"1": line("a")}), str(uuid.uuid4())
     with s3_proxy.fault("error", path=f"/{source}/1") as fault:
         started = start_import(client, table_name, source, ClientToken=token)
@@ -293,7 +293,7 @@ def output(s3, bucket, part):
 
 # One node only: after a catalog leader change, repeated puts would check their conditions against their own writes.
 @on_one_node
-def test_bulk_put_applies_conditions_and_writes_reports(cluster, client, bucket, table_name, s3):
+def test_bulk_put_job_checks_item_conditions_and_reports_failed_items(cluster, client, bucket, table_name, s3):
     create_table(client, table_name, StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
 
     def versioned(version):

@@ -117,7 +117,7 @@ def test_update_item_creates_item_and_deletes_set_elements(client, shared_table,
     assert stored() == {"visits": {"N": "3"}, "guests": {"SS": ["b"]}}
 
 
-def test_update_remove_returns_shifted_list_element_and_does_not_create_item(client, shared_table, key, put, stored):
+def test_remove_returns_the_list_element_that_takes_the_removed_position(client, shared_table, key, put, stored):
     def remove(paths):
         update = f"REMOVE {paths}"
         reply = client.update_item(TableName=shared_table, Key=key, UpdateExpression=update, ReturnValues="UPDATED_NEW")
@@ -206,7 +206,7 @@ def test_only_one_of_two_conditional_puts_succeeds(client, shared_table, key):
         client.put_item(**arguments)
 
 
-def test_consumed_capacity_is_exact(client, shared_table, key, put):
+def test_put_and_get_report_consumed_capacity_based_on_item_size(client, shared_table, key, put):
     item = key | {"l": {"S": "x"}, "a": {"S": "." * 3_100}}
     written = client.put_item(TableName=shared_table, Item=item, ReturnConsumedCapacity="INDEXES")["ConsumedCapacity"]
     # Just over 3 KB: four units for the item and four for its index entry.

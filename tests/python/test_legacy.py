@@ -37,7 +37,7 @@ def test_put_item_checks_expected(call, stored):
     assert stored() == {"n": {"N": "3"}}
 
 
-def test_update_and_delete_check_expected(call, stored):
+def test_update_and_delete_fail_if_the_expected_parameter_does_not_match(call, stored):
     call("put_item", Item={"n": {"N": "1"}})
     wrong = {"n": {"ComparisonOperator": "BETWEEN", "AttributeValueList": [{"N": "2"}, {"N": "3"}]}}
     with refused("ConditionalCheckFailedException"):

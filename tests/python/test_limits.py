@@ -90,7 +90,7 @@ def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes
         wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "all stalled replies to be released")
 
 
-def test_stream_with_item_images_is_the_only_one_to_reach_its_quota_and_status_names_it(tmp_path):
+def test_full_stream_throttles_writes_and_makes_status_degraded(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--stream-quota", "4MiB"))
     try:
         client, (node,) = cluster.client(attempts_max=1), cluster.nodes

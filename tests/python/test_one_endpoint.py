@@ -169,7 +169,7 @@ def test_request_for_unreachable_region_fails_with_retryable_error(linked, clien
         home.cluster.client(region=AWAY, attempts_max=1).list_tables()
     assert time.monotonic() - started_at < 12 and refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 503
     assert home.cluster.metric(f'stator_regions_forwarded_requests_failed_total{{region="{AWAY}"}}') == 1
-    assert "does not answer it" in home.node.log.read_text()
+    assert "but the forwarding failed" in home.node.log.read_text()
     clients[0].list_tables()
     clusters.start(away.cluster)
     home.wait_for_links(eu_west_1=True)

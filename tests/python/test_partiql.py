@@ -231,7 +231,7 @@ def test_invalid_statements_are_rejected(execute, statement, code, text):
         execute(statement)
 
 
-def test_batch_returns_one_result_per_write_or_read(client, shared_table, hash_value):
+def test_batch_execute_statement_returns_one_result_per_statement(client, shared_table, hash_value):
     table = f'"{shared_table}"'
     insert = f"INSERT INTO {table} VALUE {{'h': ?, 'r': ?, 'n': 1}}"
     writes = [{"Statement": insert, "Parameters": [hash_value, {"N": str(number)}]} for number in (1, 2, 1)]

@@ -41,7 +41,7 @@ def put(region, key):
     region.cluster.client().put_item(TableName=TABLE, Item={"h": {"S": key}})
 
 
-def test_region_rolled_back_before_replica_creation_degrades_status_until_replica_is_recreated(start, tmp_path):
+def test_status_is_degraded_if_a_region_lost_its_replica_in_a_rollback(start, tmp_path):
     home, away = start("home", REGION), start("away", AWAY)
     home.link(away)
     snapshot(away, tmp_path / "rolled-back")
@@ -72,7 +72,7 @@ def test_region_rolled_back_before_replica_creation_degrades_status_until_replic
     assert warnings(home.node) == ""
 
 
-def test_copy_of_running_region_is_rejected_by_linked_region(start, tmp_path):
+def test_linked_region_rejects_a_cluster_started_from_a_copy_of_its_peer(start, tmp_path):
     home, away = start("home", REGION), start("away", AWAY)
     home.link(away)
     here, there = home.cluster.client(), away.cluster.client()

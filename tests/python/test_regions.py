@@ -28,7 +28,7 @@ def region(tmp_path):
         one.cluster.kill()
 
 
-def test_two_regions_link_survive_restart_and_unlink(region):
+def test_link_between_regions_survives_restarts_and_can_be_removed(region):
     us, eu = region("us-east-1"), region("eu-west-1")
     assert eu.linked() == {}
     assert eu.link(us) == "linked with us-east-1"
@@ -87,7 +87,7 @@ def test_regions_add_explains_why_link_is_rejected(region):
     same_region, other = region("us-east-1"), region("us-west-2", "--account-id", "123456789012")
     assert "first run `stator regions remove us-east-1`" in same_region.link(us)
     assert "recreate one of them with a matching --account-id" in other.link(us)
-    assert "both are the same cluster" in us.link(us)
+    assert "cannot be linked with itself" in us.link(us)
     assert "STATOR_REGION_SECRET" in eu.run("add", us.address)
     assert "Expected TOKEN.FINGERPRINT" in eu.run("add", us.address, secret="guess")
     assert "another cluster than the secret" in eu.run("add", us.address, secret=same_region.secret())
@@ -136,7 +136,7 @@ def test_access_keys_are_copied_only_if_both_regions_use_the_with_keys_flag(regi
     assert not eu.accepts_key(*us.new_key())
     for one in (us, eu):
         log = one.node.log.read_text()
-        assert "imported the region's access keys" in log
+        assert "copied the access keys of a linked region" in log
         assert not any(secret in log for secret in (us_key[1], eu_key[1], disabled[1], ROOT_SECRET))
 
     output = eu.run("remove", "us-east-1")
@@ -149,7 +149,7 @@ def test_access_keys_are_copied_only_if_both_regions_use_the_with_keys_flag(regi
         client.delete_table(TableName="meant-for-the-other")
 
 
-def test_linking_requires_upgrade_of_old_format_nodes(region):
+def test_region_cannot_be_linked_until_its_cluster_format_is_upgraded(region):
     old, us = region("eu-west-1", "--format", "1"), region("us-east-1")
     assert "upgrade them first" in old.run("secret")
     assert "upgrade them first" in old.run("add", us.address, secret=us.secret())

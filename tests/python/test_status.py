@@ -149,7 +149,7 @@ def test_status_and_probes_report_quorum_loss_and_recovery(three_node_cluster):
     assert not [node.log for node in three_node_cluster.nodes if "ERROR" in node.log.read_text()]
 
 
-def test_status_names_failing_function_and_function_credentials_cannot_administer(single_node, stream_table):
+def test_status_reports_a_failing_function_until_its_mapping_is_deleted(single_node, stream_table):
     (node,), functions = single_node.nodes, lambda_client(single_node)
     create_function(single_node, "bad")
     source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
@@ -168,7 +168,7 @@ def test_status_names_failing_function_and_function_credentials_cannot_administe
     wait_for_verdict(node, 0, "HEALTHY")
 
 
-def test_status_is_healthy_after_function_fix_without_new_write(single_node, stream_table):
+def test_status_becomes_healthy_once_a_failing_function_is_fixed(single_node, stream_table):
     (node,), functions = single_node.nodes, lambda_client(single_node)
     create_function(single_node, "fixed")
     source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
@@ -179,7 +179,7 @@ def test_status_is_healthy_after_function_fix_without_new_write(single_node, str
     functions.delete_event_source_mapping(UUID=mapping)
 
 
-def test_status_lists_blocked_mapping_as_unfinished_work_until_deleted(single_node, stream_table):
+def test_status_lists_a_stuck_event_source_mapping_until_it_is_deleted(single_node, stream_table):
     (node,), functions = single_node.nodes, lambda_client(single_node)
     create_function(single_node, "blocked")
     source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
@@ -223,7 +223,7 @@ def test_remote_commands_enforce_same_permissions_as_api(single_node, stream_tab
         assert done.stdout == "" and "explicit deny" in done.stderr
 
 
-def test_remote_tail_continues_across_requests_until_key_is_disabled(single_node, stream_table):
+def test_tail_command_prints_new_records_until_its_access_key_is_disabled(single_node, stream_table):
     (node,), client, table = single_node.nodes, single_node.client(), stream_table["TableName"]
     user, command = new_key(node), [binary(), "tail", table, "--from", "beginning", "--endpoint", node.endpoint]
     tail = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=user)

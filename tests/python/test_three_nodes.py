@@ -43,7 +43,7 @@ def test_write_on_one_node_is_readable_on_the_others(three_nodes, table_name):
     clients[1].delete_table(TableName=table_name)
 
 
-def test_insights_are_aggregated_from_all_nodes(three_nodes, table_name):
+def test_contributor_insights_include_requests_from_all_nodes(three_nodes, table_name):
     client = three_nodes.client()
     create_table(client, table_name)
     assert three_nodes.nodes[1].ask("insights", table_name) is None, "insights are not enabled yet"
@@ -72,7 +72,7 @@ def test_insights_are_aggregated_from_all_nodes(three_nodes, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_index_insights_are_counted_by_index_key(three_nodes, table_name):
+def test_contributor_insights_of_an_index_count_requests_by_index_key(three_nodes, table_name):
     client = three_nodes.client()
     names = {"c": "S", "y": "N", "g": "S"}
     by_all = {

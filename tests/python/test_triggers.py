@@ -167,7 +167,7 @@ def test_filter_criteria_pass_only_matching_records(client, source, mapping, not
     wait_until(lambda: recorded_events(client, notes) == [("INSERT", "1"), ("INSERT", "2")], 60)
 
 
-def test_poison_record_is_discarded_to_failure_table(client, source, mapping, notes, table_name):
+def test_record_that_always_fails_is_sent_to_the_on_failure_table(client, source, mapping, notes, table_name):
     sink = f"{table_name}-sink"
     create_table(client, sink)
     try:
@@ -279,7 +279,7 @@ def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
     write_and_wait("c", enable)
 
 
-def test_lineage_header_is_trusted_only_from_functions(cluster, source, mapping, notes):
+def test_client_cannot_forge_the_recursion_depth_in_the_trace_header(cluster, source, mapping, notes):
     """Otherwise a client could hide its changes from functions. Nodes that skip signature checks trust every caller."""
     mapping()
     client = cluster.client()
@@ -347,7 +347,7 @@ def test_status_reports_trigger_lag(cluster, client, source, function, mapping, 
     wait_until(lambda: max(ages()) > 1, 20)
 
 
-def test_mapping_has_defaults_can_be_updated_and_rejects_duplicate(functions, source, function, mapping):
+def test_event_source_mapping_supports_create_get_list_and_update(functions, source, function, mapping):
     created = mapping()
     assert re.fullmatch(r"[0-9a-f-]{36}", created["UUID"]) and created["State"] == "Creating"
     assert (created["BatchSize"], created["MaximumRetryAttempts"], created["ParallelizationFactor"]) == (100, -1, 1)

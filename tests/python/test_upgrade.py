@@ -46,7 +46,7 @@ def stable_fields(value):
 def error_of(call, **arguments):
     with pytest.raises(ClientError) as raised:
         call(**arguments)
-    return raised.value.response["ResponseMetadata"]["HTTPStatusCode"], raised.value.response["Error"]
+    return raised.value.response["ResponseMetadata"]["HTTPStatusCode"], raised.value.response["Error"]["Code"]
 
 
 def clients_of(cluster, node):
@@ -113,7 +113,7 @@ class Resources:
         ]
 
     def refusals(self, db, scaling, functions, dax):
-        """Sends requests that conflict with the current state, and returns the errors."""
+        """Sends requests that conflict with the current state, and returns the error codes (messages may differ)."""
         return [
             error_of(create_table, client=db, name=self.name),
             error_of(db.delete_table, TableName="missing"),

@@ -144,5 +144,5 @@ def test_source_lines_stay_within_120_columns():
         ("a.rs", f'const PATH: &str = "/Rescue"; // {ALLOW}', 0),
     ],
 )
-def test_check_finds_terms_in_names_and_text_but_not_in_plain_english(name, text, count):
+def test_vocabulary_check_flags_banned_terms_but_allows_ordinary_english(name, text, count):
     assert len(violations(name, text)) == count

@@ -30,9 +30,9 @@ pub struct Node {
     /// Command prefix for running the node, for example in another network namespace.
     wrapper: Vec<String>,
     arguments: Vec<String>,
-    /// The process of the latest start.
+    /// The node's most recently started process.
     process: Option<Process>,
-    /// The exit status of that process, once its exit has been detected.
+    /// The exit status of the node's most recently started process, once its exit has been detected.
     exit: Option<ExitStatus>,
 }
 

@@ -119,7 +119,7 @@ fn malformed_bodies_are_rejected_without_side_effects() {
 /// JSON does not define the meaning of duplicate keys. The node must either use the last value or reject the request,
 /// and never mix the values.
 #[test]
-fn duplicate_json_key_uses_the_last_value_or_is_rejected() {
+fn put_item_with_a_duplicate_json_key_either_stores_the_last_value_or_fails() {
     let dev = Dev::start();
     for (case, item) in [
         ("an attribute", r#""id":{"S":"twice"},"a":{"N":"1"},"a":{"N":"2"}"#),
@@ -176,7 +176,7 @@ fn client_that_trickles_bytes_is_disconnected() {
         stream.set_read_timeout(Some(Duration::from_millis(200))).expect("the timeout is not zero");
         stream.write_all(prefix.as_bytes()).expect("the connection is open");
         within(timeout, "the node to close the slow connection", || {
-            // The read timeout provides the pause between two bytes.
+            // The socket's read timeout also serves as the pause between sending two bytes.
             let is_refused = stream.write_all(b" ").is_err();
             match stream.read(&mut [0; 1024]) {
                 Ok(0) => Some(()),
@@ -195,7 +195,7 @@ fn client_that_trickles_bytes_is_disconnected() {
 fn many_idle_connections_use_little_memory() {
     let count: u64 = if is_slow_allowed() { 10_000 } else { 1_000 };
     let limit = getrlimit(Resource::Nofile);
-    // The node inherits this limit, so it covers both ends of every connection.
+    // The node inherits this limit on open files, so it applies to both the test and the node.
     let files_max = limit.maximum.map_or(count + 500, |maximum| maximum.min(count + 500));
     setrlimit(Resource::Nofile, Rlimit { current: Some(files_max), maximum: limit.maximum })
         .expect("the soft limit does not exceed the hard limit");

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_calibration_loop_has_input_dependent_result_and_nonzero_duration() {
+    fn cpu_speed_measurement_does_real_work_and_takes_measurable_time() {
         assert_ne!(work([1; 8]), work([2; 8]));
         let now = Instant::now();
         assert!(measure_us(Window { from: now, until: now }) > 0.0);

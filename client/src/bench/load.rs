@@ -15,7 +15,7 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// Maximum number of attempts of a call during loading.
+/// Maximum number of attempts of each write request while the benchmark's tables are loaded with items.
 const TRIES_MAX: u32 = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,7 +38,8 @@ pub async fn load(peer: &Peer, table: Table, items: u64, connections: u64) -> Re
     Ok(())
 }
 
-/// Returns request `number` of those that load the table, or `None` if the earlier requests cover all items.
+/// Returns the write request with index `number` in the sequence that loads the table, or `None` if the earlier
+/// requests already cover all items.
 fn step(api: Api, table: Table, items: u64, number: u64) -> Option<Call> {
     match (api, table) {
         (Api::Etcd, _) => (number < items).then_some(Call::Put { table, key: number }),

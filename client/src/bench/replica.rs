@@ -32,7 +32,7 @@ impl Replica {
         Ok(Replica { region: region.to_owned(), peer })
     }
 
-    /// Adds a replica to a table of `home`, and waits until the replica is active.
+    /// Adds a replica in the remote region to a table of the database `home`, and waits until the replica is active.
     pub async fn create(&self, home: &Peer, table: &str) -> Result<(), Error> {
         self.update(home, table, "Create").await?;
         self.wait(home, table, Some("ACTIVE")).await
@@ -76,8 +76,8 @@ impl Replica {
     }
 }
 
-/// Puts a new item in the home region and waits until the replica has it. Returns the time at which the put was
-/// acknowledged.
+/// Puts a new item in the benchmarked region and waits until the remote replica has it. Returns the time at which the
+/// put was acknowledged.
 pub async fn put(home: &mut Caller, remote: &mut Caller, key: u64) -> Result<Instant, Failure> {
     home.call(Call::Put { table: Table::Items, key }).await?;
     let answered = Instant::now();

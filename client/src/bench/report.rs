@@ -38,8 +38,8 @@ pub struct Stats {
     /// CPU time per operation of the processes given by `--pids`, in microseconds.
     pub server_cpu_us_per_operation: Option<f64>,
     pub generator_cpu_us_per_operation: f64,
-    /// CPU steal time, as a percentage of the time of all processors available to the load generator. It is included in
-    /// the latencies.
+    /// CPU steal time (time withheld by the hypervisor), as a percentage of the total time of the processors available
+    /// to the load generator. The reported latencies include these delays.
     pub stolen_percent: f64,
     /// Mean duration of a fixed calibration loop, in microseconds. Like all CPU times, it grows when cores are shared
     /// with other virtual machines.

@@ -30,8 +30,8 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// State shared by the workers of a stream workload.
 pub struct StreamState {
     workload: Workload,
-    /// One iterator per shard, positioned at the shard's start or at its end before the first write. Valid for 15
-    /// minutes.
+    /// One shard iterator per shard, valid for 15 minutes. Depending on the workload, it points at the shard's start,
+    /// or at the shard's end as it was before the workload's first write.
     iterators: Vec<String>,
     /// Writers that wait for their record to reach a reader, by item key.
     awaited: Mutex<BTreeMap<String, oneshot::Sender<()>>>,
@@ -81,11 +81,13 @@ impl StreamState {
                 Ok(records) => {
                     let mut awaited = self.awaited.lock();
                     for record in records {
-                        // The writer may already have timed out.
+                        // Ignore a failed notification, because the writer that waited for this record may already have
+                        // timed out.
                         awaited.remove(&record.dynamodb.keys.pk.text).map(|writer| writer.send(()));
                     }
                 }
-                // Read errors are not reported here, because the writers report the missing records.
+                // Ignore errors from reading the shard, because each writer reports a failure if its record does not
+                // arrive.
                 Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }

@@ -125,7 +125,8 @@ pub async fn work(shared: Arc<MeasurementContext>, number: u64, tally: Arc<Mutex
     }
 }
 
-/// Sends calls over a lazily opened connection, and reconnects to another node when the connection breaks.
+/// Sends the benchmark's requests over one lazily opened connection, and reconnects to another node when the connection
+/// breaks.
 pub struct Caller {
     peer: Peer,
     requests: Requests,

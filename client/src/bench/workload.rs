@@ -107,7 +107,7 @@ pub enum Presence {
     Maybe,
 }
 
-/// One request, described by key numbers, independent of the protocol.
+/// One benchmark request, independent of the database's protocol. Its keys are given as integers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call {
     Put {
@@ -148,7 +148,7 @@ pub enum Call {
         collection: u64,
         sort: u64,
     },
-    /// A transaction that puts one item into each of the three plain tables.
+    /// A transaction that puts one item into each of the tables `Items`, `Second` and `Third`.
     Transact {
         keys: [u64; TRANSACTION_ITEMS],
     },
@@ -164,7 +164,7 @@ pub enum Call {
     },
 }
 
-/// The unit of measurement: one call, or two consecutive calls.
+/// A benchmark operation, whose latency is measured as a whole: one request, or two consecutive requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub first: Call,
@@ -258,11 +258,13 @@ impl OperationGenerator {
         let batch = self.random.u64(..self.items - BATCH_ITEMS + 1);
         let get = |key, read| Call::Get { key, read, found: Presence::Always };
         let first = match self.workload {
-            // A placeholder for `ReplicationLatency`, whose workers build their own requests.
+            // This value is only a placeholder, because the workers of the `ReplicationLatency` workload build their
+            // own requests.
             Workload::Put | Workload::ReplicationLatency => Call::Put { table: Table::Items, key: any },
             Workload::PutIndexed => Call::Put { table: Table::Indexed, key: any },
             Workload::Search => Call::Search,
-            // A placeholder for `GetRecords` and `StreamLatency`, whose workers build their own requests.
+            // This value is only a placeholder, because the workers of the `GetRecords` and `StreamLatency` workloads
+            // build their own requests.
             Workload::PutStreamed | Workload::GetRecords | Workload::StreamLatency => {
                 Call::Put { table: Table::Streamed, key: any }
             }

@@ -43,8 +43,8 @@ impl Zipf {
 mod tests {
     use super::*;
 
-    /// The first two ranks are exact. The others are approximated, so they get a larger tolerance. Every rank must be
-    /// within bounds.
+    /// The sampler draws the first two ranks with their exact probabilities and approximates the others, so the test
+    /// allows those a larger tolerance. Every drawn rank must be in range.
     #[test]
     fn rank_frequencies_follow_the_zipf_distribution() {
         let (count, draws) = (1_000u64, 400_000u32);

@@ -67,7 +67,7 @@ pub struct Cluster {
     pub plan: Plan,
     pub nodes: Vec<Node>,
     pub links: Links,
-    /// The proxy links of the cluster in the other region, if there is one.
+    /// The TCP proxies in front of the nodes of the other region's cluster, if there is one.
     pub remote_links: Option<Links>,
     /// The network bridge, if the nodes run in network namespaces.
     pub bridge: Option<Bridge>,
@@ -278,7 +278,7 @@ impl Cluster {
                 .then(|| self.administer(index, &["status", "--json", "--partitions"]).ok())
                 .flatten()
         };
-        // A node that is still starting reports only an overall verdict, without a node list.
+        // The status from a node that is still starting has only the overall health, without a list of nodes.
         members.find_map(|index| {
             serde_json::from_str(&answer(index)?).ok().filter(|status: &Value| status["nodes"].is_array())
         })

@@ -31,7 +31,7 @@ impl ClientContext for RealContext {
     }
 
     fn wall_s(&self) -> i64 {
-        // A clock before 1970 is misconfigured, and is reported as 0.
+        // Report 0 if the system clock is before 1970, which only happens if it is misconfigured.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
     }
 
@@ -64,7 +64,8 @@ pub struct Driver {
     is_full: Arc<AtomicBool>,
 }
 
-/// Creates a workload session with the given client number. Also used for the final reads after the faults have ended.
+/// Creates the workload client (`Session`) with the given number. Also used for the final reads after the faults have
+/// ended.
 pub fn session(number: u64, client: &Arc<dyn Client>, context: &Arc<RealContext>, history: &Arc<History>) -> Session {
     Session { number, client: client.clone(), context: context.clone(), history: history.clone() }
 }

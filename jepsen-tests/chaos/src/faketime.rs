@@ -38,7 +38,7 @@ impl ClockControl {
     }
 
     pub fn environment_of(&self) -> Vec<(String, String)> {
-        // The offset file must exist before the node starts.
+        // Write the file with the clock offset now, because it must exist before the node starts.
         let _ = self.set("+0s");
         vec![("FAKETIME_TIMESTAMP_FILE".to_owned(), self.file.display().to_string())]
     }

@@ -43,7 +43,7 @@ impl RunDirectory {
         let messages = clean(root);
         let own = std::process::id();
         let path = root.join(format!("{PREFIX}{own}-{}", start_time(own).unwrap_or(0)));
-        // A second run in the same process, as in tests, gets a numeric suffix.
+        // The directory of a second run in the same process, as in tests, gets a numeric suffix.
         let mut path_free = path.clone();
         for number in 1..u32::MAX {
             match DirBuilder::new().mode(0o700).create(&path_free) {
@@ -76,7 +76,7 @@ impl RunDirectory {
 impl Drop for RunDirectory {
     fn drop(&mut self) {
         if !self.path.join(KEPT).exists() {
-            // If the removal fails, the next run cleans up.
+            // If this run's directory cannot be removed, the next run removes it.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
@@ -100,7 +100,7 @@ fn clean_one(directory: &Path) -> Option<String> {
     let alive: Vec<(u32, u64)> = recorded.filter(|process| is_alive(*process)).collect();
     for (pid, _) in &alive {
         if let Some(pid) = i32::try_from(*pid).ok().and_then(Pid::from_raw) {
-            // The process may have just exited.
+            // Ignore a failure to kill the process, because it may have just exited.
             let _ = kill_process(pid, Signal::KILL);
         }
     }
@@ -128,7 +128,7 @@ mod tests {
         let root = tempfile::tempdir().expect("create a temporary directory");
         let mut recorded = Command::new("sleep").arg("600").spawn().expect("spawn sleep");
         let mut other = Command::new("sleep").arg("600").spawn().expect("spawn sleep");
-        // A live PID with an impossibly early start time identifies a dead run.
+        // Simulate a dead run with a PID that is in use but a start time that is too early to belong to that process.
         let dead = root.path().join(format!("{PREFIX}{}-1", std::process::id()));
         fs::create_dir(&dead).expect("writable");
         let start_ticks = start_time(recorded.id()).expect("the process is running");

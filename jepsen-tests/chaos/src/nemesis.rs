@@ -47,7 +47,8 @@ impl Nemesis<'_> {
             let has_failed = record.error.is_some();
             records.push(record);
             if has_failed {
-                // Stop injecting, because the cause of this failure would also break the next fault.
+                // Inject no further faults, because the problem that made this fault fail would also make the next one
+                // fail.
                 break;
             }
         }

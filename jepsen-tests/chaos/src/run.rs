@@ -422,7 +422,8 @@ fn instances(config: &RunConfig, is_external: bool) -> Vec<WorkloadInstance> {
     let prefix = if is_external { format!("chaos-{}-", config.seed) } else { String::new() };
     let instance = |name: &String| {
         let workload = stator_workloads::by_name(name, &prefix)?;
-        // Skip workloads that test the accelerator's consistency levels, which only Stator has.
+        // On an external database, skip the workloads that test the consistency levels of Stator's read cache
+        // (accelerator).
         if is_external && !workload.cached_tables().is_empty() {
             return None;
         }

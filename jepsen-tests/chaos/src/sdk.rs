@@ -339,7 +339,8 @@ pub(crate) fn cancelled<E: ProvideErrorMetadata + StdError + Send + Sync + 'stat
     if service.err().code() != Some("TransactionCanceledException") {
         return None;
     }
-    // For both reads and writes, the codes are listed in brackets at the end of the message.
+    // For both read and write transactions, the cancellation reason codes are listed in brackets at the end of the
+    // error message.
     let (_, codes) = service.err().message()?.rsplit_once('[')?;
     Some(codes.trim_end_matches(']').split(", ").map(str::to_owned).collect())
 }
@@ -388,7 +389,8 @@ fn failed<E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static>(er
         {
             Ok(Answer::NoSuchIndex)
         }
-        // Any other 4xx error means a rejection before execution, which a correct database never does here.
+        // Any other 4xx error means that the request was rejected before execution. A correct database never rejects a
+        // workload's request in this way.
         _ if service.raw().status().as_u16() < 500 => Err(Failure::InvalidResponse(message)),
         _ => Err(Failure::Unknown(message)),
     }
@@ -497,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_no_workload_writes_are_rejected() {
+    fn reading_a_boolean_fraction_or_null_fails_because_no_workload_writes_them() {
         let odd = [
             AttributeValue::Bool(true),
             AttributeValue::N("1.5".into()),

@@ -1,4 +1,5 @@
-//! Trigger operations. They use a real function, which records the events it receives in its own table.
+//! Workload operations on Lambda triggers. They use a real function, which stores the stream records that it receives
+//! in a separate table.
 
 use crate::{
     request_override::RequestOverride,
@@ -78,7 +79,7 @@ impl SdkClient {
         }
     }
 
-    /// Returns the deliveries that the function has recorded, in order for each item.
+    /// Returns the stream records that the trigger's function has received, in order of delivery for each item.
     pub(crate) async fn deliveries(&self, table: &str) -> Outcome {
         let (mut deliveries, mut after) = (Vec::new(), None);
         loop {

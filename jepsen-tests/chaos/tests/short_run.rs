@@ -76,9 +76,10 @@ fn two_regions_survive_a_network_partition_between_them_and_a_node_kill() {
     assert!(printed.contains("regions: 0 violations, 0 undecided"), "{printed}");
 }
 
-/// The second replacement node builds its state from the Raft log, long after the log's first entries were written.
+/// Two corrupted nodes are replaced in turn. The second new node builds its state from the Raft log, long after the
+/// log's first entries were written.
 #[test]
-fn replacements_of_corrupted_nodes_converge_with_the_other_replicas() {
+fn all_replicas_are_equal_after_a_chaos_run_that_corrupts_nodes() {
     let stator = stator().display().to_string();
     let mut arguments = vec!["run", "--workload", "register", "--faults", "corrupt", "--duration", "22s"];
     arguments.extend(["--rate", "60", "--clients", "2", "--stator", &stator, "--seed", "1"]);
@@ -91,7 +92,7 @@ fn replacements_of_corrupted_nodes_converge_with_the_other_replicas() {
 /// Ctrl-C heals the cluster and checks the history so far, long before the planned end. No process or file is left
 /// behind.
 #[test]
-fn interrupted_run_is_checked_and_cleaned_up() {
+fn chaos_run_stopped_by_sigint_still_writes_its_report_and_removes_its_files() {
     let directory = tempfile::tempdir().expect("create a temporary directory");
     let report = directory.path().join("report.html");
     let mut command = Command::new(env!("CARGO_BIN_EXE_stator-chaos"));

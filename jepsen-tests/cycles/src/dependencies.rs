@@ -58,7 +58,7 @@ fn read_edges(history: &[Transaction], versions: &Versions) -> Vec<Edge> {
             let next: Vec<u64> = match longest.get(list.len()) {
                 Some(next) if longest.starts_with(list) => vec![*next],
                 Some(_) => Vec::new(),
-                // The order of unobserved elements is unknown, but all of them were appended after this read.
+                // Elements that no read returned have an unknown order, but all of them were appended after this read.
                 None => versions.unseen.get(&key).cloned().unwrap_or_default(),
             };
             for value in next {
@@ -93,8 +93,8 @@ fn process_edges(history: &[Transaction], versions: &Versions) -> Vec<Edge> {
 fn real_time_edges(history: &[Transaction], versions: &Versions) -> Vec<Edge> {
     let mut timeline: Vec<(u64, bool, usize)> = Vec::new();
     for (at, transaction) in history.iter().enumerate().filter(|(at, _)| versions.took_effect[*at]) {
-        // On a tie, a start sorts before an end, so the two transactions count as concurrent. This is the lenient
-        // choice.
+        // If one transaction starts at the same time as another ends, sort the start first, so that they count as
+        // concurrent and the checker allows either order.
         timeline.push((transaction.started, false, at));
         if let Some(ended) = transaction.ended.filter(|_| transaction.outcome == TransactionOutcome::Committed) {
             timeline.push((ended, true, at));

@@ -108,8 +108,8 @@ fn check_internal(at: usize, transaction: &Transaction, found: &mut Vec<Anomaly>
     if transaction.outcome != TransactionOutcome::Committed {
         return;
     }
-    // For each key, a list and a flag. If `true`, the list comes from an earlier read and the next read must equal it.
-    // If `false`, the next read must end with it.
+    // For each key, the list that the transaction's next read is compared with, and a flag. If the flag is `true`, the
+    // list comes from an earlier read and the next read must equal it. If `false`, the next read must end with it.
     let mut known: BTreeMap<u64, (bool, Vec<u64>)> = BTreeMap::new();
     for step in &transaction.steps {
         match step {

@@ -42,8 +42,8 @@ pub fn free_address() -> io::Result<String> {
     Err(io::Error::other(format!("all loopback ports from {} to {} are in use", PORTS.start, PORTS.end - 1)))
 }
 
-/// Builds a command from a program and its arguments. It inherits no `STATOR_*` variable, so that the caller's
-/// environment cannot change a node's settings. Without any words, the program's name is empty.
+/// Builds a command from `words`: a program and its arguments. The command inherits no `STATOR_*` variable, so that the
+/// caller's environment cannot change a node's settings. If `words` is empty, so is the program's name.
 pub fn command(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut words = words.into_iter();
     let mut command = words.next().map_or_else(|| Command::new(""), Command::new);
@@ -69,7 +69,7 @@ pub struct NodeSettings<'a> {
 /// A child process that can be restarted. It is killed on drop.
 #[derive(Debug)]
 pub struct Process {
-    /// The command of the next start.
+    /// The command that runs when the process is next started.
     pub command: Command,
     log: Option<PathBuf>,
     child: Option<Child>,
@@ -99,7 +99,7 @@ impl Process {
         Ok(self.child.insert(self.command.spawn()?).id())
     }
 
-    /// Returns the PID, from the start until the process is killed or its exit is detected.
+    /// Returns the PID, or `None` if the process has not been started, was killed, or is known to have exited.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }

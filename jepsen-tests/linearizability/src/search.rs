@@ -46,7 +46,8 @@ struct Search<'a, M: Model> {
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, history: &'a History<M::Call>) -> Self {
         let count = history.operations.len();
-        // On a tie, a start sorts before an end, so the two operations count as concurrent. This is the lenient choice.
+        // If one operation starts at the same time as another ends, sort the start first, so that they count as
+        // concurrent and the checker allows either order.
         let mut timeline: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * count);
         for (operation, recorded) in history.operations.iter().enumerate() {
             timeline.push((recorded.started, false, operation));

@@ -65,7 +65,7 @@ async fn proxy_buffers_bytes_while_either_direction_is_blocked_and_then_delivers
 }
 
 #[tokio::test]
-async fn connection_from_an_unknown_process_is_treated_as_coming_from_outside_the_cluster() {
+async fn proxy_applies_the_rules_for_external_traffic_to_a_connection_from_an_unknown_process() {
     let links = Links::new(1);
     let proxy = links.listen(Callers::Nodes, 0, echo().await).await.expect("loopback");
     let mut stream = TcpStream::connect(proxy.address).await.expect("the proxy accepts connections");

@@ -49,7 +49,7 @@ impl Workload for Appends {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
             let operation = if session.below(3) == 0 { self.read(key) } else { self.append(key, value) };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }

@@ -14,7 +14,8 @@ const ACCOUNTS: u64 = 8;
 const BATONS: u64 = 4;
 /// Initial balance of each account.
 const BALANCE: i64 = 100;
-/// Attempts to generate a different transfer with which to reuse a request token.
+/// Maximum number of attempts to generate a transfer that differs from an earlier one, in order to send it with the
+/// earlier transfer's request token.
 const TOKEN_REUSE_ATTEMPTS: u32 = 8;
 /// Maximum attempts to send a transfer with the same request token.
 const TRIES_MAX: u32 = 3;
@@ -158,8 +159,8 @@ impl Workload for Bank {
                 let outcome = session.call(operation.clone()).await;
                 let Some(other) = &other else { return };
                 if session.below(4) == 0 {
-                    // Reuse the token for a different transfer. Of the two requests, the one that arrives second must
-                    // be rejected.
+                    // Reuse the `ClientRequestToken` for a different transfer. Of the two requests, the one that
+                    // arrives second must be rejected.
                     let _ = session.call(other.clone()).await;
                 }
                 if !matches!(outcome, Err(Failure::Unknown(_))) {
@@ -252,7 +253,10 @@ impl Transfers {
         let mut transfers = Transfers { started_us: Vec::new(), acknowledged_us: Vec::new() };
         for (at, event) in history.iter().enumerate() {
             let Operation::TransactWrite { writes, token } = &event.operation else { continue };
-            let counts = |write: &TransactItem| matches!(write, TransactItem::Update { update, .. } if update.text.contains("c + :one"));
+            let counts = |write: &TransactItem| match write {
+                TransactItem::Update { update, .. } => update.text.contains("c + :one"),
+                _ => false,
+            };
             if !writes.iter().any(counts) {
                 continue;
             }

@@ -1,5 +1,5 @@
-//! The `cached` workload: reads are served from the accelerator's cache. There is one table per cache consistency
-//! level, and each is checked against its level.
+//! The `cached` workload: reads are served from the in-memory read cache (accelerator). There is one table per cache
+//! consistency level, and each is checked against its level.
 
 use crate::{
     client::{BoxFuture, Failure, Operation, Shape},

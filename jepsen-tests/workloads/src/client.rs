@@ -41,7 +41,7 @@ pub enum Shape {
     Streamed,
     /// Partition key `pk`. Time to live is enabled on `expires` (N) once the table is active.
     Expiring,
-    /// A sort key, a local index, a global index, a stream and time to live, but no vector index.
+    /// A table with a sort key, a local index, a global index, a stream and time to live, but no vector index.
     Everything,
 }
 
@@ -124,7 +124,8 @@ pub enum PageSource {
     Scan,
     /// A Query of one partition key: in the table, or in its local index.
     Query { pk: String, index: Option<String>, backward: bool },
-    /// A Scan of a global index. Only the simulation can make it strongly consistent, by reading from the leaders.
+    /// A Scan of a global index. Only in the simulation can it be strongly consistent, by reading from the leaders of
+    /// the index's partitions.
     Index { index: String },
 }
 
@@ -466,8 +467,9 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Returns the outcome recorded for every write sent to another region: unknown, because such a write may be
-    /// replicated to this region at any later time, or lose to a conflicting write.
+    /// Returns the outcome that is recorded for every write sent to another region. It is always "unknown", because
+    /// such a write may be replicated to this region at any later time, or be discarded in favor of a conflicting
+    /// write.
     pub fn remote() -> Failure {
         Failure::Unknown("it was sent to another region".to_owned())
     }

@@ -50,7 +50,7 @@ impl Workload for Counters {
         Box::pin(async move {
             let (key, _) = self.keys.choose(session);
             if session.below(4) == 0 {
-                // Ignore the result, because the session records it in the history.
+                // Ignore the result, because it is already recorded in the history for the checker.
                 let _ = session.call(self.read(key)).await;
                 return;
             }

@@ -58,7 +58,7 @@ impl Workload for Eventual {
                 0 => self.write(key, value),
                 _ => self.read(key, Consistency::Eventual),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }
@@ -69,7 +69,8 @@ impl Workload for Eventual {
 
     fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            // The strong read wakes a quiescent partition, so that replicas that were down catch up.
+            // A strongly consistent read wakes the partition's Raft group if it is quiescent (idle), so that replicas
+            // that were down catch up.
             let reads = |key| vec![self.read(key, Consistency::Strong), self.read(key, Consistency::Eventual)];
             self.keys.read_used(session, reads).await
         })
@@ -84,7 +85,8 @@ impl Workload for Eventual {
             };
             let of_key = text(key, "pk").and_then(|key| writes.get(key));
             let writes = of_key.map_or(&[][..], Vec::as_slice);
-            // A read that finds no item is stale from the time at which the first write was acknowledged.
+            // A read that finds no item is stale if a write was acknowledged before it. Measure the staleness from the
+            // first acknowledgement.
             let age = match seen.as_ref().map(|item| number(item, "v").unwrap_or(-1)) {
                 None => staleness_ms(writes, None, event),
                 Some(value) => {
@@ -103,7 +105,8 @@ impl Workload for Eventual {
                     }
                 }
             };
-            // Only the reads from `convergence_reads` have a group number, and they must not be stale.
+            // Only the reads from `convergence_reads` have a nonzero `group`. They are sent after a period without
+            // writes or faults, so they must not be stale.
             let staleness_ms_max = if event.group > 0 { Some(0.0) } else { self.staleness_ms_max };
             if let Some(most) = staleness_ms_max.filter(|most| age > *most) {
                 let explanation = format!("read {seen:?}, which was stale by {age} ms (the limit is {most} ms)");

@@ -36,7 +36,8 @@ use std::{
     time::Duration,
 };
 
-/// Number of item collections in use at a time. Every third one is stored in the table that gets recreated.
+/// Number of item collections in use at a time. Every third one is stored in the table that the workload repeatedly
+/// deletes and recreates.
 const COLLECTIONS: u64 = 3;
 /// Number of sort keys per item collection.
 const SORT_KEYS: u64 = 6;
@@ -57,15 +58,15 @@ pub struct Everything {
     /// The two table names. The second table is repeatedly deleted and recreated.
     tables: [String; 2],
     keys: Keys,
-    /// Reader for the first table's stream.
+    /// Reads the stream of the table that is never deleted.
     stream: Reader,
     /// The last value sent for each item, for use in condition expressions. It is probably the item's current value,
     /// unless the write was rejected.
     sent: Mutex<BTreeMap<ItemId, i64>>,
     padding_bytes: AtomicU64,
     is_recreating: AtomicBool,
-    /// Whether the first table has a trigger. Only one run in three has one, because invocations with large items are
-    /// expensive.
+    /// Whether the table that is never deleted has a Lambda trigger. Only one run in three has one, because invocations
+    /// with large items are expensive.
     has_trigger: OnceLock<bool>,
 }
 
@@ -86,13 +87,13 @@ impl Everything {
         &self.tables[usize::from(collection % COLLECTIONS == COLLECTIONS - 1)]
     }
 
-    /// Deletes and recreates the second table while other clients keep using it.
+    /// Deletes and recreates the second of the workload's two tables while other clients keep using it.
     async fn recreate_table(&self, session: &Session) {
         if self.is_recreating.swap(true, Ordering::Relaxed) {
             return;
         }
         let (table, shape) = (self.tables[1].clone(), Shape::Everything);
-        // Ignore the results, because the session records them in the history.
+        // Ignore the results, because they are already recorded in the history for the checker.
         let _ = session.call(Operation::DeleteTable { table: table.clone() }).await;
         for _ in 0..TRIES_MAX {
             let created = session.call(Operation::CreateTable { table: table.clone(), shape }).await;
@@ -181,14 +182,14 @@ impl Workload for Everything {
                 1 => Operation::DropIndex { table: self.tables[0].clone() },
                 2 => return self.recreate_table(session).await,
                 3..=6 => {
-                    // Ignore the results, because the session records them in the history.
+                    // Ignore the results, because they are already recorded in the history for the checker.
                     let _ = self.stream.read_random_shard(session).await;
                     return;
                 }
                 7..=9 if has_trigger => trigger::configure_mapping(session, &self.tables[0], session.below(4) > 0),
                 _ => self.request(session),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }

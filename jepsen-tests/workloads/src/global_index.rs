@@ -153,7 +153,7 @@ impl Workload for GlobalIndexes {
                 70..74 => Operation::Search { table: self.table.clone(), grade: session.below(GRADES) as i64 },
                 _ => read_index(&self.table, GLOBAL_INDEX, Some(1 + session.below(5) as u32), None),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn expected_vector_search_result_is_the_lowest_values_with_the_given_partition_key() {
+    fn checker_expects_vector_search_to_return_the_100_nearest_items_with_the_partition_key() {
         let items: BTreeSet<Entry> =
             (0..200).map(|value| ("c".to_owned(), value, value % 2, Some(300 - value))).collect();
         let values: Vec<i64> = nearest(&items, 1).into_iter().filter_map(|(.., value)| *value).collect();

@@ -54,7 +54,8 @@ pub(crate) fn adapt_to_partiql(write: TransactItem) -> TransactItem {
     match write {
         TransactItem::Put { table, item, .. } => TransactItem::Put { table, item, condition: only_if(ITEM_NOT_EXISTS) },
         TransactItem::Update { table, key, update, condition } => {
-            // Keep only comparisons (the conditions that have values), because they already imply that the item exists.
+            // Keep the update's condition only if it is a comparison (it has values), because a comparison already
+            // implies that the item exists. Otherwise use the condition that the item exists.
             let condition = condition.filter(|condition| !condition.values.is_empty()).or(only_if(ITEM_EXISTS));
             TransactItem::Update { table, key, update, condition }
         }

@@ -15,7 +15,8 @@ pub(crate) struct Keys {
 
 #[derive(Default)]
 struct State {
-    /// Number of times each key was chosen. A key occupies the slot `key % at_once`.
+    /// Number of times each key was chosen. The keys are divided into `at_once` slots by `key % at_once`, and each slot
+    /// has one active key at a time.
     uses: std::collections::BTreeMap<u64, u64>,
     generation: std::collections::BTreeMap<u64, u64>,
     values: i64,

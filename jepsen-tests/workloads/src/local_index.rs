@@ -85,7 +85,7 @@ impl Workload for LocalIndexes {
                 6 | 7 => self.read(key, None),
                 _ => self.read(key, Some(LOCAL_INDEX)),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }

@@ -23,7 +23,8 @@ pub const REGIONS: [&str; 2] = ["us-east-1", "eu-west-1"];
 /// The number is large so that writes to a key are seconds apart, because only then can the checker tell which write
 /// must win a conflict.
 const KEYS_AT_ONCE: u64 = 150;
-/// Kept small, so that keys are retired early and later writes do not hide the damage done by a fault.
+/// Number of operations after which a key is no longer used. It is small, so that later writes do not hide the damage
+/// done by a fault.
 const OPERATIONS_PER_KEY: u64 = 12;
 /// Time to wait for in-flight replication after the regions are first seen to be equal.
 const SETTLE_DELAY: Duration = Duration::from_secs(3);
@@ -96,7 +97,7 @@ impl Workload for Regions {
                 4..8 => self.put(one_of(writers(key), session), key, value),
                 _ => self.delete(one_of(writers(key), session), key),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }

@@ -218,8 +218,8 @@ impl Restores {
         if !target.is_read {
             match session.call(Operation::DescribeTable { table: table.clone() }).await? {
                 Answer::Table(TableStatus::Active) => {}
-                // The restore may have failed. Record the recovery window, so that the checker can tell whether a
-                // failure was allowed.
+                // The restore may have failed. Record the range of restorable times in the history, so that the checker
+                // can tell whether a failure was allowed.
                 Answer::NoSuchTable => return self.window(session, 0).await.map(drop),
                 other => return not_yet(format!("{table} is {other:?}")),
             }
@@ -251,7 +251,8 @@ impl Restores {
         Ok(backups.into_iter().map(|(arn, _)| RestoreSource::Backup(arn)).chain(times).collect())
     }
 
-    /// Advances the final restores. Returns an error until all of them have been restored and read.
+    /// Makes progress on the restores that run at the end of the workload. Returns an error until all of their tables
+    /// have been restored and read.
     async fn run_final_restores(&self, session: &Session) -> Result<(), Failure> {
         if self.state().final_sources.is_none() {
             let sources = self.list_final_sources(session).await?;
@@ -297,7 +298,7 @@ impl Workload for Restores {
             let from = session.below(ACCOUNTS);
             let accounts = (from, (from + 1 + session.below(ACCOUNTS - 1)) % ACCOUNTS);
             let (table, which) = (&self.table, session.below(NOTES));
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = match session.below(500) {
                 0 => self.ask(session, 0, BackupCall::Recovery { enabled: false }).await.map(drop),
                 1..10 => self.ask(session, 0, BackupCall::Recovery { enabled: true }).await.map(drop),

@@ -138,7 +138,7 @@ impl Workload for Set {
                     direction => ReadKind::Query { collection: session.below(COLLECTIONS), backward: direction == 1 },
                 };
                 let limit = [None, Some(1 + session.below(7) as u32)][session.below(2) as usize];
-                // Ignore the result, because the session records it in the history.
+                // Ignore the result, because it is already recorded in the history for the checker.
                 let _ = self.read(session, reading, limit).await;
             } else if let Some(member) = self.choose_present(session) {
                 let _ = session.call(self.delete(member)).await;

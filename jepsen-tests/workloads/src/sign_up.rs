@@ -50,7 +50,7 @@ impl Workload for SignUps {
         Box::pin(async move {
             let (name, owner) = self.names.choose(session);
             let operation = if session.below(4) == 0 { self.read(name) } else { self.claim(name, owner) };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn race_for_a_unique_name_with_two_winners_none_or_a_wrong_owner_is_a_violation() {
+    fn checker_fails_unless_exactly_one_client_gets_a_contested_unique_name() {
         assert_violation(&names(), &[event(0, 9, won(1)), event(10, 19, won(2))]);
         assert_violation(&names(), &[event(0, 9, lost(1))]);
         assert_violation(&names(), &[event(0, 9, won(1)), event(10, 19, read(2))]);

@@ -76,7 +76,7 @@ impl Workload for Streams {
     fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            // Ignore the results, because the session records them in the history.
+            // Ignore the results, because they are already recorded in the history for the checker.
             let _ = match session.below(20) {
                 0..=7 => session.call(self.put(key, value)).await.map(|_| ()),
                 8..=11 => session.call(self.update(key, value)).await.map(|_| ()),
@@ -275,7 +275,8 @@ fn check_writes(history: &[Event], table: &str, observed: &ObservedStream<'_>, r
         }
     }
     for (at, event) in history.iter().enumerate() {
-        // For each value that this event writes, the indexes of the events that returned a record for it.
+        // One list per value that this event writes. Each list holds the history indexes of the events that read a
+        // stream record with that value.
         let mut found: Vec<Vec<usize>> = Vec::new();
         for (write, outcome) in writes::of(event).into_iter().filter(|(write, _)| write.table() == table) {
             let Some(value) = value_of(&writes::key(&write), writes::sets(&write, "v")) else { continue };
@@ -304,8 +305,8 @@ fn check_writes(history: &[Event], table: &str, observed: &ObservedStream<'_>, r
     }
 }
 
-/// Checks that the last read of each item equals the new image of the last record seen before that read, or of a later
-/// record.
+/// Checks each item against its stream records. The item's last read must return the new image of the last record seen
+/// before that read, or the new image of a later record.
 fn check_items(history: &[Event], table: &str, observed: &ObservedStream<'_>, result: &mut CheckResult) {
     let mut last: BTreeMap<&Item, (Option<&Item>, usize)> = BTreeMap::new();
     for (at, event) in history.iter().enumerate() {

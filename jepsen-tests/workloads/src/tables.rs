@@ -38,7 +38,8 @@ impl Tables {
         Tables { prefix, names: Mutex::default() }
     }
 
-    /// Starts a new incarnation of the client's table. Returns the table's name and the incarnation number.
+    /// Counts one more creation of the client's table. Returns the table name to use and the number of this creation
+    /// (incarnation).
     fn next_incarnation(&self, client: u64) -> (String, u64) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, incarnations) = names.entry(client).or_default();
@@ -69,7 +70,7 @@ impl Tables {
                 ("sk", (number as i64).into()),
                 ("v", (incarnation as i64).into()),
             ]);
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = call(Operation::Put { table: named(), item, condition: None }).await;
         }
         let (of, consistency) = (PageSource::Scan, Consistency::Strong);
@@ -80,7 +81,8 @@ impl Tables {
             _ => return None,
         }
         self.wait(session, group, table, |outcome| *outcome == Ok(Answer::NoSuchTable)).await?;
-        // Scan once, immediately, because the node that gets the request may not know of the deletion yet.
+        // Scan the deleted table once, immediately, because the node that gets the request may not know of the deletion
+        // yet.
         let _ = call(scan).await;
         Some(())
     }
@@ -157,8 +159,8 @@ impl Workload for Tables {
         let mut result = CheckResult::default();
         let mut names: BTreeMap<&str, TableTracker> = BTreeMap::new();
         for (at, event) in history.iter().enumerate() {
-            // Check only the operations of the client that owns the name, which are sequential. Group 0 holds
-            // DescribeTable calls by any client.
+            // Check only the operations of the client that owns the table name, which are sequential. Events with
+            // `group` 0 are DescribeTable calls by any client.
             if event.group > 0 {
                 names.entry(event.operation.table()).or_default().step(at, event, &mut result);
             }

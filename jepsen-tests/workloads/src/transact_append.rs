@@ -75,7 +75,7 @@ impl Workload for TransactAppends {
                 }
                 _ => self.read(self.keys.choose(session).0),
             };
-            // Ignore the result, because the session records it in the history.
+            // Ignore the result, because it is already recorded in the history for the checker.
             let _ = session.call(operation).await;
         })
     }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn partially_visible_or_cancelled_but_visible_transactions_are_violations() {
+    fn checker_reports_reads_that_see_part_of_a_transaction_or_a_cancelled_one() {
         assert_violation(
             &appends(),
             &[

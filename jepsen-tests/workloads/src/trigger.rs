@@ -82,8 +82,8 @@ impl Workload for Triggers {
     fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            // The session records the results in the history. The event source mapping is created in the first few
-            // steps and updated occasionally.
+            // Ignore the results, because they are already recorded in the history. The event source mapping is created
+            // in the workload's first few steps and updated occasionally.
             let _ = match session.below(60) {
                 0 => session.call(configure_mapping(session, &self.table, session.below(3) > 0)).await,
                 _ if value <= 5 => session.call(configure_mapping(session, &self.table, true)).await,

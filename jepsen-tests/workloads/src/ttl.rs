@@ -13,9 +13,9 @@ use crate::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// Time to live of a renewed item, in seconds.
+/// Time to live, in seconds, that an item gets when the workload extends its expiry time.
 const DAY_S: i64 = 24 * 60 * 60;
-/// An item counts as renewed if its expiry time is more than this number of seconds in the future.
+/// An item's TTL counts as extended if its expiry time is more than this number of seconds in the future.
 const RENEWED_THRESHOLD_S: i64 = DAY_S / 2;
 /// Maximum number of polls while waiting for an expired item to be deleted. Clocks that were set back delay the
 /// deletion.
@@ -75,8 +75,8 @@ impl Workload for Expiries {
             if session.below(4) == 0 {
                 return;
             }
-            // Read the item shortly before it expires. The renewal then races with the deletion, as both happen within
-            // about a second of the expiry time.
+            // Read the item shortly before it expires. The update that extends its TTL then races with the TTL
+            // deletion, as both happen within about a second of the expiry time.
             let left_ms = (expires - session.context.wall_s()).max(0) as u64 * 1_000;
             let read_delay_ms = left_ms.saturating_sub(session.below(1_500));
             session.context.sleep(Duration::from_millis(read_delay_ms)).await;
@@ -90,7 +90,7 @@ impl Workload for Expiries {
         })
     }
 
-    /// Reads every item again, and waits until those that were not renewed have been deleted.
+    /// Reads every item again, and waits until those whose TTL was not extended have been deleted.
     fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             for key in self.keys.used() {
@@ -142,7 +142,7 @@ struct ItemTracker {
     expires: i64,
     /// Index of the event that put the item.
     put_at: Option<usize>,
-    /// Index of the first event that showed the item as renewed.
+    /// Index of the first event that showed that the item's TTL was extended.
     renewed: Option<usize>,
     /// Index of the first event that showed the item as deleted.
     deleted_at: Option<usize>,
@@ -224,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn items_that_expire_or_survive_after_a_ttl_extension_are_accepted() {
+    fn checker_allows_an_item_to_expire_if_extending_its_ttl_may_have_failed() {
         let written = || renewed(Answer::Written(None));
         let stays = [event(0, 9, put()), event(10, 19, written()), event(20, 29, read(Some(100 + DAY_S)))];
         assert_valid(&expiries(), &stays);
         let gone = || event(20, 29, read(None));
         assert_valid(&expiries(), &[event(0, 9, put()), event(10, 19, renewed(Answer::ConditionFailed)), gone()]);
-        // The item may expire if its renewal has an unknown outcome or definitely failed.
+        // The item may expire if the update that extends its TTL has an unknown outcome or definitely failed.
         assert_valid(&expiries(), &[event(0, 9, put()), unknown(10, expiries().renew(1, 9)), gone()]);
         assert_valid(&expiries(), &[event(0, 9, put()), failed(10, 19, expiries().renew(1, 9)), gone()]);
         // A put without a response may take effect late.

@@ -21,7 +21,7 @@ use std::{
 /// Maximum number of pages in one paginated read.
 const PAGES_MAX: usize = 1_000;
 
-/// The consistency level of reads that are served from the accelerator's cache.
+/// The consistency level of reads that are served from the in-memory read cache (accelerator).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CacheConsistency {
     /// Cached reads are at most 300 ms stale.
@@ -38,7 +38,8 @@ pub trait Workload: Send + Sync {
     /// Returns the tables that must be created before the workload starts.
     fn tables(&self) -> Vec<(String, Shape)>;
 
-    /// Returns the tables whose reads are served from the accelerator's cache, each with its consistency level.
+    /// Returns the tables whose reads are served from the in-memory read cache (accelerator), each with its consistency
+    /// level.
     fn cached_tables(&self) -> Vec<(String, CacheConsistency)> {
         Vec::new()
     }
@@ -115,12 +116,13 @@ pub struct Session {
 }
 
 impl Session {
-    /// Executes an operation that belongs to no group, and records it in the history.
+    /// Executes a standalone operation and records it in the history.
     pub async fn call(&self, operation: Operation) -> Outcome {
         self.call_in(0, operation).await
     }
 
-    /// Executes an operation as part of `group`, and records it in the history.
+    /// Executes an operation and records it in the history under `group`, a number shared by related operations such as
+    /// the pages of one Scan.
     pub async fn call_in(&self, group: u64, operation: Operation) -> Outcome {
         let id = self.history.begin(self.number, group, self.context.now_us(), operation.clone());
         let outcome = self.client.call(operation).await;

@@ -1,5 +1,5 @@
-//! Handles requests from new nodes to join the cluster, and from other clusters to link with it. The catalog admits a
-//! node, and the cluster's CA signs its certificate.
+//! Handles requests from new nodes to join the cluster, and from other clusters to link with it. A new node is added to
+//! the catalog (the cluster's metadata), and the cluster's CA signs its certificate.
 
 pub(crate) mod regions;
 
@@ -111,8 +111,9 @@ async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Resu
         .map_err(|_| Refusal::Rejected("the join attempt id must be 16 bytes long".to_owned()))?;
     let (directory, token) = (u128::from_be_bytes(directory), hash(&request.token));
     let deadline = node.deadline(ADMIT_TIMEOUT);
-    // Check the secret before proposing a change, so that unauthenticated callers cannot cause catalog writes. Refresh
-    // the catalog before rejecting, because a secret that was just created or used may not be known here yet.
+    // Check the join secret before proposing a catalog change, so that unauthenticated callers cannot cause catalog
+    // writes. Refresh this node's copy of the catalog before rejecting, because it may not show a secret that was just
+    // created or used.
     let admits = |catalog: &Catalog| catalog.admits(directory, &token, node.environment().clock.wall_ms());
     if !admits(&node.catalog()) {
         let newest = node.fresh_catalog(deadline).await.ok_or_else(|| refusal(ChangeError::DeadlinePassed))?;
@@ -124,7 +125,7 @@ async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Resu
     let is_accelerator = request.is_accelerator;
     let start = NodeInfo {
         directory,
-        // The node's first start increments this to 1.
+        // The counter becomes 1 when the joining node starts for the first time.
         start_counter: 0,
         peer_address: request.advertised_address,
         client_address: request.client_address,

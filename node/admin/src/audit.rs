@@ -25,7 +25,7 @@ const REQUEST_BODY_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(super) struct ResponseElements(pub Value);
 
-/// Serves a call if its token check (`checked`) succeeded, and records the call in the audit log either way.
+/// Serves an admin call if its admin token was valid (`checked`), and records the call in the audit log either way.
 pub(super) async fn serve_audited(
     (node, audit): (Arc<Node>, Arc<Audit>),
     server: impl Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
@@ -40,7 +40,8 @@ pub(super) async fn serve_audited(
         return Err(refusal);
     }
     let body = tokio::time::timeout(REQUEST_BODY_TIMEOUT, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
-    let body = body.map_err(|_| Status::deadline_exceeded("timed out reading the request"))?;
+    let body =
+        body.map_err(|_| Status::deadline_exceeded("timed out waiting for the body of the admin request: try again"))?;
     let body = body.map_err(Status::from_error)?.to_bytes();
     let event =
         Event { identity: Identity::Operator, ..Event::internal(name, parameters(&node.catalog(), name, &body)) };
@@ -57,7 +58,8 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
     fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
         read(body).map_or(Value::Null, to_json)
     }
-    // Log only ids that exist, because the caller may have passed a secret instead of its id.
+    // Log the ID of an access key or join secret only if it exists, because the caller may have passed a secret instead
+    // of its ID.
     let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
     let secret = |id: String| json!({ "id": join_secrets::find(catalog, &id).as_ref().map(join_secrets::id) });
     let mut fields = match name {

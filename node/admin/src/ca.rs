@@ -7,7 +7,7 @@ use stator_proto::admin::{CaRotation, DescribeCaReply, ca_rotation::Step};
 use stator_transport::{CertificateAuthority, TransportError};
 use tonic::Status;
 
-/// Starts a CA rotation. Each node then performs its steps on its own.
+/// Starts a CA rotation. Each node then performs its own part of the rotation without further admin calls.
 pub(super) async fn start_rotation(administration: &Administration) -> Result<(), Status> {
     let catalog = administration.node.catalog();
     CaChange::check_format(&catalog).map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-/// Interval between checks of whether any node is running the background work that this node's work depends on.
+/// Interval between checks for background work that is stalled because no node runs the task that it depends on.
 const DEPENDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The health reports of all live nodes.
@@ -54,8 +54,8 @@ pub fn serve_health(admin: &Arc<Administration>) {
     admin.node.run("work dependencies", check_dependencies(Arc::downgrade(admin), admin.environment.clone()));
 }
 
-/// Periodically finds the kinds of background work that no node is running, so that work waiting for them can be
-/// reported as stalled. Contacts other nodes only while some work is waiting.
+/// Periodically finds the kinds of background task that no node is running, so that other tasks that depend on them can
+/// be reported as stalled. Contacts other nodes only while a task is waiting for another.
 async fn check_dependencies(admin: Weak<Administration>, environment: Environment) {
     loop {
         environment.sleep(DEPENDENCY_CHECK_INTERVAL).await;
@@ -70,8 +70,8 @@ async fn check_dependencies(admin: Weak<Administration>, environment: Environmen
     }
 }
 
-/// Collects the health reports of all live nodes. With `probe`, each node tests its archive. Otherwise it reports only
-/// recent failures.
+/// Collects the health reports of all live nodes. With `probe`, each node tests its access to the backup archive.
+/// Otherwise it reports only recent archive failures.
 pub(super) async fn cluster_health(admin: &Administration, probe: bool) -> ClusterHealth {
     let mut cluster = ClusterHealth::default();
     for (node, report) in health::gather(&admin.node, probe).await {
@@ -118,12 +118,13 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
 }
 
 impl ClusterHealth {
-    /// Returns one message for each distinct archive error, naming the affected nodes.
+    /// Returns one message for each distinct error in accessing the backup archive, naming the affected nodes.
     pub fn archive_failures(&self) -> Vec<String> {
         let is_configured = self.reports.values().any(|report| report.lacks_archive == Some(false));
         let mut failures: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, report) in &self.reports {
-            // The prefix comes from `ArchiveError`. Nodes of every release send it, so it must not change.
+            // This prefix of the error message comes from `ArchiveError`. Nodes of every release send it, so it must
+            // not change.
             let reason = match report.archive_failure.trim_start_matches("the archive fails: ") {
                 _ if is_configured && report.lacks_archive == Some(true) => {
                     "started without --archive. Give every node the same --archive"
@@ -143,7 +144,7 @@ impl ClusterHealth {
     /// respond to this node.
     pub fn warnings(&self, alive: &BTreeSet<NodeId>) -> Vec<String> {
         let mut warnings: Vec<String> = self.reports.values().flat_map(|report| report.warnings.clone()).collect();
-        // Several nodes may report the same replica of a global table.
+        // Remove duplicate warnings, because several nodes may warn about the same replica of a global table.
         let mut seen = BTreeSet::new();
         warnings.retain(|warning| seen.insert(warning.clone()));
         let mut regions: BTreeMap<&String, (BTreeSet<NodeId>, &String)> = BTreeMap::new();
@@ -151,7 +152,8 @@ impl ClusterHealth {
             for (region, error) in &report.unreachable_regions {
                 regions.entry(region).or_insert((BTreeSet::new(), error)).0.insert(*node);
             }
-            // Skip nodes that this node cannot reach either, because they get their own warning.
+            // Do not warn that a peer is unreachable from another node if this node cannot reach it either, because
+            // such a peer gets a separate warning.
             let unresponsive =
                 report.unresponsive_nodes_ms.iter().filter(|(_, ms)| u128::from(**ms) > NODE_DOWN_TIMEOUT.as_millis());
             let unresponsive: BTreeSet<NodeId> =
@@ -174,9 +176,9 @@ impl ClusterHealth {
         warnings
     }
 
-    /// Returns the Raft groups without a majority, according to the nodes that have the same set of unreachable peers
-    /// as `observer`. Their reports are needed because only a node with a replica of a group knows whether a membership
-    /// change has started.
+    /// Returns the Raft groups that have lost their majority, as seen from `observer`. Combines the health reports of
+    /// all nodes that list the same unresponsive peers as `observer` does. The reports of other nodes are needed
+    /// because only a node with a replica of a group knows whether a membership change has started.
     pub fn without_majority(&self, observer: NodeId) -> BTreeSet<u64> {
         let unresponsive =
             |report: &NodeHealth| report.unresponsive_nodes_ms.keys().copied().collect::<BTreeSet<u64>>();
@@ -206,7 +208,7 @@ impl ClusterHealth {
             let largest = partitions.entry(*partition).or_default();
             *largest = (*largest).max(*bytes);
         }
-        // Any storage node may become a partition's leader, so use the lowest quota.
+        // Use the lowest stream size quota of all storage nodes, because any of them may become a partition's leader.
         let storing = self.reports.iter().filter(|(node, _)| AcceleratorView(catalog).is_storage_node(**node));
         let quota_bytes = storing.map(|(_, report)| report.stream_quota_bytes).min().unwrap_or(0);
         let mut sizes = StreamSizes { all: Streams { quota_bytes, ..Streams::default() }, ..StreamSizes::default() };
@@ -218,7 +220,7 @@ impl ClusterHealth {
                 continue;
             };
             *sizes.by_table.entry(table.id).or_default() += bytes;
-            // The quota throttles only a table whose stream is enabled.
+            // The stream size quota throttles writes only to a table whose stream is enabled.
             if table.stream().is_none() {
                 continue;
             }

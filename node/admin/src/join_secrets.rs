@@ -50,8 +50,8 @@ pub(super) fn list(administration: &Administration) -> Vec<JoinSecretInfo> {
     secrets
 }
 
-/// Builds the secret to give to the operator: the token plus the fingerprint of the CA that signs the nodes'
-/// certificates.
+/// Builds the join secret to give to the operator: the random join token plus the fingerprint of the CA that signs the
+/// nodes' certificates.
 pub(super) fn reveal(catalog: &Catalog, token: Secret<String>) -> Result<String, Status> {
     let authority = signing_authority(catalog).map_err(|error| Status::internal(error.to_string()))?;
     Ok(JoinSecret::new(token.0, authority.fingerprint()).reveal())

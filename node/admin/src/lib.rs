@@ -125,7 +125,7 @@ impl admin_server::Admin for Administration {
 
     async fn read_export(&self, request: Request<ReadExportRequest>) -> RpcResult<export::Replies> {
         let replies = export::read(&self.node, &self.archive, &request.into_inner())?;
-        // End the stream at shutdown, because the node waits for all calls in progress before it stops.
+        // End this streaming call at shutdown, because the node waits for all calls in progress before it stops.
         Ok(Response::new(replies.take_until(self.stopping.clone().cancelled_owned()).boxed()))
     }
 
@@ -238,7 +238,8 @@ impl admin_server::Admin for Administration {
         let catalog = self.node.catalog();
         let alive = self.node.alive();
         let nodes = catalog.joined_nodes().filter(|node| alive.contains(&node.id));
-        // Omit other nodes that are accelerator-only, because they are not meant for general client traffic.
+        // Omit other nodes that only serve the read cache (accelerator nodes), because they are not meant for general
+        // client traffic.
         let nodes =
             nodes.filter(|node| node.id == self.node.id() || AcceleratorView(&catalog).is_storage_node(node.id));
         let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == self.node.id());

@@ -30,7 +30,8 @@ pub fn readiness(node: &Node) -> Result<(), String> {
     let (reachable, unreachable): (Vec<_>, Vec<_>) =
         AcceleratorView(&catalog).storage_nodes().partition(|other| alive.contains(&other.id));
     let is_full = |id| node.impairments.of(id).contains(&Impairment::DiskFull);
-    // If most disks are full, stay ready: other nodes are no better off, and deletes must still be accepted.
+    // If the disks of most nodes are full, keep reporting this node as ready: other nodes are no better off, and
+    // deletes must still be accepted.
     let with_free_space = reachable.iter().filter(|other| !is_full(other.id)).count();
     if is_full(node.id())
         && AcceleratorView(&catalog).is_storage_node(node.id())

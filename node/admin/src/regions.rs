@@ -41,10 +41,12 @@ impl Administration {
         let request = LinkRegionRequest { account_id, clusters, with_keys, ..LinkRegionRequest::default() };
         let reply =
             link_region(&self.environment, &args.address, &secret, request, HANDSHAKE_TIMEOUT).await.map_err(failed)?;
-        let malformed = || Status::internal("the other cluster did not send a valid description of itself");
+        let malformed = || {
+            Status::internal("the other cluster's reply to the link request has missing or invalid region information")
+        };
         let mut regions = regions::from_proto(reply.clusters).ok_or_else(malformed)?;
-        // Prefer the address that was just used: it is known to be reachable from here, unlike those that the remote
-        // cluster advertises.
+        // To contact the remote cluster, prefer the address that the handshake just used. It is known to be reachable
+        // from here, unlike the addresses that the remote cluster advertises.
         let first = regions.first_mut().ok_or_else(malformed)?;
         first.contacts.retain(|contact| *contact != args.address);
         first.contacts.insert(0, args.address);

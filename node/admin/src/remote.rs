@@ -23,7 +23,8 @@ use tonic::{Code, Request, Response, Status};
 
 /// Prefix of the `X-Amz-Target` header of admin requests. The operation's name follows it.
 pub const ADMIN_TARGET_PREFIX: &str = "StatorAdmin.";
-/// Maximum body size of an admin request. Large enough for the resume token of a table with many partitions.
+/// Maximum body size of an admin request. Large enough for the resume token that `stator tail` sends for a table with
+/// many partitions.
 pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Size of a gRPC frame header: a one-byte compression flag (always 0) and a four-byte length.
 const FRAME_HEADER_BYTES: usize = 5;
@@ -115,8 +116,8 @@ async fn execute(
         Operation::Tail => Ok(tail(admin, read(body)?, rights).await?.iter().flat_map(frame).collect()),
         Operation::Insights => {
             let request: InsightsRequest = read(body)?;
-            // Make the call before checking permissions, because it refreshes the catalog and thus loads the
-            // policy of a new table.
+            // Fetch the Contributor Insights data before checking permissions, because fetching refreshes this node's
+            // copy of the catalog and thus loads the resource policy of a new table.
             let insights = admin.insights(Request::new(request.clone())).await;
             let index = Some(&*request.index).filter(|index| !index.is_empty());
             rights.check_table("DescribeContributorInsights", &request.table, index)?;
@@ -136,8 +137,8 @@ async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) 
     }
     check_read_access(rights, &table.name, None)?;
     let replies = session.long_poll().await.map_err(status_to_api_error)?;
-    // A long poll for stream records returns before its partition reads time out, so without this check an unavailable
-    // table would look idle.
+    // If the long poll returned no stream records, fail if a partition of the table has no Raft majority. The poll
+    // returns before its reads time out, so an unavailable table would otherwise look idle.
     match NoMajority::of(&admin.node, |group| group.table == table.id) {
         Some(missing) if replies.iter().all(|reply| reply.records.is_empty()) => {
             Err(ApiError::Unavailable(missing.to_string()))
@@ -153,8 +154,8 @@ fn check_read_access(rights: Rights<'_>, table: &str, index: Option<&str>) -> Re
     actions.into_iter().try_for_each(|action| rights.check_table(action, table, index))
 }
 
-/// Removes the tables for which the caller is denied `DescribeTable`. Their partitions stay, with zeroed sizes, because
-/// the cluster's health depends on them.
+/// Removes from the cluster status the tables for which the caller is denied `DescribeTable`. Their partitions stay,
+/// with zeroed sizes, because the cluster's health depends on them.
 fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
     let denied = status.tables.extract_if(.., |table| rights.check_table("DescribeTable", &table.name, None).is_err());
     let denied: BTreeSet<String> = denied.map(|table| table.name).collect();

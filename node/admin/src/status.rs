@@ -1,4 +1,4 @@
-//! Builds the cluster status from the catalog and from the report of each live node.
+//! Builds the cluster status from the catalog and from the status that each live node reports.
 
 use super::{
     Administration,
@@ -32,7 +32,7 @@ struct ClusterSnapshot {
     alive: BTreeSet<NodeId>,
     last_seen_ago: BTreeMap<NodeId, Duration>,
     reports: BTreeMap<NodeId, Report>,
-    /// For each partition, the node and report of each replica.
+    /// For each partition, the node and the reported status of each replica.
     replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>>,
 }
 
@@ -239,7 +239,8 @@ fn table_name(catalog: &Catalog, table_id: TableId) -> String {
     }
 }
 
-/// Returns the leader's report. If two replicas briefly both claim leadership, the one with the higher term wins.
+/// Returns the reported status of a partition's leader. If two replicas briefly both claim leadership, the one with the
+/// higher Raft term wins.
 fn leader<'a>(reports: &[&'a (NodeId, ReplicaReport)]) -> Option<&'a (NodeId, ReplicaReport)> {
     reports.iter().copied().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
 }

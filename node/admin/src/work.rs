@@ -5,7 +5,8 @@ use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
 use stator_proto::admin::{BackgroundWork, background_work::State};
 use std::{collections::BTreeSet, time::Duration};
 
-/// Maximum number of work entries in a node's report and in the status. Stalled work comes first.
+/// Maximum number of unfinished background tasks listed in a node's health report and in the cluster status. Stalled
+/// tasks come first.
 const ENTRIES_MAX: usize = 100;
 /// Maximum number of individual warnings about stalled work.
 const WARNINGS_MAX: usize = 10;
@@ -29,7 +30,8 @@ pub(super) fn encode(reports: &[WorkReport]) -> Vec<BackgroundWork> {
     entries.collect()
 }
 
-/// Decodes and merges the work entries of all nodes. Skips kinds that only a newer release knows.
+/// Decodes and merges the unfinished background tasks that all nodes report. Skips kinds of task that only a newer
+/// release knows.
 pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> Vec<WorkReport> {
     merge(entries.filter_map(|entry| {
         let state = match entry.state() {
@@ -48,8 +50,8 @@ pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> V
     }))
 }
 
-/// Returns the kinds of work that no node is running, given each node's entries. The set is empty if any node's list
-/// may be truncated.
+/// Returns the kinds of background task that no node is running, given each node's list of tasks. The set is empty if
+/// any node's list may be truncated.
 pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) -> BTreeSet<WorkKind> {
     let mut idle = BTreeSet::from(WorkKind::ALL);
     for entries in nodes {
@@ -63,8 +65,8 @@ pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) 
     idle
 }
 
-/// Returns warnings about stalled work. They state the stall limit rather than the elapsed time, so that the text is
-/// the same on every node and in every call.
+/// Returns warnings about stalled background tasks. They state the time limit that was exceeded rather than the elapsed
+/// time, so that the text is the same on every node and in every call.
 pub(super) fn warnings(reports: &[WorkReport]) -> Vec<String> {
     let mut stalled: Vec<&WorkReport> = reports.iter().filter(|report| report.state == WorkState::Stalled).collect();
     stalled.sort_by_key(|report| (report.kind, report.name.clone()));
@@ -87,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn work_that_is_stalled_on_one_node_gives_one_warning_with_its_name() {
+    fn background_task_stalled_on_one_node_gives_one_warning_that_names_the_task() {
         let first = encode(&[report("backfill of index t/a", WorkState::Running), report("b", WorkState::Paused)]);
         let second = encode(&[report("backfill of index t/a", WorkState::Stalled), report("c", WorkState::Waiting)]);
         assert!(warnings(&decode(first.iter())).is_empty());
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn background_work_is_considered_idle_only_if_no_node_could_be_running_it() {
+    fn background_work_is_idle_only_if_complete_node_reports_list_no_running_job() {
         let is_idle = |reports: &[WorkReport]| {
             let nodes = [Vec::new(), encode(reports)];
             idle_kinds(nodes.iter().map(Vec::as_slice)).contains(&WorkKind::IndexBackfill)

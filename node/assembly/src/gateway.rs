@@ -1,4 +1,4 @@
-//! The list of services that a node's gateway serves.
+//! The list of AWS services that a node's gateway (its client-facing HTTP server) serves.
 
 mod other_services;
 #[cfg(test)]
@@ -34,7 +34,8 @@ pub struct Backends {
 }
 
 impl Backends {
-    /// Returns backends with one partition client and none of the optional parts.
+    /// Returns backends that use one partition client for all requests, without Lambda, CloudWatch Logs, other regions
+    /// or a backup archive.
     pub fn new(partition_client: Arc<dyn PartitionClient>, accelerators: Arc<Accelerators>) -> Backends {
         Backends {
             statement_partition_client: partition_client.clone(),

@@ -1,5 +1,5 @@
-//! The one list of a node's services: their catalog sections, request handlers and background jobs. The server binary
-//! and the simulation both use it, so neither can miss a service.
+//! The only list of a node's services: their metadata in the catalog, their request handlers and their background jobs.
+//! The server binary and the simulation both use it, so neither can miss a service.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -30,7 +30,8 @@ pub struct AllSettings {
 impl Default for AllSettings {
     fn default() -> AllSettings {
         let consensus = stator_consensus::Settings {
-            // A Raft log entry must be able to hold the largest set of writes (effects) that one command can produce.
+            // A Raft log entry must be able to hold the largest set of writes that one command to a partition can
+            // produce.
             entry_bytes_max: stator_partition::pack::ENTRY_BYTES_MAX,
             ..stator_consensus::Settings::default()
         };
@@ -48,8 +49,8 @@ impl Default for AllSettings {
     }
 }
 
-/// Enables this process to decode the catalog sections of all services. Must be called before a node is opened or a
-/// catalog is read. Idempotent.
+/// Registers the decoders for the metadata that each service stores in the catalog (its catalog section). Must be
+/// called before a node is opened or a catalog is read. Idempotent.
 pub fn register_catalog_sections() {
     stator_lambda_state::register();
     stator_dax_state::register();

@@ -11,14 +11,14 @@ use std::{
 };
 
 fn main() -> ExitCode {
-    // A server re-executes this binary as the sandbox helper for a function. Check for that first, while the process
-    // has only one thread.
+    // A server re-executes this binary to set up the sandbox of a Lambda function. Check for this mode first, while the
+    // process has only one thread.
     if let Some(code) = stator_functions::sandbox::entry() {
         return code;
     }
-    // Raft groups allocate large queues and touch little of them. With huge pages each touch would cost 2 MiB, adding
-    // up to 80% of the memory of a node with many partitions. If the kernel refuses, the only cost is higher memory
-    // use.
+    // Disable transparent huge pages. Raft groups allocate large queues and use little of them, but each touched huge
+    // page costs 2 MiB, which adds up to 80% of the memory of a node with many partitions. If the kernel refuses, the
+    // only cost is higher memory use.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     stator_assembly::register_catalog_sections();
     let error = match args::read(std::env::args_os()).and_then(commands::run) {
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
         Err(error) => error,
     };
     match &error {
-        // clap also reports `--help` and `--version` this way. They go to stdout and are not failures.
+        // clap also returns `--help` and `--version` as errors. They go to stdout and are not failures.
         ServerError::CommandLine(clap_error) => {
             if clap_error.print().is_err() && !clap_error.use_stderr() {
                 return ExitCode::FAILURE;
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
         ServerError::OutputClosed => {}
         error if logging::is_json() => tracing::error!("{}", error.explain()),
         error => {
-            // If this fails too, the exit status still reports the error.
+            // If printing the error fails too, the exit status still reports the failure.
             let _ = writeln!(io::stderr(), "{}", error.explain());
         }
     }

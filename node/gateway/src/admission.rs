@@ -9,7 +9,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// A body up to this size may use the whole budget.
+/// A request body up to this size may use the whole memory budget, including the headroom that larger bodies must leave
+/// free.
 const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
 /// Headroom that large bodies must leave for small requests, capped at 1/32 of the budget.
 const HEADROOM_BYTES_MAX: usize = 1 << 20;

@@ -30,14 +30,14 @@ pub enum Category {
     Management,
     /// Recorded only if access is denied, or if the operation accesses a table whose items are audited.
     Data,
-    /// Always recorded, but never waits for a mandatory audit log, because operators use it to find out that the log is
-    /// stuck.
+    /// Always recorded, but never waits for a mandatory audit log to catch up, because operators use such operations to
+    /// find out that the log is stuck.
     Diagnostic,
 }
 
 /// Records a request in the audit log when dropped, so that a caller cannot avoid the log by disconnecting.
 pub struct AuditGuard<'a, H: Handler> {
-    /// The service, or `None` if no service has claimed the request.
+    /// The service that handles the request, or `None` if no service recognized it.
     handler: Option<&'a H>,
     call: &'a Call<'a>,
     operation: Option<Cow<'static, str>>,

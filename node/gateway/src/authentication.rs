@@ -23,8 +23,8 @@ pub struct Session {
     pub name: String,
 }
 
-/// Returns the session of an access key id at a time in milliseconds since the Unix epoch, or `None` if there is no
-/// valid one.
+/// Looks up the temporary credentials with an access key id. Returns `None` if there are none that are valid at the
+/// given time, in milliseconds since the Unix epoch.
 pub type OpenSession = fn(&Catalog, &str, u64) -> Option<Session>;
 
 /// Verifies the Signature Version 4 of requests.
@@ -121,7 +121,8 @@ fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]
     }
 }
 
-/// Looks up access keys in the catalog and in the services' sessions, and caches their derived signing keys.
+/// Looks up access keys in the catalog and among the temporary credentials that services have issued, and caches their
+/// derived signing keys.
 struct CatalogKeys {
     tables: Arc<dyn Tables>,
     clock: Arc<dyn Clock>,

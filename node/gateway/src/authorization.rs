@@ -18,7 +18,8 @@ use std::{
 /// Capacity of the cache of parsed policies.
 const POLICIES_MAX: usize = 1_000;
 
-/// Maximum number of values that [`Call::authorize_fields`] decides on. Only a body that repeats a field has more.
+/// Maximum number of field values that [`Call::authorize_fields`] checks in one request. Only a body that repeats a
+/// field has more.
 const FIELD_VALUES_MAX: usize = 16;
 
 /// No resource has a longer name or ARN. A longer value is not copied into an ARN, and the service rejects it later.
@@ -31,7 +32,7 @@ pub struct Peer {
     pub address: Option<IpAddr>,
     /// Whether the connection uses TLS or does not leave this machine.
     pub is_secure: bool,
-    /// Whether the client connected to [`Port::Operators`](crate::Port), which serves only probes and metrics.
+    /// Whether the client connected to [`Port::Operators`](crate::Port), which serves only health checks and metrics.
     pub is_operator: bool,
 }
 
@@ -156,7 +157,7 @@ impl Call<'_> {
         decision.unwrap_or_else(|| self.authorize(action, &ANY_RESOURCE))
     }
 
-    /// Decides on an admin operation: temporary credentials may perform none, and only the root key may change the
+    /// Authorizes an admin operation: temporary credentials may perform none, and only the root key may change the
     /// cluster.
     pub fn authorize_administration(&self, action: Action<'_>, changes_cluster: bool) -> Result<(), Error> {
         self.is_decided.store(true, Ordering::Relaxed);
@@ -173,8 +174,8 @@ impl Call<'_> {
             .denied(format!("User: {} is not authorized to perform: {action} because {reason}", caller.arn())))
     }
 
-    /// Declares that the request needs no decision here, because it accesses no resource or because another region
-    /// decides.
+    /// Declares that the request needs no authorization on this node, because it accesses no resource or because
+    /// another region authorizes it.
     pub fn skip_authorization(&self) {
         self.is_decided.store(true, Ordering::Relaxed);
     }
@@ -199,7 +200,7 @@ impl Call<'_> {
         if let Some(key) = catalog.access_keys().get(access_key) {
             return Ok(Some(if key.is_root { Caller::root(account) } else { Caller::user(account, access_key) }));
         }
-        // The key or session may have been deleted after the signature was verified.
+        // The access key or temporary credentials may have been deleted after the signature was verified.
         let session = self.gateway.authenticator.session(catalog, access_key).ok_or(Error::UnrecognizedClient)?;
         Ok(Some(Caller::session(account, &session.role_arn, &session.name)))
     }

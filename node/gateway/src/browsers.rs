@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn with_auth_origin_and_host_are_not_checked() {
+    fn origin_and_host_headers_are_not_checked_if_authentication_is_enabled() {
         let signed = browsers(Authentication::Verify, &[]);
         assert_eq!(refusal(&signed, "/", &[("host", "a.example"), ("origin", "https://a.example")]), "");
     }

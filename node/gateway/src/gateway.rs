@@ -61,7 +61,7 @@ pub struct Gateway {
 
 /// An error that closes the connection without sending a response.
 #[derive(Debug, thiserror::Error)]
-#[error("the request was incomplete, or the client has not read earlier replies")]
+#[error("closing the connection: the client sent an incomplete request, or has not read earlier responses")]
 pub(crate) struct CloseConnection;
 
 impl Gateway {
@@ -119,7 +119,7 @@ impl Gateway {
         Ok(response)
     }
 
-    /// Passes a request to the first service that claims it.
+    /// Passes a request to the first service that recognizes it as its own.
     async fn route(
         &self,
         head: &request::Parts,

@@ -183,8 +183,8 @@ impl Gateway {
     }
 }
 
-/// Authorizes and executes a request of any transport. Repeats it if it runs out of reply memory. The caller encodes
-/// the outcome, ends `audit_guard` and calls [`Gateway::record`].
+/// Authorizes and executes a request of any transport. Runs the request again if there was not enough memory for its
+/// reply. The caller encodes the outcome, ends `audit_guard` and calls [`Gateway::record`].
 pub async fn execute<H: Handler>(
     handler: &H,
     request: &mut H::Request,
@@ -221,7 +221,7 @@ async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_
     complete(&request, call, audit_guard, outcome)
 }
 
-/// Rejects a request that no service has claimed, in the format of `S`.
+/// Rejects a request that no service recognized, in the error format of the service `S`.
 pub(crate) fn refuse<S: Service<Request: Default>>(call: &Call<'_>, error: Error) -> Response<ReplyBody> {
     complete::<S>(&S::Request::default(), call, AuditGuard::unclaimed(call), Err(error.into()))
 }

@@ -37,7 +37,7 @@ pub struct Probes {
 }
 
 impl Probes {
-    /// Returns probes that serve only readiness and metrics.
+    /// Returns a configuration that serves only readiness and metrics.
     pub fn new(ready: ReadinessCheck, registry: Registry) -> Probes {
         Probes { ready, alive: None, no_majority: None, registry: Mutex::new(registry) }
     }
@@ -68,7 +68,7 @@ impl Gateway {
                     AcceleratorView(&catalog).storage_nodes().map(|node| node.info.client_address.as_str()).collect();
                 reply::text(StatusCode::OK, serde_json::json!({ "nodes": nodes }).to_string(), id)
             }
-            // Clients merge the answers of all nodes, so an isolated node must not list itself.
+            // Clients merge the node lists that all nodes return, so an isolated node must not list itself.
             "/localnodes" => match ((self.probes.ready)(), &self.probes.alive) {
                 (Err(reason), _) => not_ready(reason),
                 (Ok(()), None) => refuse(),

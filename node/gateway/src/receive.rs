@@ -48,7 +48,8 @@ impl Gateway {
     ) -> Result<ReceivedRequest, CloseConnection> {
         let headers = self.authenticator.headers(head);
         let claim = match self.settings.is_starting {
-            // A starting node may not have the access keys yet. This error reveals no more than `/readyz` does.
+            // Reject the request as unavailable, because a starting node may not have the access keys yet. The error is
+            // safe to send to an unauthenticated caller, because it reveals no more than `/readyz` does.
             true => Err((self.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)),
             false => self.authenticator.claim(head, &headers, signing_name),
         };

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn guard_is_held_until_all_chunks_are_dropped() {
+    async fn reply_body_keeps_its_guard_alive_until_all_of_its_chunks_are_dropped() {
         let guard = Arc::new(());
         let body: ReplyBody = ["one, ", "two"].into_iter().map(Bytes::from).collect();
         let sent = body.guarded(guard.clone()).collect().await.expect("reading an in-memory body cannot fail");

@@ -34,7 +34,7 @@ pub const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
 /// Reads reserve this multiple of their item bytes, because the items and the reply built from them are in memory
 /// together. A larger reply is reserved after it is built.
 const COPIES: usize = 2;
-/// A reservation up to this size may use the whole pool, and does not queue behind larger ones.
+/// A reservation up to this size may use the whole reply memory pool, and does not queue behind larger reservations.
 const PAGE_RESERVATION_BYTES: usize = PAGE_BYTES_MAX * COPIES;
 
 /// Tracks the reply memory that one request has reserved.
@@ -49,7 +49,7 @@ struct State {
     read_bytes: usize,
     /// The maximum bytes of items that the operation can read.
     bytes_max: usize,
-    /// The number of keys in the batch, or 0 for other operations. `read_keys` counts the keys that this attempt has
+    /// The number of keys in a batch read, or 0 for other operations. `read_keys` counts the keys that this attempt has
     /// read.
     batch_keys: usize,
     read_keys: usize,
@@ -61,14 +61,15 @@ struct State {
     /// Whether the request has queued for the most memory that it can need. If so, reserving memory for its items
     /// cannot fail.
     has_worst_case: bool,
-    /// Whether an attempt ran out of memory for its finished reply, so that the next wait covers that reply's length.
+    /// Whether an earlier attempt built its reply but could not reserve memory for it. If so, the reply's length is
+    /// known, and the next attempt waits until that much memory is available.
     is_length_known: bool,
 }
 
 impl State {
-    /// Returns how many bytes of items the request must wait for in the memory queue, given that `items_bytes` were
-    /// read or are expected. A batch first waits only for its estimated size, because its maximum size is often far
-    /// larger and takes most of the pool.
+    /// Returns how many bytes of items the request must wait to reserve memory for. `items_bytes` is the size of the
+    /// items that were read or are expected. On its first wait, a batch read uses its estimated size. Its maximum size
+    /// is often far larger, and would take most of the memory pool.
     fn items_bytes_to_wait_for(&self, items_bytes: usize) -> usize {
         if self.batch_keys == 0 || self.has_queued {
             return items_bytes.max(self.bytes_max);
@@ -94,13 +95,14 @@ impl<'p> ReplyMemory<'p> {
         self.cover(state, state.read_bytes, bytes_max)
     }
 
-    /// Reserves memory up front for a batch of `count` items, if the last item read from the table was large. This
-    /// keeps a loaded node from fetching items only to drop them. Fails like [`reserve`](ReplyMemory::reserve).
+    /// Reserves memory up front for a batch of `count` items, if the last item read from the table was large. Otherwise
+    /// a node under load would fetch the items and then drop them for lack of memory. Fails like
+    /// [`reserve`](ReplyMemory::reserve).
     pub fn reserve_for_batch(&self, table: TableId, count: usize, bytes_max: usize) -> Result<(), Refusal> {
         let state = &mut *self.state.lock();
         state.batch_keys = count;
-        // A batch that has already waited in the memory queue holds its memory. A new size estimate must not send it
-        // back to the queue.
+        // A batch read that has already queued for memory holds that memory. A new size estimate must not send it back
+        // to the queue.
         let expected = if state.has_queued { 0 } else { (self.pool.item_sizes.last(table) * count).min(bytes_max) };
         self.cover(state, expected, bytes_max)
     }
@@ -120,8 +122,8 @@ impl<'p> ReplyMemory<'p> {
         self.admit(outcome, bytes_max)
     }
 
-    /// Reserves the `length` of a read's finished reply, which can be several times the size of its items. Does nothing
-    /// for a request that has read no items, because it may not be repeatable. Fails as
+    /// Reserves memory for a read's finished reply of `length` bytes, which can be several times the size of its items.
+    /// Does nothing for a request that has read no items, because that request may not be safe to run again. Fails as
     /// [`reserve`](ReplyMemory::reserve) does.
     pub fn reserve_reply(&self, length: usize) -> Result<(), Refusal> {
         let state = &mut *self.state.lock();
@@ -138,7 +140,7 @@ impl<'p> ReplyMemory<'p> {
         Err(Refusal::Overloaded)
     }
 
-    /// Grows the reservation so that it covers `items_bytes` of items and their reply.
+    /// Grows the memory reservation to fit `items_bytes` of items, plus the reply that is built from them.
     fn cover(&self, state: &mut State, items_bytes: usize, bytes_max: usize) -> Result<(), Refusal> {
         if state.shortage.is_some() {
             return Err(Refusal::Overloaded);
@@ -184,8 +186,8 @@ impl<'p> ReplyMemory<'p> {
         self.state.lock().read_bytes
     }
 
-    /// Resizes the reservation to the finished reply's length, even if that overdraws the pool. Returns `None` for a
-    /// small reply, which needs no reservation.
+    /// Resizes the memory reservation to the finished reply's length, even if that exceeds the pool's limit. Returns
+    /// `None` for a small reply, which needs no reservation.
     pub fn finish(&self, length: usize) -> Option<Arc<PendingReply>> {
         let reservation = self.state.lock().reservation.take();
         (length > SMALL_BYTES_MAX).then(|| {
@@ -197,7 +199,7 @@ impl<'p> ReplyMemory<'p> {
 
     /// Waits for the memory that the last attempt lacked.
     async fn wait(&self) {
-        // Taking the state also releases the previous attempt's reservation.
+        // Taking `state` out also releases the memory that the previous attempt reserved.
         let State { shortage, bytes_max, is_length_known, .. } = std::mem::take(&mut *self.state.lock());
         let Some(bytes) = shortage else { return };
         let reservation = Some(self.pool.reserve(bytes).await);

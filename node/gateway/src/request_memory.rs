@@ -23,7 +23,7 @@ pub struct RequestMemory<'g> {
 }
 
 impl<'g> RequestMemory<'g> {
-    /// Reserves the first `bytes` of a request. Fails like [`reserve`](RequestMemory::reserve).
+    /// Makes a request's initial memory reservation of `bytes`. Fails like [`reserve`](RequestMemory::reserve).
     pub async fn new(gateway: &'g Gateway, bytes: usize) -> Result<RequestMemory<'g>, Error> {
         let mut memory = RequestMemory { gateway, reservation: None, overdraft: None };
         memory.reserve(bytes).await?;

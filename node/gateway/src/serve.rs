@@ -47,12 +47,13 @@ const PEEK_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The first bytes of a cleartext HTTP/2 connection. No HTTP/1.1 method starts with them.
 const HTTP2_PREFACE_START: &[u8] = b"PRI";
 
-/// The audience of a listener, which determines the endpoints it serves.
+/// The kind of port that a listener serves (client or operator), which determines the available endpoints.
 #[derive(Clone)]
 pub enum Port {
-    /// The client port, which serves the API and the probes, over TLS if configured.
+    /// The client port, which serves the API, health checks and metrics, over TLS if configured.
     Clients(Option<Tls>),
-    /// The operator port, which serves only the probes, over plain HTTP.
+    /// The operator port, which serves only unauthenticated endpoints such as health checks and metrics, over plain
+    /// HTTP.
     Operators,
 }
 
@@ -74,8 +75,8 @@ impl Gateway {
         let accepted = |stream, address: SocketAddr| {
             let peer = Peer { address: Some(address.ip()), is_secure, is_operator };
             let (gateway, tls) = (self.clone(), tls.clone());
-            // Give each connection its own token. Connections would contend for a shared token's lock, which is taken
-            // on every poll.
+            // Give each connection its own `CancellationToken`. Connections would contend for a shared token's lock,
+            // which is taken on every poll.
             let shutdown = shutdown.child_token();
             let serve = move |client| gateway.serve_connection(stream, tls, client, shutdown);
             self.spawn_connection(peer, &tracker, serve);
@@ -189,7 +190,8 @@ impl Gateway {
         let service = service_fn(move |request: Request<Incoming>| {
             let in_flight = RequestInFlight::start(&requesting);
             let gateway = gateway.clone();
-            // This future is small, because routing boxes the service's part. An idle connection keeps space for it.
+            // Even an idle connection keeps space for this request future. The future is small, because the service's
+            // own future is boxed.
             async move { gateway.handle(request, &in_flight.0).await }
         });
         let stream = TokioIo::new(stream);

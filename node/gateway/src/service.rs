@@ -23,7 +23,8 @@ pub trait Handler: Send + Sync + 'static {
     /// The service's name in metrics, logs and audit events, such as `lambda`.
     const NAME: &'static str;
     /// Whether the `operation` label of metrics starts with `NAME:`. The prefix is needed because several services have
-    /// a TagResource operation. Only services whose labels are older than this rule turn it off.
+    /// a TagResource operation. It is turned off only for services whose metrics existed before the prefix was
+    /// introduced.
     const HAS_METRIC_PREFIX: bool = true;
     /// The state of one request, such as its operation.
     type Request: Send + Sync;
@@ -49,8 +50,8 @@ pub trait Handler: Send + Sync + 'static {
     /// decision.
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error>;
 
-    /// Executes the request. Also called for requests that were not admitted, because the service may have a more
-    /// specific error. Called again if the attempt ran out of reply memory.
+    /// Executes the request. Also called for requests that failed authentication or admission control, because the
+    /// service may have a more specific error. Called again if there was not enough memory for the reply.
     fn answer(
         &self,
         request: &mut Self::Request,
@@ -74,7 +75,8 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Looks up the temporary credentials that this service issues. They are valid for every service.
     const SESSIONS: Option<OpenSession> = None;
 
-    /// Recognizes a request from its head. Returns `None` if the request is for another service.
+    /// Recognizes a request from its HTTP method, path and headers. Returns `None` if the request is for another
+    /// service.
     fn claim(&self, head: &request::Parts) -> Option<Self::Request>;
 
     /// Builds the response for an error, in the service's format.
@@ -85,7 +87,8 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
         BODY_BYTES_MAX
     }
 
-    /// Returns the `operation` labels whose metrics exist before their first request, and are counted without a lookup.
+    /// Returns the values of the `operation` label whose metrics are created in advance. Requests for these operations
+    /// are counted without looking up the metric.
     fn metric_labels() -> Vec<&'static str> {
         Vec::new()
     }
@@ -147,12 +150,12 @@ impl<S: Service> Route for S {
     }
 }
 
-/// The services of a gateway. A request goes to the first service that claims it, and the default service is
-/// asked last.
+/// The services of a gateway. A request goes to the first service that recognizes it, and the default service is asked
+/// last.
 pub struct Services {
     pub(crate) routes: Vec<Arc<dyn Route>>,
     pub(crate) default_name: &'static str,
-    /// Rejects a request that no service claims, in the default service's format.
+    /// Rejects a request that no service recognizes, in the default service's error format.
     pub(crate) refuse: Refuse,
     pub(crate) metric_labels: Vec<&'static str>,
     pub(crate) sessions: Vec<OpenSession>,
@@ -160,7 +163,8 @@ pub struct Services {
 }
 
 impl Services {
-    /// Starts a list with the default service. Its error format is also used for requests that no service claims.
+    /// Starts a list of services with the default service. Its error format is also used for requests that no service
+    /// recognizes.
     pub fn new<S: Service<Request: Default>>(default: Arc<S>) -> Services {
         let services = Services {
             routes: Vec::new(),
@@ -173,7 +177,7 @@ impl Services {
         services.with(default)
     }
 
-    /// Adds a service, which is asked after those added so far and before the default service.
+    /// Adds a service, which is offered each request after the services added so far and before the default service.
     pub fn with<S: Service>(mut self, service: Arc<S>) -> Services {
         self.routes.insert(self.routes.len().saturating_sub(1), service);
         self.metric_labels.extend(S::metric_labels());
@@ -182,7 +186,7 @@ impl Services {
         self
     }
 
-    /// Returns the signing names of the services added so far.
+    /// Returns the service names that request signatures use, for the services added so far.
     pub fn signing_names(&self) -> &[&'static str] {
         &self.signing_names
     }

@@ -17,8 +17,8 @@ pub enum Authentication {
 pub struct Settings {
     /// How requests are authenticated. Default: signatures are verified against the cluster's access keys.
     pub authentication: Authentication,
-    /// Whether the node is still waiting for its cluster. If so, it answers probes and rejects all other requests with
-    /// the reason. Default `false`.
+    /// Whether the node is still waiting for its cluster. If so, it answers health checks and rejects all other
+    /// requests with the reason. Default `false`.
     pub is_starting: bool,
     /// Whether clients connect over TLS. If so, plain connections also count as secure, because only Lambda functions
     /// on this machine use them. Default `false`.

@@ -37,7 +37,8 @@ use tokio_util::sync::CancellationToken;
 
 const BODY: &str = r#"{"BellName":"front","Password":"secret"}"#;
 
-/// A service with one resource, whose policy denies `bell:Melt`. Its operation `Forget` asks for no decision.
+/// A toy service with one resource, whose policy denies `bell:Melt`. Its operation `Forget` omits the authorization
+/// check.
 struct Bell {
     prefix: &'static str,
     policy: ResourcePolicy,
@@ -106,7 +107,8 @@ impl Service for Bell {
     }
 }
 
-/// A gateway with an audit log, a default service that claims every request, and a service for the prefix `Bell.`.
+/// A gateway with an audit log, a default service that accepts every request, and a toy service for operations with the
+/// prefix `Bell.`.
 struct Fixture {
     address: SocketAddr,
     default: Arc<Bell>,
@@ -172,7 +174,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn registered_service_is_routed_authorized_audited_and_counted() {
+async fn gateway_applies_policies_auditing_and_metrics_to_requests_for_any_registered_service() {
     let fixture = Fixture::start().await;
     let allowed = fixture.call("Bell.Ring").await;
     assert!(allowed.starts_with("HTTP/1.1 200"), "{allowed}");
@@ -199,7 +201,7 @@ async fn registered_service_is_routed_authorized_audited_and_counted() {
 }
 
 #[tokio::test]
-async fn request_that_repeats_its_resource_field_too_often_is_rejected_before_it_runs() {
+async fn request_that_repeats_a_resource_name_field_more_than_16_times_is_rejected() {
     let fixture = Fixture::start().await;
     for (repeats, status) in [(16, "HTTP/1.1 200"), (17, "HTTP/1.1 400")] {
         let body = format!("{{{}}}", vec![r#""BellName":"front""#; repeats].join(","));
@@ -217,7 +219,7 @@ async fn request_that_succeeds_without_an_authorization_decision_fails_in_debug_
 }
 
 #[test]
-fn repeated_resource_field_yields_every_value() {
+fn audit_reads_every_value_of_a_json_field_that_appears_twice() {
     let body = br#"{"Name":"a","Other":{"Name":"nested"},"Name":"b"}"#;
     let mut values = Vec::new();
     crate::audit::for_each_string(body, &["Name"], |value| values.push(value.to_owned()));

@@ -45,7 +45,8 @@ pub(crate) struct UnauthenticatedConnections {
     authenticated_budget: Arc<Budget>,
     metrics: ConnectionMetrics,
     next_number: AtomicU64,
-    /// Staggers large uploads. Has one permit per KiB of `bytes_max`.
+    /// Makes large uploads wait for each other, so that together they fit in memory. Has one permit per KiB of
+    /// `bytes_max`.
     large_bodies: Semaphore,
     open: Mutex<ConnectionTable>,
 }
@@ -103,8 +104,9 @@ impl UnauthenticatedConnections {
         })
     }
 
-    /// Waits until a large body of size `bytes` fits alongside the other large bodies. The permit only staggers large
-    /// uploads. The memory itself is reserved by [`UnauthenticatedMemory`].
+    /// Waits until a large request body of `bytes` bytes fits into the budget that all large bodies share, and returns
+    /// a permit. The permit only limits concurrent large uploads. The memory itself is reserved by
+    /// [`UnauthenticatedMemory`].
     pub async fn large_body_permit(&self, bytes: usize) -> Result<SemaphorePermit<'_>, AcquireError> {
         let kib = bytes.min(self.bytes_max) >> 10;
         self.large_bodies.acquire_many(u32::try_from(kib).unwrap_or(u32::MAX)).await
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_beyond_the_authenticated_connection_limit_can_still_be_evicted() {
+    fn authenticating_does_not_protect_a_connection_from_eviction_once_the_limit_is_reached() {
         let unauthenticated = unauthenticated(1, 100);
         let authenticated = connect(&unauthenticated, "10.0.0.1");
         authenticated.connection.mark_authenticated();

@@ -9,8 +9,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY: c_int = 15;
 /// mimalloc keeps freed pages for a second. Large requests free over 100 MiB in that time.
 const SHORT_PURGE_DELAY_MS: c_long = 10;
-/// With at least this much `--memory`, the headroom can hold one second of freed pages, and reusing them saves page
-/// faults.
+/// With at least this much `--memory`, the unassigned memory can hold the pages freed in one second, and reusing those
+/// pages saves page faults.
 const AMPLE_MEMORY_BYTES: u64 = 4 << 30;
 
 // SAFETY: these are the signatures in `mimalloc.h`. Both functions check the option and access one word of a static
@@ -33,7 +33,8 @@ pub fn configure(memory_bytes: u64) {
 mod tests {
     use super::*;
 
-    /// Checking for the default of one second also detects a mimalloc release that renumbers the option.
+    /// The test also checks that the purge delay has mimalloc's default of one second. That check fails if a new
+    /// mimalloc release changes the option's number.
     #[test]
     fn allocator_returns_freed_pages_sooner_only_under_a_small_memory_limit() {
         configure(AMPLE_MEMORY_BYTES);

@@ -156,7 +156,8 @@ pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNo
 async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<RunningNode, ServerError> {
     let files = OpenFiles::raise_limit(node_settings.storage.table_files_max);
     node_settings.storage.table_files_max = files.tables;
-    // Check before writing anything, so that a path that is too long or a port in use leaves no files behind.
+    // Check the settings and bind the ports before writing anything, so that a path that is too long or a port in use
+    // leaves no files behind.
     let admin_path = socket_path(&node_settings.data)?;
     check_free(&node_settings.data).await?;
     let mut sockets = Sockets::bind(&node_settings)?;
@@ -221,7 +222,8 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     })
 }
 
-/// Starts functions, the archive, the background jobs and the cache. Functions reach the node at `plain_address`.
+/// Starts Lambda functions, the backup archive, the background jobs and the read cache. Functions reach the node at
+/// `plain_address`.
 fn start_services(
     node_settings: &NodeSettings,
     opened: &mut NodeResources,
@@ -309,7 +311,8 @@ async fn start_node(
         node = Node::start(deps, &mut opened.registry, |node| drop(node_sender.send(node.clone()))) => Ok(node?),
         Some(error) = answering => Err(error),
     }?;
-    // From here on, use the node's environment, whose wall clock follows cluster time.
+    // From here on, use the node's `Environment` (clock and other system access), whose wall clock follows the
+    // cluster's time.
     opened.environment = node.environment().clone();
     Ok(node)
 }

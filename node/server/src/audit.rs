@@ -8,8 +8,8 @@ use stator_storage::replace_file;
 use std::{fs, io, path::Path, sync::Arc};
 
 pub const FOLDER: &str = "audit";
-/// The file with the audit log's sealing key. It is outside the log folder, so that copies of the log do not include
-/// it.
+/// The file with the key that makes the audit log tamper-evident. It is outside the log folder, so that copies of the
+/// log do not include it.
 const KEY_FILE: &str = "audit.key";
 
 pub fn open(

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn new_cluster_ca_can_sign_once_loaded_from_the_catalog_and_its_key_file_can_be_removed() {
+    fn bootstrapped_ca_can_be_loaded_from_the_catalog_and_used_for_signing() {
         let data = tempfile::tempdir().expect("create a temporary directory");
         let files = CredentialFiles::of(data.path());
         files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");

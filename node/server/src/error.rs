@@ -35,7 +35,7 @@ pub enum ServerError {
     Transport(#[from] TransportError),
     #[error(transparent)]
     Gateway(#[from] GatewayError),
-    #[error("cannot participate in the cluster")]
+    #[error("this node cannot start or continue as a cluster member")]
     Cluster(#[from] ClusterError),
     #[error("cannot update the catalog")]
     Change(#[from] ChangeError),
@@ -117,7 +117,7 @@ mod tests {
         let error = ServerError::Cluster(ClusterError::Disk(disk));
         assert_eq!(
             error.explain(),
-            "error: cannot participate in the cluster\n  caused by: the data is damaged: the log"
+            "error: this node cannot start or continue as a cluster member\n  caused by: the data is damaged: the log"
         );
         assert_eq!((error.exit_code(), ServerError::Usage(String::new()).exit_code()), (1, 2));
     }

@@ -39,7 +39,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 struct IncarnationsFile {
     /// The reason why the cluster rejected this data directory, if it did.
     refusal: Option<String>,
-    /// This node's incarnations, oldest first. The last entry is the running process.
+    /// The processes (incarnations) that have run as this node, oldest first. The last entry is the running process.
     own: Vec<Entry>,
     /// The latest known incarnation (process start) of each other node, by node ID.
     peers: BTreeMap<String, Entry>,
@@ -77,8 +77,8 @@ pub struct Incarnations {
 }
 
 impl Incarnations {
-    /// Durably records a new process start and returns the earlier incarnations. Fails if the cluster ever rejected
-    /// this directory.
+    /// Durably records a new process start and returns the earlier starts. Fails if the cluster ever rejected this data
+    /// directory.
     pub fn record_start(
         data: &Path,
         node: NodeId,
@@ -97,8 +97,8 @@ impl Incarnations {
         Ok((Incarnations { data: data.to_owned(), node, file, stored: Mutex::new(Some(stored)) }, history))
     }
 
-    /// Increments the generation (the counter that reveals disk rollbacks) and saves it with the peers' incarnations.
-    /// Returns the new generation once it is durable, or `None` if the node has stopped.
+    /// Increments the generation (the counter that reveals disk rollbacks) and saves it with the latest known process
+    /// of each peer. Returns the new generation once it is durable, or `None` if the node has stopped.
     fn advance(&self, peers: BTreeMap<NodeId, Incarnation>) -> Result<Option<u64>, ServerError> {
         let mut stored = self.stored.lock();
         let Some(stored) = stored.as_mut() else { return Ok(None) };
@@ -110,8 +110,8 @@ impl Incarnations {
         Ok(Some(generation))
     }
 
-    /// Records that the cluster rejected this directory, so that later starts fail even if they reach only nodes that
-    /// are unaware of the rollback.
+    /// Records that the cluster rejected this data directory. Later starts then fail too, even if they reach only nodes
+    /// that do not know that the directory was rolled back.
     fn refuse(&self, reason: String) -> ServerError {
         if let Some(stored) = self.stored.lock().as_mut() {
             stored.refusal = Some(reason.clone());
@@ -132,8 +132,10 @@ pub struct RollbackGuard {
 }
 
 impl RollbackGuard {
-    /// Creates the guard, which must happen before the network starts listening. An accelerator node does not
-    /// persist its peers' incarnations, so it need not be rolled back together with its cluster.
+    /// Creates the guard. Call this before the network starts listening.
+    ///
+    /// A cache-only (accelerator) node does not save the latest known process of each peer to disk. So if its cluster
+    /// is rolled back, that node does not have to be rolled back too.
     pub fn new(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>, is_accelerator: bool) -> RollbackGuard {
         network.suspend_links();
         for (node, entry) in incarnations.stored.lock().iter().flat_map(|stored| &stored.peers) {
@@ -190,7 +192,8 @@ impl Drop for RollbackGuard {
 
 async fn advance_periodically(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>) {
     loop {
-        // Write the file when a peer has restarted or when the interval elapses.
+        // Write the `incarnations` file when a peer has restarted, or when it is time to increment the counter that
+        // reveals disk rollbacks.
         let _ = timeout(GENERATION_INTERVAL, network.new_incarnation()).await;
         let (incarnations, peers) = (incarnations.clone(), network.incarnations());
         // A single node has no peer that could detect a rollback, so skip the write.
@@ -199,7 +202,10 @@ async fn advance_periodically(incarnations: Arc<Incarnations>, network: Arc<Toni
         }
         match spawn_blocking(move || incarnations.advance(peers)).await {
             Ok(Ok(Some(generation))) => network.set_generation(generation),
-            Ok(Err(error)) => tracing::warn!("cannot save the disk rollback detection counter: {}", error.explain()),
+            Ok(Err(error)) => tracing::warn!(
+                "cannot save the counter that detects an outdated copy of this node's data directory: {}",
+                error.explain()
+            ),
             Ok(Ok(None)) | Err(_) => return,
         }
     }
@@ -214,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn recording_a_start_returns_earlier_starts_with_their_last_saved_generation_counter() {
+    fn recording_a_node_start_returns_the_saved_history_of_earlier_starts() {
         let data = tempfile::tempdir().expect("create a temporary directory");
         let (first, history) = record_start(data.path(), 1).expect("first start in a new directory");
         assert!(history.is_empty());

@@ -31,20 +31,21 @@ pub struct DiscoveryLink {
 }
 
 impl DiscoveryLink {
-    /// Creates the link. `address` is the node's advertised peer address, as HOST:PORT.
+    /// Creates the symlink through which other local nodes find this node. `address` is the node's advertised peer
+    /// address, as HOST:PORT.
     pub fn create(address: &str, data: &Path) -> io::Result<DiscoveryLink> {
         let discovery_link = DiscoveryLink { link: link(&folder(), address)?, data: path::absolute(data)? };
         discovery_link.refresh()?;
         Ok(discovery_link)
     }
 
-    /// Recreates the link periodically, until the future is dropped.
+    /// Recreates the discovery symlink periodically, until the future is dropped.
     pub async fn refresh_periodically(self) {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             if let Err(error) = self.refresh() {
                 tracing::warn!(
-                    "cannot refresh the local discovery link, so other local nodes may not find this node: {}: {error}",
+                    "cannot refresh the symlink through which other nodes on this machine find this node: {}: {error}",
                     self.link.display()
                 );
             }
@@ -67,7 +68,7 @@ impl DiscoveryLink {
 
 impl Drop for DiscoveryLink {
     fn drop(&mut self) {
-        // Ignore errors, because a stale link is harmless.
+        // Ignore errors, because a stale discovery symlink is harmless.
         let _ = fs::remove_file(&self.link);
     }
 }
@@ -77,8 +78,8 @@ impl Drop for DiscoveryLink {
 pub async fn join_secret(address: &str, own_data: &Path) -> Result<JoinSecret, ServerError> {
     let unreachable =
         |reason: &str| TransportError::JoinUnreachable { address: address.to_owned(), reason: reason.to_owned() };
-    // A node creates its discovery link before it listens, so once the connection succeeds there is no need to wait for
-    // the link.
+    // A node creates its discovery symlink before it listens, so once the connection succeeds there is no need to wait
+    // for the symlink.
     TcpStream::connect(address).await.map_err(|error| unreachable(&error.to_string()))?;
     let folder = folder();
     let link = check_private(&folder).and_then(|()| link(&folder, address));

@@ -111,7 +111,7 @@ impl MembershipState {
         })
     }
 
-    /// Creates the node's network layer, initialized with the last known addresses and incarnations of the other nodes.
+    /// Creates the node's network layer, initialized with the last known address and process of each other node.
     pub fn network(
         &self,
         node_settings: &NodeSettings,
@@ -243,8 +243,8 @@ async fn join_through(
                 }
                 environment.sleep(JOIN_RETRY_DELAY).await;
             }
-            // Local discovery got the secret from a node on this machine that uses the same port, but the join address
-            // refers to a different node.
+            // The secret is wrong because it was discovered automatically from a node on this machine. That node has
+            // the same port as the join address, but the address refers to a different node.
             Err(ServerError::Transport(TransportError::SecretWrong { .. })) if joining.secret.is_none() => {
                 return Err(local_discovery::secret_needed(&joining.address));
             }

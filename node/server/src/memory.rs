@@ -11,8 +11,8 @@ const LARGEST_REQUEST_BYTES: u64 = CODE_BODY_BYTES_MAX as u64 + 2 * MIB;
 const REPLIES_BYTES_MIN: u64 = 64 * MIB;
 /// Minimum budget for commands forwarded by other nodes. It fits several transactions of the maximum size.
 const FORWARDED_BYTES_MIN: u64 = 16 * MIB;
-/// Minimum budget for write effects (row changes that are computed but not yet applied). Three quarters of this budget
-/// fit the effects of the largest command.
+/// Minimum memory budget for row changes that leaders have computed but not yet applied. A large command may use only
+/// three quarters of the budget, which is enough for the largest command.
 const EFFECTS_BYTES_MIN: u64 = 32 * MIB;
 
 /// The memory limit of each node component, in bytes.
@@ -21,7 +21,7 @@ pub struct MemoryBudget {
     /// Memory not assigned to any component. It covers the program, connections, Raft groups, temporary copies and the
     /// allocator's free pages.
     pub headroom: u64,
-    /// Request bodies whose signatures are not yet verified.
+    /// Budget in bytes for request bodies whose signatures are not yet verified.
     pub unauthenticated: u64,
     pub requests: u64,
     pub replies: u64,
@@ -37,8 +37,8 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Splits `memory` bytes among the components. `accelerator` is the value of `--accelerator-memory`. An accelerator
-    /// node gives the remainder to the accelerator instead of the storage.
+    /// Splits `memory` bytes among the components. `accelerator` is the size of the read cache
+    /// (`--accelerator-memory`). A cache-only node gives the remainder to the read cache instead of the storage.
     ///
     /// For 512 MiB or more, the budgets add up to at most `memory`, unless `accelerator` is too large. Below 512 MiB
     /// the total can be higher, because some components keep the minimum that the largest request or reply needs.
@@ -89,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn budgets_exceed_the_memory_limit_if_it_is_tiny_or_the_cache_size_is_too_large() {
+    fn total_memory_budget_exceeds_the_limit_if_the_limit_is_tiny_or_the_cache_is_too_large() {
         assert!(MemoryBudget::divide(128 * MIB, None, false).total() > 128 * MIB);
         assert!(MemoryBudget::divide(512 * MIB, Some(512 * MIB), false).total() > 512 * MIB);
         assert_eq!(MemoryBudget::divide(512 * MIB, Some(u64::MAX), false).total(), u64::MAX);
     }
 
     #[test]
-    fn remaining_memory_goes_to_storage_or_to_cache_on_accelerator_node() {
+    fn spare_memory_goes_to_the_cache_on_an_accelerator_node_and_to_storage_otherwise() {
         assert!(MemoryBudget::divide(8_192 * MIB, None, false).storage > 4_096 * MIB);
         assert!(MemoryBudget::divide(8_192 * MIB, None, true).accelerator > 3_584 * MIB);
     }

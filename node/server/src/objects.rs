@@ -91,7 +91,7 @@ impl ObjectStores {
         }
     }
 
-    /// Opens the node's handle to the archive and to the buckets for exports and imports.
+    /// Opens the node's handle to the backup archive and to the buckets for exports and imports.
     pub fn open(&self, node: &Arc<Node>, registry: &mut Registry) -> Arc<Archive> {
         let access = self.access.clone();
         let other = move |location: &str| {

@@ -41,12 +41,14 @@ impl Sockets {
         };
         let port = BoundSocket::bind(peers.listen, "--peer-listen")?;
         let address = port.socket.local_addr().map_err(ServerError::io("cannot get the address of the peer port"))?;
-        // Create the discovery link before listening, because a joining node that connects and finds no link gives up.
+        // Create the symlink for local discovery before listening, because a joining node that connects and finds no
+        // symlink gives up.
         let discovery_link =
             DiscoveryLink::create(&advertised(peers.advertise.as_deref(), address), &node_settings.data);
         let discovery_link = discovery_link.inspect_err(|error| {
             tracing::warn!(
-                "local discovery is unavailable, so even local nodes of the same user need a join secret: {error}"
+                "nodes on this machine cannot discover this node automatically, so they need a join secret to join \
+                 through it: {error}"
             );
         });
         Ok(Sockets {

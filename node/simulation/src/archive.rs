@@ -1,5 +1,5 @@
-//! Checks of the archive's internal state, which clients cannot see: the reasons why backup chains and restores fail,
-//! and anything left over after all faults have healed.
+//! Checks of the backup archive's internal state, which clients cannot see: the reasons why backup chains and restores
+//! fail, and any work or data left over after all faults have healed.
 
 use crate::cluster::Cluster;
 use parking_lot::Mutex;
@@ -19,9 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Substring of the failure reason of a backup chain that exceeded its quota of changes waiting for upload.
 pub(crate) const FELL_BEHIND: &str = "behind the changes of a partition";
 
-/// Runs forever and adds unexpected archive failures to `failures`. The simulated store never loses or corrupts data,
-/// so a backup chain may break only by exceeding its quota, and a restore may fail only if its chain breaks. If
-/// `is_time_steady`, all clocks are correct, so a recorded clock skew is a failure too.
+/// Runs forever and adds unexpected backup and restore failures to `failures`. The simulated object store never loses
+/// or corrupts data, so a backup chain may break only by exceeding its quota of changes waiting for upload, and a
+/// restore may fail only if its chain breaks. If `is_time_steady`, all clocks are correct, so a recorded clock skew is
+/// a failure too.
 pub async fn record_failures(cluster: Arc<Cluster>, is_time_steady: bool, failures: Arc<Mutex<BTreeSet<String>>>) {
     let mut revision = 0;
     loop {
@@ -39,7 +40,7 @@ pub async fn record_failures(cluster: Arc<Cluster>, is_time_steady: bool, failur
     }
 }
 
-/// Returns a message for each backup chain that broke for a reason other than exceeding its quota.
+/// Returns a message for each backup chain that broke for a reason other than too many changes waiting for upload.
 pub fn broken_chains(catalog: &Catalog) -> Vec<String> {
     let failed = catalog.archive.chains.values().filter_map(|chain| Some((chain.id, chain.failure.as_ref()?)));
     let failed = failed.filter(|(_, reason)| !reason.contains(FELL_BEHIND));
@@ -48,9 +49,9 @@ pub fn broken_chains(catalog: &Catalog) -> Vec<String> {
         .collect()
 }
 
-/// Describes the archive work that is still in progress, and the archive data that is kept although nothing needs it.
-/// `is_time_steady` means that no clock was ever wrong. Otherwise a dropped backup chain may remain, because its drop
-/// time may be in the future.
+/// Describes the backup work that is still in progress, and the backup data that is kept although nothing needs it.
+/// `is_time_steady` means that no clock was ever wrong. If one was, a dropped backup chain may remain, because its
+/// recorded drop time may be in the future.
 pub fn leftovers(cluster: &Cluster, is_time_steady: bool) -> Vec<String> {
     let Some(catalog) = cluster.newest_catalog() else { return vec!["no node is up".to_owned()] };
     let inventory = &catalog.archive;
@@ -103,8 +104,8 @@ fn orphaned_files(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
     let mut prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
     prefixes.push(stator_backup_service::DIVERGED_MARKERS.to_owned());
-    // A backup chain that exceeded its quota keeps its files if a backup's manifest had been uploaded but not yet
-    // recorded in the catalog.
+    // A backup chain that broke because too many changes were waiting for upload may leave files behind. This happens
+    // if a backup's manifest had been uploaded but not yet recorded in the catalog.
     if cluster.stores.setup.lock().settings.unstored_bytes_max < Settings::default().unstored_bytes_max {
         for key in cluster.stores.listed_keys() {
             if let Some((folder, _)) = key.strip_prefix(MANIFESTS).and_then(|key| key.split_once("backup-")) {

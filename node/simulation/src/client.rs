@@ -204,8 +204,8 @@ pub(crate) async fn retry_until<T>(
     RetryPolicy::DURING_FAULTS.retry_until(cluster, request, accept).await
 }
 
-/// Extracts the job description from a response about an export, import or bulk put. Returns `None` if the job has not
-/// ended.
+/// Extracts the job description from a response about an export, import or bulk write job. Returns `None` if the job
+/// has not ended.
 pub(crate) fn ended_job(response: &Json) -> Option<&Json> {
     response.as_object()?.values().find(|job| job.get("EndTime").is_some())
 }

@@ -1,5 +1,5 @@
-//! Time and randomness for the workload clients of one run, including a bound on how far the run's faults can advance
-//! the cluster's time.
+//! Time and randomness for the workload clients of one simulation run, including a bound on how far the injected clock
+//! faults can move the cluster's time forward.
 
 use crate::{clock::true_wall_ms, faults::Fault, swarm::Mix, world::World};
 use stator_workloads::{BoxFuture, ClientContext};
@@ -9,9 +9,12 @@ pub struct RunClientContext {
     world: Arc<World>,
     /// The rate of the fastest clock, relative to real time.
     rate: f64,
-    /// The sum of all forward clock jumps, which bounds how far they can advance the cluster's time. All jumps may hit
-    /// one clock, and the cluster may follow that clock while only two clocks are reachable. Jumps by a month are
-    /// excluded: the cluster then follows the other clock, which is closer to the previous time.
+    /// The sum of all forward clock jumps in the run, in milliseconds. This is an upper bound on how far jumps can
+    /// advance the cluster's time. In the worst case, all jumps hit one clock, and the cluster adopts that clock's time
+    /// while only two nodes are reachable.
+    ///
+    /// Jumps by a month are not counted. After such a jump the cluster adopts the other node's clock, which is closer
+    /// to the previous time.
     jumps_ms: u64,
 }
 

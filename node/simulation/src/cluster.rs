@@ -131,7 +131,8 @@ impl Cluster {
         Arc::new(Cluster { world, network, site, stores, settings, format, flush_max, removes, is_admitting, machines })
     }
 
-    /// Nodes that start from now on announce this cluster format, as the nodes of an older release do.
+    /// Makes nodes that start from now on report `format` as their newest supported format version, to simulate an
+    /// older release.
     pub fn set_format(&self, format: u32) {
         self.format.store(format, Ordering::Relaxed);
     }
@@ -202,7 +203,7 @@ impl Cluster {
         started.filter(|_| process.life.is_alive())
     }
 
-    /// The environment of the node's process.
+    /// Returns the simulated environment (clock, randomness and task spawner) of the node's process.
     pub fn environment(&self, id: NodeId) -> Option<Environment> {
         Some(self.machines.lock().get(&id)?.process.as_ref()?.environment.clone())
     }
@@ -455,7 +456,7 @@ async fn start(
     Ok(RunningNode { node, gateway, job_metrics: Arc::new(job_metrics) })
 }
 
-/// Creates a gateway for a node that sends its commands through the given partition client.
+/// Creates a node's API gateway, which sends its reads and writes to the partitions through the given client.
 pub(crate) fn gateway_of(
     node: &Arc<Node>,
     client: Arc<dyn PartitionClient>,

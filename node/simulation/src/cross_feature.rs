@@ -58,15 +58,16 @@ pub(crate) struct CrossFeature {
     model: Mutex<Model>,
     settings: Mutex<Settings>,
     clients: Mutex<clients::Activity>,
-    /// Set when the run's faults have ended.
+    /// Set when fault injection has ended.
     is_over: AtomicBool,
-    /// Set when the leaving region is asked to turn its replica into a standalone table (disassociate). That region's
-    /// later writes may not replicate.
+    /// Set when a region is asked to turn its global table replica into a standalone table (disassociate). That
+    /// region's later writes may not replicate.
     is_disassociating: AtomicBool,
 }
 
 impl CrossFeature {
-    /// Call this at the start of a run, so that the clocks of all regions agree.
+    /// Creates the `cross-feature` workload. Call this at the start of a simulation run, so that the clocks of all
+    /// regions agree.
     pub fn new(home: &Arc<Cluster>, mix: &Mix, context: Arc<RunClientContext>) -> CrossFeature {
         let (links, membership) = (home.site.links.clone(), home.world.with_rng(Membership::choose));
         let mut clusters = vec![home.clone()];
@@ -110,7 +111,7 @@ impl CrossFeature {
         let faults = async {
             faults.await?;
             self.is_over.store(true, Ordering::Relaxed);
-            // The receiver is gone only if the run has failed.
+            // The send fails only if the simulation run has already failed and dropped the receiver.
             let _ = end.send(());
             Ok(())
         };

@@ -20,7 +20,7 @@ pub struct Disk {
     world: Arc<World>,
     pub rows: Arc<MemoryRows>,
     pub log: Arc<MemoryLog>,
-    /// The environment of the process that currently uses the disk.
+    /// The simulated environment (clock and tasks) of the node process that currently uses the disk.
     user: Arc<Mutex<Option<Environment>>>,
     /// Maximum duration of a sync. It is raised to simulate a slow disk.
     sync_max: Arc<Mutex<Duration>>,
@@ -55,8 +55,8 @@ impl Disk {
             }
         };
         let log = Arc::new(MemoryLog::new(SyncMode::OnDemand(Box::new(hook))));
-        // The sync hook needs a reference to the log, but had to be created first. This is the only call of `set`, so
-        // it cannot fail.
+        // Give the sync callback its reference to the log, which could only be created after the callback. This is the
+        // only call of `set`, so it cannot fail.
         let _ = own.set(Arc::downgrade(&log));
         Disk {
             world,

@@ -15,14 +15,15 @@ pub fn reports(cluster: &Cluster) -> Vec<WorkReport> {
     merge(nodes.flat_map(|node| node.progress.reports()))
 }
 
-/// Waits until no node reports unfinished work, except for paused work and anti-entropy passes. Passes run continuously
-/// in the simulation, and `regions::anti_entropy` checks that they complete.
+/// Waits until no node reports unfinished background work. Ignores paused work, and anti-entropy (the comparison of
+/// global tables between regions), which runs continuously in the simulation and is checked by `regions::anti_entropy`.
 pub async fn await_drained(cluster: &Arc<Cluster>) -> Result<(), String> {
     let deadline = cluster.world.now() + DRAIN_TIMEOUT;
     loop {
-        // Heal again, because a node whose disk failed in the last fault may have stopped only now.
+        // Heal the cluster again, because a node whose disk failed in the last fault may have stopped only now and need
+        // a restart.
         heal(cluster);
-        // Wait long enough that even a node with a slow clock produces a new report.
+        // Wait long enough that even a node with a slow clock refreshes its report of unfinished background work.
         tokio::time::sleep(2 * MONITOR_INTERVAL).await;
         let mut left = reports(cluster);
         left.retain(|work| work.state != WorkState::Paused && work.kind != WorkKind::AntiEntropy);

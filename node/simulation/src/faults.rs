@@ -40,8 +40,8 @@ pub enum Fault {
     CorruptDisk(u64),
     /// A node's wall clock jumps by the given number of milliseconds.
     ClockJump(u64, i64),
-    /// Node 2's wall clock jumps by a month: forward if `true`, else back. It is always the same node, because most
-    /// clocks must stay roughly correct.
+    /// Node 2's wall clock jumps by a month: forward if `true`, else back. This fault always hits the same node,
+    /// because a majority of the clocks must stay roughly correct.
     WrongMonth(bool),
     /// The wall clocks of all nodes jump by the given number of milliseconds, and are corrected when the fault ends.
     AllClocks(i64),
@@ -54,7 +54,7 @@ pub enum Fault {
     /// A new node joins the cluster. `Remove` decommissions a node.
     Join,
     Remove(u64),
-    /// Calls to the archive's object store fail, for the given node or for all nodes.
+    /// Calls to the object store that holds backups fail, for the given node or for all nodes.
     Store(StoreFault, Option<u64>),
 }
 
@@ -160,7 +160,8 @@ fn fault(kind: Kind, all: &[Kind], rng: &mut Rng) -> Fault {
         Kind::FailingDisk => Fault::FailingDisk(one),
         Kind::FullDisk => Fault::FullDisk(one),
         Kind::CorruptDisk => Fault::CorruptDisk(one),
-        // No month-long jumps if nodes are removed, because a single remaining node has no other clock to compare with.
+        // In runs that remove nodes, do not make a clock jump by a month. If only one node remains, it has no other
+        // clock against which to detect the jump.
         Kind::ClockJump if other % 3 == 0 && !all.contains(&Kind::Remove) => Fault::WrongMonth(rng.chance(500)),
         Kind::ClockJump => Fault::ClockJump(one, rng.below(240_000) as i64 - 120_000),
         Kind::MessageLoss => Fault::MessageLoss,
@@ -322,7 +323,7 @@ pub fn heal(cluster: &Arc<Cluster>) {
             cluster.kill(node);
         }
         if !cluster.is_up(node) {
-            // A failed start is detected by the reads that follow.
+            // Ignore a failure to start the node here, because the reads that follow detect it.
             let _ = cluster.launch(node);
         }
     }

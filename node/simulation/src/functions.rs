@@ -26,10 +26,10 @@ pub const BROKEN: &str = "broken";
 /// Name suffix of a function that never fails, and takes [`SLOW_CALL`] per call.
 pub const SLOW: &str = "slow";
 pub const SLOW_CALL: Duration = Duration::from_secs(3);
-/// Name suffix of a function whose invoker never responds, not even at the deadline.
+/// Name suffix of a function whose invocations never return, not even at their deadline.
 pub const SILENT: &str = "silent";
-/// Name suffix of a function whose calls are all rejected as throttled. The next three suffixes work alike, each with
-/// its own error.
+/// Name suffix of a function whose calls are all rejected as throttled. The next three constants are suffixes for calls
+/// that are rejected with other errors.
 pub const THROTTLED: &str = "throttled";
 pub const UNAVAILABLE: &str = "unavailable";
 pub const LOOPED: &str = "looped";

@@ -125,7 +125,7 @@ impl RegionLinks {
     }
 
     /// Runs the message handler as a task on a random node of region `to`. Returns `None` if no node there accepts
-    /// messages from the sender.
+    /// messages from the sending region.
     fn deliver(&self, from: RegionId, to: RegionId, body: Bytes) -> Option<oneshot::Receiver<Result<Bytes, String>>> {
         let endpoints = self.endpoints.lock();
         let listens = |endpoint: &Endpoint| endpoint.handler.is_some() && endpoint.linked.contains(&from);

@@ -31,7 +31,8 @@ struct Arguments {
     /// Number of seeds to run [default: 200; 3 per scenario; 0 with --each or --weighted].
     #[arg(long)]
     seeds: Option<u64>,
-    /// Run this many seeds with each workload on its own, after the seeds that pick their own workloads.
+    /// Also run each workload alone with this many seeds. These runs follow the ordinary runs, in which the seed
+    /// selects the workloads.
     #[arg(long, conflicts_with_all = ["seed", "forever", "workloads", "scenarios"])]
     each: Option<u64>,
     /// Like --each, but multiply the number by each workload's weight. Workloads that have found more bugs weigh more.
@@ -105,7 +106,7 @@ fn main() -> ExitCode {
         keep_trace: arguments.trace.is_some(),
         ..RunSettings::default()
     };
-    // Silence the panic hook, because node panics are reported together with the other violations.
+    // Silence the panic hook, because node panics are reported together with the run's other failures.
     std::panic::set_hook(Box::new(|_| {}));
     let jobs = arguments.jobs.or_else(|| std::thread::available_parallelism().ok().map(usize::from)).unwrap_or(1);
     #[cfg(debug_assertions)]
@@ -190,7 +191,8 @@ fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
     }
 }
 
-/// Runs the named scenarios, or all if `names` is empty, and prints how many checks each one reached.
+/// Runs the named scenarios, or all if `names` is empty, and prints how often each one reached the situation that it
+/// tests.
 fn run_scenarios(names: &[String], seeds: &[u64], jobs: usize) -> ExitCode {
     let selected = ALL.iter().filter(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
     let mut all_passed = true;

@@ -14,7 +14,7 @@ use crate::{
 use stator_mutants::Mutant;
 use std::{ops::Range, time::Duration};
 
-/// The runs that are used to catch a mutant.
+/// The simulation runs that are expected to detect a deliberately injected bug (a mutant).
 #[derive(Clone, Copy, Debug)]
 pub enum MutantTest {
     /// Random runs with the given workloads.
@@ -26,15 +26,16 @@ pub enum MutantTest {
         /// The first seed to try. It caught the mutant when the test was written.
         first: u64,
     },
-    /// Random runs with only those seeds, starting at `first`, that pick the `cross-feature` workload.
+    /// Random runs of the `cross-feature` workload. Tries seeds from `first` on, and skips those that pick another
+    /// workload.
     Mixed {
         first: u64,
     },
     Scenario(Scenario),
 }
 
-/// Number of seeds to try in random runs. It is large enough that another seed catches the mutant if a code change
-/// alters the run of each seed.
+/// Number of seeds to try in random runs. A code change can alter what each seed does, so the number is large enough
+/// that some seed still catches the mutant.
 const SWARM_SEEDS: u64 = 300;
 
 /// Number of seeds with the workload `cross-feature` to try. It is lower, because these runs take longer.
@@ -73,7 +74,8 @@ const COUNTED: MutantTest = swarm(&["counter"], 12, 1);
 const DELIVERED: MutantTest = swarm(&["global-index"], 15, 1);
 const TRANSACTED: MutantTest = swarm(&["bank", "transact-append"], 15, 1);
 
-/// A dedicated test for throttling mutants, because no workload of the random runs exceeds a table's capacity.
+/// The test for deliberate throttling bugs (mutants). They need their own test, because no workload of the random runs
+/// exceeds a table's capacity.
 const THROTTLED: MutantTest = MutantTest::Scenario(Scenario {
     name: "throttling",
     run: |seed| ScenarioResult { checks: 1, violations: throttling::violations(seed) },
@@ -133,8 +135,8 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
     }
 }
 
-/// For a mutant in replication, backups or the cache, returns the `cross-feature` seed that caught it when its test was
-/// written.
+/// Returns the seed with which the `cross-feature` workload detected `mutant` when that mutant's test was written.
+/// Covers the mutants (deliberate bugs) in replication, backups and the cache.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,

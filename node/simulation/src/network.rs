@@ -24,8 +24,8 @@ pub struct NetworkConditions {
     /// Whether one message in a hundred takes twenty times as long.
     pub has_stragglers: bool,
     pub loss_per_mille: u64,
-    /// Probability, in thousandths, that a request is delivered twice. Forwarded commands are never duplicated. Neither
-    /// are responses, because every transport ignores a duplicate response.
+    /// Probability, in thousandths, that a request is delivered twice. Client commands forwarded to a leader are never
+    /// duplicated. Neither are responses, because every transport ignores a duplicate response.
     pub duplicate_per_mille: u64,
     /// Probability, in thousandths, that a dropped request is still delivered when the network heals, long after its
     /// sender has timed out.
@@ -242,7 +242,8 @@ impl Network for NodeNetwork {
                 }
                 network.notify_observer(from, to, service, RequestPhase::Arrived);
                 let conditions = network.conditions.lock().clone();
-                // Real streams never duplicate forwarded client commands. Raft must tolerate duplicates.
+                // Do not duplicate client commands that are forwarded to a leader, because the real transport never
+                // does. Raft messages may be duplicated, because Raft must tolerate that.
                 let may_duplicate = from != to && service != Service::Forward;
                 if may_duplicate && network.world.with_rng(|rng| rng.chance(conditions.duplicate_per_mille)) {
                     network.deliver(from, to, service, body.clone());

@@ -53,7 +53,8 @@ impl Regions {
             let world = World::new(seed + ((region as u64 + 1) << 32), false);
             let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
             let mut settings = settings.clone();
-            // Check often for obsolete tombstones, so that they are dropped while faults are still being injected.
+            // Make the nodes check often for obsolete tombstones, so that tombstones are dropped while faults are still
+            // being injected.
             settings.global_tables.tombstones_poll_interval = Duration::from_secs(1);
             let cluster =
                 Cluster::at_site(region_site(region, &links), world, network, settings, Duration::from_secs(5));

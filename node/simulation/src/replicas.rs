@@ -12,10 +12,11 @@ use stator_item::{NodeId, PartitionId};
 use stator_replica::{check_stored, check_stored_indexes, stored_partitions};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
-/// Key tag of the row that stores the applied log position. In the column family `State`, the tag follows the partition
-/// ID.
+/// The tag byte in the key of the row that stores a replica's applied Raft log position. In the column family `State`,
+/// a key starts with the partition ID, followed by a tag byte for the kind of row.
 const APPLIED_TAG: u8 = 0;
-/// Rows with a lower key tag are local to a replica, and are not compared.
+/// The lowest row kind (the tag byte in a key) that is compared between replicas. Rows of lower kinds are local to one
+/// replica.
 const FIRST_SHARED_TAG: u8 = 16;
 
 /// The data that one node has stored for a partition.
@@ -43,7 +44,8 @@ pub fn compare(cluster: &Cluster) -> Comparison {
         cluster.nodes().into_iter().map(|id| (id, stored(cluster, id, &catalog))).collect();
     let mut found = Comparison::default();
     for partition in partitions(&catalog) {
-        // Skip nodes without a machine, which are left by an interrupted join.
+        // Skip nodes that the catalog lists but that have no simulated machine. An interrupted join leaves such nodes
+        // behind.
         let take = |node| Some((node, stores.get_mut(&node)?.remove(&partition.id).unwrap_or_default()));
         let replicas: Vec<(NodeId, ReplicaData)> =
             partition.members.iter().map(|member| member.node).filter_map(take).collect();
@@ -60,8 +62,8 @@ pub fn compare(cluster: &Cluster) -> Comparison {
     found
 }
 
-/// Returns all differences between replicas: in rows, in group membership, and in the digests shown to operators, which
-/// also cover the catalog.
+/// Returns all differences between replicas: in their rows, in Raft group membership, and in the state hashes shown to
+/// operators. The hashes also cover the catalog's replicas.
 pub fn differences(cluster: &Cluster) -> Vec<String> {
     let Comparison { diverged, lagging } = compare(cluster);
     [diverged, lagging, differing_states(cluster), differing_members(cluster)].concat()
@@ -176,8 +178,8 @@ pub(crate) fn rows_of(rows: &dyn Rows, family: Family, numbers: &[u64]) -> Vec<(
     found
 }
 
-/// Returns the partition that owns a row. Item keys start with the table ID (8 bytes), index number (2) and token (8).
-/// All other keys start with the partition ID (8).
+/// Returns the partition that owns a row. Item keys start with the table ID (8 bytes), index number (2) and partition
+/// key hash (8). All other keys start with the partition ID (8).
 fn owner(catalog: &Catalog, family: Family, key: &[u8]) -> Option<PartitionId> {
     let number = |at: usize| Some(u64::from_be_bytes(*key.get(at..)?.first_chunk()?));
     if family != Family::Items {

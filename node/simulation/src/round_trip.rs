@@ -22,8 +22,8 @@ const TIME_UNAVAILABLE: [&str; 2] = ["#PointInTimeRecoveryUnavailableException",
 /// Maximum random delay before the point in time is chosen.
 const PAUSE_MAX: Duration = Duration::from_secs(6);
 
-/// Runs one export and import round trip. Ends early if the point in time is no longer available, because the workload
-/// has disabled point-in-time recovery or the backup chain has exceeded its quota.
+/// Runs one export and import round trip. Ends early if the time to export is no longer available, because the workload
+/// has disabled point-in-time recovery or too many changes were waiting for upload.
 pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), String> {
     cluster.stores.buckets.get_or_create(BUCKET);
     let (pause, is_bulk) = cluster.world.with_rng(|rng| (rng.between(Duration::ZERO, PAUSE_MAX), rng.chance(500)));

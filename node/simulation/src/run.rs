@@ -112,15 +112,15 @@ pub fn run_reliable<F: Future>(seed: u64, settings: AllSettings, test: impl FnOn
     })
 }
 
-/// Number of session IDs that are reserved for each workload.
+/// Number of client session IDs that are reserved for each workload.
 const SESSIONS_MAX: u64 = 100;
-/// ID of the session that does the final reads.
+/// ID of the client session that reads all data at the end of a run.
 const LAST_READER: u64 = SESSIONS_MAX - 1;
 
-/// ID of the session that writes in the remote region.
+/// ID of the client session that writes in the second (remote) region.
 const REMOTE_WRITER: u64 = SESSIONS_MAX - 2;
 
-/// A workload with its history.
+/// A workload with the history of its clients' operations.
 struct WorkloadRun {
     workload: Box<dyn Workload>,
     history: Arc<History>,
@@ -218,7 +218,8 @@ async fn prepare(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<WorkloadRun
             limit_throughput(cluster, &table, units).await?;
         }
         if mix.is_accelerated {
-            // Use the level `strong`, so that strongly consistent reads stay so when served from the cache.
+            // Use the cache consistency level `strong`, so that strongly consistent reads keep their guarantee when
+            // served from the cache.
             accelerate(cluster, table, ConsistencyLevel::Strong).await?;
         }
     }
@@ -294,7 +295,8 @@ async fn final_checks(
     workloads: &[Arc<WorkloadRun>],
     remote: Option<&RemoteRegion>,
 ) -> Result<(), String> {
-    // Compare the replicas first, because they keep some state only briefly and may have dropped it by the end.
+    // Compare the replicas before the other checks, because some replica state is short-lived and may be gone
+    // afterwards.
     check_divergence(cluster)?;
     read_after_idle(cluster, workloads).await;
     // Wait for the regions to converge first, because the final reads assume that no write is in flight.
@@ -304,8 +306,8 @@ async fn final_checks(
     let has_unfinished =
         !unfinished(cluster).is_empty() || cluster.nodes().iter().any(|id| cluster.node(*id).is_none());
     final_reads(cluster, workloads).await?;
-    // A transaction's stream records are complete only once the transaction has finished, so read again if any was
-    // unfinished. A node that is still starting may hold such a transaction.
+    // A transaction's stream records are complete only once the transaction has finished, so repeat the final reads if
+    // any transaction was unfinished. A node that is still starting may hold such a transaction.
     if has_unfinished {
         await_convergence(cluster, workloads).await?;
         final_reads(cluster, workloads).await?;
@@ -328,7 +330,7 @@ async fn final_checks(
     }
 }
 
-/// Waits until the archive has no work in progress and no unneeded data.
+/// Waits until no backup work is in progress and the backup archive holds no unneeded data.
 async fn await_idle_archive(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
     let deadline = cluster.world.now() + RECOVERY_TIME;
     while mix.archive.is_some()
@@ -434,7 +436,8 @@ async fn read_after_idle(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>])
             let client = Arc::new(Client { cluster: cluster.clone(), number: anywhere.number, node: Some(node) });
             let session = Session { client, ..anywhere.clone() };
             for read in &reads {
-                // The result can be ignored, because the session records it in the history.
+                // The result can be ignored, because the workload client records it in the operation history that is
+                // checked later.
                 let _ = session.call_in(group, read.clone()).await;
             }
         }
@@ -446,7 +449,7 @@ async fn final_reads(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>]) -> 
     let world = &cluster.world;
     for (at, running) in workloads.iter().enumerate() {
         let session = session(cluster, running, at, LAST_READER);
-        // With an archived table, the final reads restore up to ten tables from hundreds of tiny files, which is slow.
+        // If a table has backups, the final reads restore up to ten tables from hundreds of tiny files, which is slow.
         let within = if running.workload.archived_table().is_some() { 3 * RECOVERY_TIME } else { RECOVERY_TIME };
         let deadline = world.now() + within;
         while let Err(failure) = running.workload.final_reads(&session).await {
@@ -481,9 +484,11 @@ async fn await_convergence(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>
                 false => format!("replicas differ: {}\n{state}", differences.join("; ")),
             });
         }
-        // A node with a failed disk may have stopped only now. A restarted replica catches up once its group wakes.
+        // Heal the cluster again, because a node with a failed disk may have stopped only now. A restarted replica
+        // catches up once its Raft group is no longer quiescent.
         heal(cluster);
-        // Usually an entry is just in flight and a short wait suffices, so wake the groups only once per second.
+        // Wake the quiescent Raft groups only once per second. Usually replicas differ only by a log entry in flight,
+        // so a short wait suffices.
         if world.now() > woken_at + Duration::from_secs(1) {
             for (at, running) in workloads.iter().enumerate() {
                 let _ = running.workload.final_reads(&session(cluster, running, at, LAST_READER)).await;

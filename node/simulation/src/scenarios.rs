@@ -31,15 +31,16 @@ mod triggers;
 /// The result of running a scenario with one seed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScenarioResult {
-    /// Number of times that the scenario reached its target situation and checked it. Zero means that the run proved
-    /// nothing.
+    /// Number of times that the scenario reached the situation that it is meant to test, and checked it. Zero means
+    /// that the run proved nothing.
     pub checks: u32,
     /// The violations that the checks found.
     pub violations: Vec<String>,
 }
 
 impl ScenarioResult {
-    /// Counts one check of the target situation, and records the violation that it found, if any.
+    /// Counts one check of the situation that the scenario tests, and records the violation that the check found, if
+    /// any.
     fn record(&mut self, violation: Option<String>) {
         self.checks += 1;
         self.violations.extend(violation);
@@ -76,7 +77,7 @@ scenarios! {
     RESTARTED_VOTER = "restarted-voter", leases::restarted_voter;
     /// A leader that does not know that it was deposed rejects a write based on its stale data.
     STALE_REFUSAL = "stale-refusal", leases::stale_refusal;
-    /// A cache receives its lease long after the leader has stopped waiting for that cache.
+    /// A node receives a lease to serve cached reads long after the partition leader has stopped waiting for that node.
     LATE_CACHE_LEASE = "late-cache-lease", caches::late_cache_lease;
     /// The only voter of a Raft group crashes and restarts at once, while an isolated cache still holds a lease to
     /// serve reads.
@@ -96,13 +97,14 @@ scenarios! {
     /// its commit record is deleted.
     FORGOTTEN_COMMIT = "forgotten-commit", transactions::forgotten_commit;
     /// A transaction's coordinator crashes after the other participants have prepared. Then the leader of a partition
-    /// with an abandoned intent crashes too.
+    /// that holds one of the transaction's write intents crashes too.
     ABANDONED_INTENT = "abandoned-intent", transactions::abandoned_intent;
     /// A transaction participant loses its majority for two minutes, right after it has prepared.
     LONG_AFTER_COMMIT = "long-after-commit", transactions::long_after_commit;
     /// A committed transaction is retried after a new index has made its items invalid. The retry must succeed.
     RETRY_AFTER_NEW_INDEX = "retry-after-new-index", transaction_retries::retry_after_new_index;
-    /// Many transactions are abandoned at once, at each of their steps, in Raft groups that would otherwise quiesce.
+    /// Many transactions are abandoned at the same time, some at each step of the commit protocol. Their Raft groups
+    /// have no other work and would otherwise quiesce.
     TRANSACTION_RECOVERY = "transaction-recovery", sweep::transaction_recovery;
     /// TransactGetItems reads two items, exactly one of which exists at any time. Concurrent transactions delete each
     /// item just before it is read, and then recreate it.
@@ -124,7 +126,7 @@ scenarios! {
     /// A region cannot apply replicated writes: its disk is full, its release is older, its index needs another
     /// key type, or its capacity is exhausted.
     REGION_CANNOT_APPLY = "region-cannot-apply", crate::regions::faults::cannot_apply;
-    /// One replication message has more items for a partition than the partition's queue can hold.
+    /// One cross-region replication message has more items for a partition than the partition's command queue can hold.
     REGION_QUEUE_OVERFLOW = "region-queue-overflow", crate::regions::faults::queue_overflow;
     /// A table gets replicas while it is written and nodes crash. Later it is recreated while one replica still has
     /// unsent writes for the old table.
@@ -149,8 +151,8 @@ scenarios! {
     /// A region is made to miss writes. Anti-entropy must repair or report them, although its coordinator is killed
     /// repeatedly.
     REGION_LOSES_WRITES = "region-loses-writes", crate::regions::faults::anti_entropy::loses_writes;
-    /// TTL deletes, which carry old versions, are replicated late while anti-entropy passes run. The passes must find
-    /// no difference.
+    /// Deletes of expired items, which carry old timestamps, are replicated late while anti-entropy compares the
+    /// regions. It must find no difference.
     REGION_EXPIRIES_IN_FLIGHT = "region-expiries-in-flight", crate::regions::faults::anti_entropy::expiries_in_flight;
     /// Other regions run an older release and cannot decode anti-entropy requests. The anti-entropy pass must report
     /// that, and complete once they are upgraded.
@@ -170,11 +172,13 @@ scenarios! {
     /// A global table replica gets writes and is then deleted while its region is isolated. Meanwhile the table gets
     /// another replica.
     REGION_MISSES_REPLICA = "region-misses-replica", crate::regions::faults::divergence::misses_replica;
-    /// The only replica that has the last write of a lost region is deleted before that region is unlinked.
+    /// A region is lost, and only one other region has received its last write. That other region's replica is deleted
+    /// before the link to the lost region is removed.
     REGION_LEAVES_AFTER_LOSS = "region-leaves-after-loss", crate::regions::faults::divergence::leaves_after_loss;
     /// An empty table gets a replica in a region that is unreachable.
     REGION_EMPTY_REPLICA = "region-empty-replica", crate::regions::faults::divergence::empty_replica;
-    /// A replication session ends right after the sender has announced a watermark.
+    /// Replication to another region is interrupted right after the sender has announced a watermark (the time up to
+    /// which it has sent all writes).
     REGION_WATERMARK = "region-watermark", crate::regions::faults::divergence::watermark;
     /// A global table replica is made a standalone table (disassociated) while the only other replica is being deleted
     /// and has undelivered writes.
@@ -196,16 +200,16 @@ scenarios! {
     RAPID_NODE_REMOVAL = "rapid-node-removal", operators::rapid_node_removal;
     /// One of three nodes is being removed, and another one crashes before the Raft groups have changed their members.
     CRASH_DURING_REMOVAL = "crash-during-removal", operators::crash_during_removal;
-    /// A leader is about to transfer its leadership to a voter, when a membership change asks the leader to remove all
-    /// other members.
+    /// A leader is about to transfer its leadership to a voter. Just then, a membership change asks it to remove all
+    /// other members, including that voter.
     SUCCESSOR_DROPPED = "successor-dropped", members::successor_dropped;
-    /// A duplicate request to execute a membership change plan arrives after the next plan has been executed.
+    /// A duplicate request for a Raft membership change arrives after the next membership change has completed.
     LATE_PLAN = "late-plan", members::late_plan;
-    /// The report of a completed membership change arrives after the change was reverted and the Raft group has its old
-    /// members again.
+    /// The catalog is told that a membership change has completed only after the change was reverted and the Raft group
+    /// has its old members again.
     LATE_REPORT = "late-report", members::late_report;
-    /// A deposed leader that still considers itself leader gets a membership change request whose target matches its
-    /// stale member list.
+    /// A deposed leader that still considers itself leader is asked to change the Raft group's members to exactly those
+    /// in its stale member list.
     DEPOSED_REPORTER = "deposed-reporter", members::deposed_reporter;
     /// The bootstrap node loses its catalog replica while it is isolated, and restarts with a stale catalog in which it
     /// is the only node.
@@ -222,7 +226,8 @@ scenarios! {
     VOTER_WITHOUT_STATE = "voter-without-state", catching_up::voter_without_state;
     /// A node that has missed many writes gets eventually consistent reads as soon as it is back.
     RETURNING_READER = "returning-reader", catching_up::returning_reader;
-    /// A replica is moved with a snapshot that takes much longer than the timeout for a move without progress.
+    /// A replica is moved to another node. Its snapshot transfer takes much longer than the timeout after which a
+    /// stalled move is abandoned.
     SLOW_MOVE = "slow-move", catching_up::slow_move;
     /// A leader is isolated until it needs a snapshot to catch up. The snapshot contains an item that is about to
     /// expire. Then the same node becomes leader again.
@@ -241,17 +246,17 @@ scenarios! {
     /// Many transactions wait for a partition that has no majority, while an unrelated transaction loses its
     /// coordinator.
     HOME_PARTITION_DOWN = "home-partition-down", impairments::home_partition_down;
-    /// Client request tokens reach their memory limit, and their partitions quiesce.
+    /// The stored client request tokens reach their memory limit, and the partitions that hold them then quiesce.
     MANY_TOKENS = "many-tokens", impairments::many_tokens;
     /// The object store fails for half a minute during each upload of a backup: the base snapshot, the change segments,
     /// and each manifest.
     FAILING_STORE = "failing-store", archive::failing_store;
-    /// A paused leader is deposed, then resumes and continues uploading to the archive.
+    /// A leader is paused and deposed, and then resumes and continues uploading backup files.
     DEPOSED_UPLOADER = "deposed-uploader", archive::deposed_uploader;
     /// The node that runs a restore crashes, at a later step in each round.
     CRASH_DURING_RESTORE = "crash-during-restore", archive::crash_during_restore;
-    /// A paused node resumes a restore after the table has become ACTIVE and been written, and the backup has been
-    /// deleted.
+    /// A node is paused during a restore. Meanwhile the restored table becomes ACTIVE, clients write to it, and the
+    /// backup is deleted. Then the node resumes the restore.
     PAUSED_RESTORE = "paused-restore", archive::paused_restore;
     /// A table with point-in-time recovery is deleted during an object store outage. Later its final backup is
     /// restored.
@@ -266,25 +271,27 @@ scenarios! {
     STALE_CATALOG_ARCHIVE = "stale-catalog-archive", archive::stale_catalog_archive;
     /// The object store is unavailable until the changes waiting for upload exceed their quota.
     ARCHIVE_QUOTA = "archive-quota", archive::quota;
-    /// Backup chains roll over to new chains while the table is written.
+    /// While the table is written, each backup chain (a base snapshot and the changes after it) is replaced by a new
+    /// one.
     ROLL_OVER = "roll-over", archive::roll_over;
-    /// A backup chain is about to end before the target time of a restore that reads it.
+    /// A restore reads from a backup chain that is about to be ended. The chain's planned end time is earlier than the
+    /// restore's target time.
     RESTORE_AT_ROLL_OVER = "restore-at-roll-over", archive::restore_at_roll_over;
-    /// A backup chain is about to end while its segments cannot be uploaded.
+    /// A backup chain is about to end while the files with its latest changes cannot be uploaded.
     CHAIN_END_DURING_OUTAGE = "chain-end-during-outage", archive::chain_end_during_outage;
-    /// Changes pile up waiting for the object store, and then fill several segments. The backup chain grows until it is
-    /// larger than its table.
+    /// Changes pile up waiting for the object store, and then fill several backup segment files. The backup chain grows
+    /// until it is larger than its table.
     SEGMENTS = "segments", archive::segments;
-    /// Changes fill a segment file long before the upload interval ends.
+    /// A table's changes fill a backup segment file long before the next periodic upload is due.
     FULL_SEGMENT = "full-segment", archive::full_segment;
-    /// A leader finds archive segments that it did not upload: those of an earlier leader, and those of a clone of the
-    /// cluster.
+    /// A leader finds backup segment files that it did not upload: those of an earlier leader, and those of a clone of
+    /// the cluster.
     FORKS = "forks", archive::forks;
     /// A cluster is cloned while a backup chain is starting. The clone then finds the original cluster's manifest or
     /// segments in the archive.
     CHAIN_STARTED_TWICE = "chain-started-twice", archive::chain_started_twice;
-    /// A backup chain exceeds its quota and later expires. The chain holds a backup that only a diverged clone of the
-    /// cluster knows about.
+    /// A backup chain breaks because too many changes are waiting for upload, and later expires. The chain holds a
+    /// backup that only a diverged clone of the cluster knows about.
     UNKNOWN_BACKUP = "unknown-backup", archive::unknown_backup;
     /// Time advances by three times the retention period of point-in-time recovery.
     RETENTION = "retention", archive::retention;
@@ -296,32 +303,32 @@ scenarios! {
     /// The node that runs an import crashes, at a later step in each round. In one round, the input objects also
     /// change.
     CRASH_DURING_IMPORT = "crash-during-import", archive::crash_during_import;
-    /// The node that runs a bulk put job crashes. Another job is cancelled, and a third cannot store its reports.
+    /// The node that runs a bulk put job crashes. Another job is cancelled, and a third cannot store its report files.
     CRASH_DURING_BULK_PUTS = "crash-during-bulk-puts", archive::crash_during_bulk_puts;
     /// A bucket fails in each possible way for half a minute, while a table is exported to it and imported again.
     FAILING_BUCKET = "failing-bucket", archive::failing_bucket;
     /// Imports each input format and compression, then more objects than fit in one listing page, and more errors than
     /// the error log keeps.
     IMPORT_FORMATS = "import-formats", archive::files::imports::import_formats;
-    /// The node that runs an import crashes in the middle of an object of several chunks.
+    /// The node that runs an import crashes in the middle of an input object that is read in several chunks.
     LONG_IMPORT = "long-import", archive::files::imports::long_import;
     /// Imports fail because the bucket denies access or is unavailable, or because the objects change or are too many.
     FAILED_IMPORTS = "failed-imports", archive::files::imports::failed_imports;
-    /// Bulk put jobs process each kind of record for a table with indexes, and produce each kind of report.
+    /// Bulk put jobs write each kind of input record to a table with indexes, and produce each kind of report file.
     BULK_PUT_REPORTS = "bulk-put-reports", archive::files::puts::bulk_put_reports;
-    /// The node that runs a bulk put job crashes in the middle of an object, between writing a report and saving the
-    /// checkpoint.
+    /// The node that runs a bulk put job crashes in the middle of an input object, between writing a report file and
+    /// saving the job's checkpoint.
     LONG_PUTS = "long-puts", archive::files::puts::long_puts;
-    /// Bulk put jobs are slowed by their own limit and by the table's capacity, are cancelled, and have their table
-    /// deleted.
+    /// Bulk put jobs are slowed by their own rate limit and by the table's capacity. Jobs are also cancelled, or have
+    /// their table deleted.
     SLOW_PUTS = "slow-puts", archive::files::puts::slow_puts;
     /// Bulk put jobs fail to decompress an object, to store a report, or to store their manifest.
     FAILED_PUTS = "failed-puts", archive::files::puts::failed_puts;
     /// Incremental exports cover a period that spans two backup chains. One export starts at the exact millisecond of a
     /// write, and another a millisecond later.
     INCREMENTAL_EXPORTS = "incremental-exports", archive::files::exports::incremental;
-    /// An export's bucket denies access or is unavailable, its base snapshot is slow, and a file of its backup chain is
-    /// corrupt.
+    /// Exports meet a bucket that denies access or is unavailable, a base snapshot that is slow to upload, and a
+    /// corrupt backup file.
     FAILED_EXPORTS = "failed-exports", archive::files::exports::failed_exports;
     /// The archive's manifests must stay correct while a table with backups changes, the cluster gets an encryption
     /// key, and all backups are deleted.
@@ -330,11 +337,12 @@ scenarios! {
     DAMAGED_FILES = "damaged-files", archive::stored_files::damaged_files;
     /// One restore waits for a base snapshot, one progresses slowly, and one makes no progress at all.
     SLOW_RESTORES = "slow-restores", archive::stored_files::slow_restores;
-    /// All clocks are ahead for a few writes, and are then corrected. Each restore must be either exact or rejected.
+    /// All clocks run ahead during a few writes, and are then corrected. Each restore must either return exactly the
+    /// data of the requested time or be rejected.
     ARCHIVE_CLOCKS_AHEAD = "archive-clocks-ahead", archive::safeguards::clocks_ahead;
     /// All nodes start with clocks that are 40 days ahead. Backups may expire only if the clocks are not corrected.
     START_FAR_AHEAD = "start-far-ahead", archive::safeguards::start_far_ahead;
-    /// A clone of the cluster holds the archive's lease, and then stops.
+    /// A clone of the cluster holds the lease for writing to the backup archive, and then stops.
     ARCHIVE_LEASE = "archive-lease", archive::safeguards::lease_held_by_cluster_copy;
     /// One partition gets all writes. The archive must take a new base snapshot of the table only when that is worth
     /// its cost.
@@ -349,26 +357,27 @@ scenarios! {
     /// A trigger starts at the latest record, and is disabled, enabled and deleted. Another trigger outlives its
     /// stream.
     TRIGGER_LIFECYCLE = "trigger-lifecycle", triggers::trigger_lifecycle;
-    /// During function calls, a trigger is updated, is disabled, has its delivery session replaced, and its partition's
-    /// leadership is transferred. No record may be delivered twice.
+    /// While its function is running, a trigger is updated, is disabled, and is forced to restart delivery, and its
+    /// partition changes leader. No record may be delivered twice.
     CHANGED_TRIGGER = "changed-trigger", triggers::changed_trigger;
     /// A trigger's backlog spans several shards and takes many stream reads, and the trigger's table is deleted.
     TRIGGER_BEHIND = "trigger-behind", triggers::trigger_behind;
     /// A stream's policy denies a trigger's reads for a while. Later the trigger's function fails.
     DENIED_TRIGGER = "denied-trigger", triggers::denied_trigger;
-    /// A failing event source mapping recovers on the last record of a deleted table. Its last result must become `OK`.
+    /// An event source mapping's function fails on the last stream record, and the table is deleted. The mapping is
+    /// then switched to a working function. Its `LastProcessingResult` must become `OK`.
     RESULT_AT_STREAM_END = "result-at-stream-end", triggers::result_at_stream_end;
     /// A trigger's function calls fail in every possible way.
     FAILING_CALLS = "failing-calls", triggers::failing_calls;
-    /// On-failure destinations reject their reports, temporarily or permanently.
+    /// The on-failure destinations of triggers reject the reports of failed records, temporarily or permanently.
     DESTINATIONS = "destinations", triggers::destinations;
     /// A table is the on-failure destination of its own trigger, so each failure report becomes a stream record that is
     /// discarded too.
     OWN_DESTINATION = "own-destination", triggers::own_destination;
     /// The policy of a destination table denies writes for a while.
     DENIED_DESTINATION = "denied-destination", triggers::denied_destination;
-    /// A leader crashes in the middle of a trigger's long backlog. Also, many triggers save their stream positions
-    /// through a short command queue.
+    /// A leader crashes in the middle of a trigger's long backlog. Also, many triggers save their stream checkpoints at
+    /// once, while the partition's command queue is short.
     SAVED_POSITIONS = "saved-positions", triggers::saved_positions;
     /// A partition learns of an event source mapping before it learns of the mapping's stream. The mapping must still
     /// get all records.
@@ -405,7 +414,7 @@ scenarios! {
     /// Time to live is enabled on many expired items while their leader crashes. It is then disabled, and enabled on
     /// another attribute.
     LATE_TIME_TO_LIVE = "late-time-to-live", indexes::late_time_to_live;
-    /// Each stored row of a table is deleted, overwritten and duplicated in turn.
+    /// Each stored row of a table is deleted, overwritten and duplicated in turn, and `stator check` must notice.
     DAMAGED_ROWS = "damaged-rows", damage::damaged_rows;
     /// After a leader crash, the other nodes get requests that no workload sends: key ranges, projections and old
     /// values.
@@ -413,9 +422,9 @@ scenarios! {
     /// The first attempt of a conditional write arrives after its retry was rejected, and after the condition has
     /// become true.
     LATE_ATTEMPT = "late-attempt", requests::late_attempt;
-    /// A command is evaluated in one Raft term, but its entry is appended to the log in another.
+    /// A leader computes a command's result in one Raft term, but the result is appended to the log in another term.
     OTHER_TERM = "other-term", entries::other_term;
-    /// A command's entry is appended to the Raft log, but the preceding entry, whose result the command was evaluated
-    /// against, is lost.
+    /// A command's result is appended to the Raft log, but the preceding log entry, on which that result depends, is
+    /// lost.
     LOST_PREDECESSOR = "lost-predecessor", entries::lost_predecessor;
 }

@@ -1,4 +1,5 @@
-//! The object stores of a simulated cluster (its archive and clients' buckets), with latency and fault injection.
+//! The object stores of a simulated cluster (its backup archive and clients' buckets), with latency and fault
+//! injection.
 //!
 //! A call runs in the store's task, not the node's, so a write in flight completes even if its caller has died.
 
@@ -65,8 +66,8 @@ pub struct ArchiveSetup {
 }
 
 impl ArchiveSetup {
-    /// Returns a random configuration. Tiny files make jobs take many steps, and a tiny memory limit makes a restore
-    /// read the segments many times. Backup chains are replaced, broken and deleted within seconds.
+    /// Returns a random backup configuration. Tiny files make jobs take many steps, and a tiny memory limit makes a
+    /// restore read the files of changes many times. Backup chains are replaced, broken and deleted within seconds.
     pub fn random(rng: &mut Rng) -> ArchiveSetup {
         let mut settings = Settings {
             interval: rng.between(Duration::from_millis(200), Duration::from_secs(4)),
@@ -83,7 +84,8 @@ impl ArchiveSetup {
         if rng.chance(700) {
             settings.chain_bytes_min = 2_000 + rng.below(20_000);
         }
-        // Limit the segments per backup chain, because a restore with little memory reads all of them several times.
+        // Limit the number of change files (segments) per backup chain, because a restore with little memory reads all
+        // of them several times.
         settings.chain_segments_max = 10 + rng.below(40);
         if rng.chance(300) {
             settings.unstored_bytes_max = 3_000 + rng.below(10_000);
@@ -131,8 +133,8 @@ impl Stores {
         self.healings.send_replace(());
     }
 
-    /// Returns the archive's object keys, except those written after the last listing, which a node that deletes a
-    /// backup chain cannot know about.
+    /// Returns the object keys in the backup archive. Objects written after the last listing are omitted, because a
+    /// node that deletes a backup chain cannot know about them.
     pub fn listed_keys(&self) -> Vec<String> {
         let unlisted = self.unlisted.lock();
         self.archive.contents().into_keys().filter(|key| !unlisted.contains(key)).collect()

@@ -11,7 +11,8 @@ use stator_item::{TableId, Timestamp, Token};
 use stator_workloads::{Operation, PageSource};
 use std::sync::Arc;
 
-/// Returns a special gateway if the operation is a strong read of a global index, and otherwise `None`.
+/// Returns an API gateway that makes all reads strongly consistent, if the operation is a strong read of a global
+/// index. Otherwise returns `None`.
 pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<DynamoDbEndpoint> {
     let Operation::Page { of: PageSource::Index { .. }, consistency, .. } = operation else { return None };
     (*consistency == stator_workloads::Consistency::Strong).then(|| strong_gateway(node))

@@ -1,8 +1,8 @@
 //! Transfers leadership to replicas that would rarely be elected otherwise.
 //!
-//! A replica that restarted or was rebuilt from a snapshot has loaded the state that other replicas built entry by
-//! entry. If that load omits something, the bug shows only when the replica becomes leader and receives requests that
-//! were sent to its predecessor.
+//! A replica that restarted or was rebuilt from a snapshot has loaded its state from storage, while other replicas
+//! built theirs by applying log entries. If loading omits something, the bug shows only when the replica becomes leader
+//! and receives requests that were sent to its predecessor.
 
 use crate::{cluster::Cluster, replicas::partitions};
 use stator_catalog::{PartitionDescription, Role};

@@ -11,8 +11,8 @@ use stator_assembly::AllSettings;
 use stator_replica::Throttling;
 use std::time::Duration;
 
-/// Number of workloads, from the start of the list, that the main random generator picks from. Workloads added later
-/// use separate generators.
+/// Number of workloads, at the start of the workload list, that a run's main random generator picks from. Workloads
+/// added later are picked by separate generators, so that they change nothing else in a seed's configuration.
 const BASE_WORKLOAD_COUNT: u64 = 13;
 
 /// Returns the relative number of CI seeds that run this workload alone. The weight reflects the bugs that the workload
@@ -32,7 +32,7 @@ pub fn weight(workload: &str) -> u64 {
 #[derive(Clone, Debug)]
 pub struct Mix {
     pub workloads: Vec<&'static str>,
-    /// Whether reads of all tables go through the accelerator's in-memory cache.
+    /// Whether reads of all tables go through the in-memory read cache (the accelerator).
     pub is_accelerated: bool,
     pub clients_each: u64,
     pub nodes_count: usize,
@@ -50,7 +50,7 @@ pub struct Mix {
     pub has_remote_region: bool,
     /// The tables' capacity limit in units per second while faults are injected. `None` if capacity is not enforced.
     pub limit: Option<u64>,
-    /// The archive configuration. `None` if no workload uses the archive.
+    /// The backup archive's configuration. `None` if no workload uses the archive.
     pub archive: Option<ArchiveSetup>,
 }
 
@@ -70,8 +70,8 @@ impl Mix {
         self.workloads.contains(&workload)
     }
 
-    /// Adds the workloads and faults that test interactions between features. A run with explicitly chosen workloads
-    /// keeps its faults, unless it includes `cross-feature`.
+    /// Adds the workloads and faults that test interactions between database features. If the workloads were chosen
+    /// explicitly, the faults are changed only if `cross-feature` is among them.
     fn with_cross_feature(mut self, seed: u64, settings: &RunSettings) -> Mix {
         let rng = &mut Rng::new(seed ^ 0xc205_5fea_c205_5fea);
         let (has_cross_feature, has_restore) = (rng.chance(150), rng.chance(50));
@@ -87,8 +87,8 @@ impl Mix {
                 self.faults = with_kind(kind, rng, self.faults);
             }
         }
-        // Limit clock jumps, because the `bank` workload sends different requests with the same client request token,
-        // and the stored token that rejects them expires by the wall clock. See "Request tokens" in
+        // Limit clock jumps, so that stored client request tokens do not expire early. The `bank` workload reuses a
+        // token for a different request, and expects that request to be rejected. See "Request tokens" in
         // docs/design/transactions.md.
         if self.has("bank") {
             for planned in &mut self.faults {
@@ -117,18 +117,18 @@ impl Mix {
         self
     }
 
-    /// Gives the archive tiny files and a failing store, if a workload uses it.
+    /// If a workload uses the backup archive, configures tiny backup files and adds object store faults.
     fn with_archive(mut self, seed: u64, settings: &RunSettings) -> Mix {
         if self.has(stator_workloads::restore::NAME) || self.has(cross_feature::NAME) {
             let rng = &mut Rng::new(seed ^ 0xa4c8_17e0_a4c8_17e0);
             let mut setup = ArchiveSetup::random(rng);
-            // The `cross-feature` workload tolerates no failed restore, so its backup chains must not reach their
-            // quota.
+            // The `cross-feature` workload tolerates no failed restore, so the quota for changes waiting for upload
+            // must never be reached.
             if self.has(cross_feature::NAME) {
                 setup.settings.unstored_bytes_max = u64::MAX;
-                // A restore with little memory reads all segments many times. With the hundreds of keys of
-                // `cross-feature`, the smallest memory limit and file size together would need tens of thousands of
-                // reads, which exceeds the client's timeout.
+                // A restore with little memory reads every archived file of changes many times. The `cross-feature`
+                // workload has hundreds of keys. With both the smallest memory limit and the smallest file size, a
+                // restore would need tens of thousands of reads and exceed the client's timeout.
                 if setup.settings.fold_bytes_max as u64 * setup.settings.file_bytes < 100_000 {
                     setup.settings.fold_bytes_max *= 8;
                 }
@@ -155,8 +155,8 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
             workloads.push(name);
         }
     }
-    // Workloads that were added later use a separate random generator, so that they change nothing else in the
-    // configuration.
+    // Choose the remaining workloads with a separate random generator. They were added to the simulation later, and
+    // drawing from the main generator would change the rest of each seed's configuration.
     let mut later_rng = Rng::new(seed ^ 0x7419_9e45_7419_9e45);
     if later_rng.chance(150) {
         workloads.push("trigger");
@@ -193,8 +193,8 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
     .with_archive(seed, settings)
 }
 
-/// Randomizes the node settings. Tiny logs force snapshots, short idle timeouts make groups quiesce, tiny batches
-/// produce many entries, and tiny queues overflow.
+/// Randomizes the node settings. Tiny Raft logs force snapshots, short idle timeouts make Raft groups quiesce, tiny
+/// batches produce many log entries, and tiny queues overflow.
 fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
     let mut varied = settings.clone();
     varied.cluster.partitions_of_new_table = Some(1 + rng.below(3));
@@ -205,8 +205,8 @@ fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
     }
     if rng.chance(500) {
         varied.consensus.quiesce_after_ms = Some(500 + rng.below(2_000));
-        // The minimum allowed value is twice the time for which a follower refuses to vote after hearing from its
-        // leader.
+        // `unload_after_ms` must be at least twice as long as the period in which a follower refuses to vote after it
+        // hears from its leader.
         varied.consensus.unload_after_ms = Some(2_500 + rng.below(3_000));
         varied.consensus.active_for_searches_max = 1 + rng.below(20) as usize;
     }
@@ -220,7 +220,8 @@ fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
     if rng.chance(200) {
         varied.replica.mailbox_commands_max = 1 + rng.below(3) as usize;
     }
-    // The timeout ranges from so short that working coordinators are presumed dead, up to several seconds.
+    // The timeout after which a transaction counts as abandoned ranges from so short that live coordinators are
+    // presumed dead, up to several seconds.
     varied.transactions.abandoned_after = rng.between(Duration::from_millis(20), Duration::from_secs(3));
     varied.dynamodb.streams_poll_interval = rng.between(Duration::from_millis(50), Duration::from_secs(1));
     varied.dynamodb.shard_rollover_age = rng.between(Duration::from_millis(500), Duration::from_secs(5));

@@ -140,7 +140,7 @@ impl Drop for NodeFuture {
     }
 }
 
-/// Spawns tasks that belong to one incarnation of a node.
+/// Spawns tasks that belong to one run of a node's process, from its start until it is killed.
 pub struct NodeTasks {
     incarnation: Arc<Incarnation>,
 }

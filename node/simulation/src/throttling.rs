@@ -1,7 +1,7 @@
 //! Checks capacity enforcement while a leader dies. Throttled writes must have no effect, and throughput must be close
 //! to the provisioned capacity without exceeding it, although only one of three partitions gets requests.
 //!
-//! Swarm runs hit capacity limits too, but they cannot tell how many requests should have succeeded.
+//! Random simulation runs hit capacity limits too, but they cannot tell how many requests should have succeeded.
 
 pub mod multi_partition;
 
@@ -36,8 +36,8 @@ const STEADY: [std::ops::Range<u64>; 2] = [5..15, 30..45];
 /// Minimum percentage of the capacity that must be usable. It is below 100 because other partitions pass on their
 /// unused capacity with a delay.
 const STEADY_PERCENT: u64 = 80;
-/// Allowed excess throughput, in seconds of capacity. A new leader's token bucket starts with some capacity, and the
-/// old leader's overdraft is forgotten.
+/// Allowed excess throughput, in seconds of capacity. A new leader's token bucket starts with some capacity, and any
+/// negative balance in the old leader's bucket is lost.
 const EXCESS_SECONDS: u64 = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -232,8 +232,8 @@ pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
     let reads_added =
         matches!(operation, Operation::Page { of: PageSource::Index { index }, .. } if index == ADDED_INDEX);
     match kind.rsplit('#').next().unwrap_or_default() {
-        // A node that has not yet learned that an index was dropped finds the index's partitions closed, and returns
-        // this error.
+        // A node returns this error if it has not yet learned that an index was dropped, but the index's partitions are
+        // already closed.
         "ResourceNotFoundException" if of_index || reads_added => Ok(Answer::NoSuchIndex),
         "ResourceInUseException" | "LimitExceededException" if of_index => Err(Failure::Definite(reply.to_string())),
         "ValidationException" if message.contains("TimeToLive is already enabled") => Ok(Answer::Written(None)),

@@ -80,7 +80,7 @@ impl World {
         self.started.elapsed()
     }
 
-    /// Calls the closure with the world's random generator.
+    /// Calls the closure with the random generator that the whole simulation shares.
     pub fn with_rng<T>(&self, with_rng: impl FnOnce(&mut Rng) -> T) -> T {
         with_rng(&mut self.rng.lock())
     }
@@ -119,7 +119,7 @@ impl World {
         self.trace.as_ref().map(|trace| trace.lock().clone()).unwrap_or_default()
     }
 
-    /// Starts a new incarnation of a node, and kills the tasks of its previous one.
+    /// Starts a new process for a node, and kills the tasks of its previous process.
     pub fn start_incarnation(
         self: &Arc<World>,
         node: NodeId,
@@ -139,7 +139,7 @@ impl World {
         (incarnation, environment)
     }
 
-    /// Returns the panic messages of all nodes, including their earlier incarnations.
+    /// Returns the panic messages of all nodes, including those from before their restarts.
     pub fn panics(&self) -> Vec<String> {
         let incarnations = self.all_incarnations.lock();
         let of = |(node, incarnation): &(NodeId, Arc<Incarnation>)| {
@@ -149,7 +149,7 @@ impl World {
         incarnations.iter().flat_map(of).collect()
     }
 
-    /// Returns the node's current incarnation, or `None` if the node is down.
+    /// Returns the node's current process, or `None` if the node is down.
     pub fn incarnation(&self, node: NodeId) -> Option<Arc<Incarnation>> {
         self.incarnations.lock().get(&node).filter(|incarnation| incarnation.is_alive()).cloned()
     }

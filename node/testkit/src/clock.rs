@@ -15,7 +15,7 @@ pub struct TestClock {
     origin: Instant,
     wall_ms_at_origin: u64,
     elapsed_at_origin: Duration,
-    /// The speed of both readings, in percent of tokio's time.
+    /// The speed of both the wall clock and the monotonic clock, in percent of the speed of tokio's time.
     speed_percent: u32,
     is_wall_stopped: bool,
     ahead_ms: AtomicI64,
@@ -56,12 +56,12 @@ impl TestClock {
         }
     }
 
-    /// Returns a clock for another machine. It has the same origin and no skew, and can be set independently.
+    /// Returns a clock for another machine. It has the same starting time and no skew, and can be set independently.
     pub fn fork(&self) -> Arc<TestClock> {
         self.fork_with_speed(100)
     }
 
-    /// Like [`TestClock::fork`], but the new clock has run at `speed_percent` of tokio's time since the origin.
+    /// Like [`TestClock::fork`], but the new clock has run at `speed_percent` of tokio's speed since the starting time.
     pub fn fork_with_speed(&self, speed_percent: u32) -> Arc<TestClock> {
         Arc::new(TestClock { speed_percent, ahead_ms: AtomicI64::new(0), ..*self })
     }

@@ -26,7 +26,7 @@ def clear(nodes):
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=60).stdout
 
 
-def test_dax_rejects_long_attribute_lists_and_clearing_the_lists_keeps_items(nodes):
+def test_dax_attribute_name_lists_are_limited_in_size_and_can_be_cleared_safely(nodes):
     make_table(nodes.client())
     key = {"id": {"S": "a"}}
     item = key | {"title": {"S": "kept"}}

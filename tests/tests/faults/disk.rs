@@ -39,7 +39,7 @@ async fn corruption_before_the_log_tail_prevents_startup() {
     let name = segment.file_name().expect("the segment has a file name").to_string_lossy().into_owned();
     assert!(log.contains("error: ") && log.contains(&name) && !log.contains("panicked"), "{log}");
 
-    // Undo the flip, to show that this byte was the only reason for the failure.
+    // Flip the bit back, to show that the corrupt byte was the only reason why the node failed to start.
     flip_byte(&segment, middle);
     cluster.nodes[0].restart();
     ledger.stop_and_verify(&addresses).await;

@@ -1,4 +1,4 @@
-//! Tests that `kill -9` one, two or all nodes during writes.
+//! Tests in which one, two or all nodes are killed with `kill -9` during writes.
 
 use crate::{PADDING_BYTES, WRITERS};
 use stator_tests::{Cluster, Ledger, Node};

@@ -1,4 +1,4 @@
-//! Tests that `kill -9` nodes while tables are created and deleted.
+//! Tests in which nodes are killed with `kill -9` while tables are created and deleted.
 
 use stator_tests::{Cluster, Node, TEST_TIMEOUT, create_table, key, strong_get};
 use std::time::Duration;

@@ -51,8 +51,8 @@ impl Cluster {
         let nodes = (0..NODES_MAX).map(Endpoint::Node);
         let pairs = nodes.flat_map(|node| [(node, Endpoint::External), (Endpoint::External, node)]);
         let rules: BTreeMap<_, _> = pairs.map(|pair| (pair, fault.rule())).collect();
-        // Each proxy is in front of a node of one region and is called by nodes of the other, so set the fault rules on
-        // the proxies of both regions.
+        // Set the fault rules on the proxies of both regions, because each region's proxies only carry the connections
+        // that the other region opens to it.
         self.all_links().for_each(|links| links.set_rules(rules.clone()));
     }
 

@@ -23,11 +23,11 @@ pub enum Requirement {
     Clocks,
     /// A C compiler, to build the disk fault library.
     Disks,
-    /// A C compiler, and a shadow copy of every file that the nodes write.
+    /// Needs a C compiler, and a shadow copy of every file that the nodes write, to simulate power cuts.
     Power,
     /// Proxies between the clients and the nodes.
     ProxiedClients,
-    /// Proxies between the nodes, or a kernel with netem.
+    /// Needs a way to delay traffic: proxies between the nodes, or a kernel with netem.
     Delay,
     /// A second cluster, linked with the first.
     Regions,

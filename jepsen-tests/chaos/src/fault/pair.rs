@@ -23,8 +23,8 @@ impl Fault for Pair {
 
     fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            // The membership or leadership change makes replicas start moving, so the second fault hits while they
-            // move.
+            // The first fault (a membership or leadership change) makes replicas start moving between nodes, so the
+            // second fault is injected while they move.
             self.placement.inject(cluster, rng).await?;
             tokio::time::sleep(rng.between(Duration::ZERO, Duration::from_secs(1))).await;
             self.other.inject(cluster, rng).await

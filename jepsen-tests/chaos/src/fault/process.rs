@@ -179,7 +179,8 @@ impl Fault for Transfer {
             self.index = Target::Leader.choose_one(cluster, rng);
             let before = cluster.leaders();
             self.findings.extend(stop(cluster, self.index).await);
-            // Check the leaders now, because a second fault on top of this one may leave no node able to lead.
+            // Read the partitions' new leaders now, because a second fault injected after this leadership transfer may
+            // leave no node able to lead.
             let after = cluster.leaders();
             let led = before.iter().filter(|(_, leader)| **leader == self.index);
             self.moved = led.filter(|(id, _)| after.get(id).is_some_and(|leader| *leader != self.index)).count();

@@ -12,7 +12,7 @@ pub enum Value {
     Padding(Padding),
 }
 
-/// A large filler string (type `S`), stored in histories as just a marker and a length.
+/// A large filler string (type `S`). Histories store only its length and a number that identifies the write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Padding {
     /// Identifies the write that produced the string.
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn padding_string_is_recognized_only_if_unmodified() {
+    fn generated_filler_string_is_read_as_ordinary_text_if_truncated_or_extended() {
         for bytes in [0, 40, 100_000] {
             let padding = Padding { marker: 7, bytes };
             let text = padding.text();

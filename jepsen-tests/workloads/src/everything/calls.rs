@@ -49,8 +49,8 @@ fn calls(event: &Event) -> Vec<ItemCall> {
             let page = Page { table, items, ends: [after, next] };
             match of {
                 PageSource::Query { pk, index, .. } => page.calls(pk, index.is_some()),
-                // A Scan returns a collection's items contiguously, so the page gives information about each collection
-                // that it touches.
+                // A Scan returns the items of one partition key contiguously, so a page also shows which items are
+                // absent from each item collection that it touches.
                 PageSource::Scan => {
                     let touched: BTreeSet<&str> =
                         items.iter().chain(after).filter_map(|item| text(item, "pk")).collect();
@@ -84,7 +84,8 @@ impl Page<'_> {
                 is_in_page.then_some(Call::Read(None))
             }
             (None, true, [None, None]) => Some(Call::AbsentFromIndex),
-            // Index pages are ordered by `grade`, so the missing item may be on another page.
+            // Index pages are ordered by the index key `grade`, so an item that is missing from this page may be on
+            // another one.
             (None, true, _) => None,
         };
         (0..SORT_KEYS as i64).filter_map(|sort| Some((name(self.table, pk, sort), call(sort)?))).collect()
@@ -106,9 +107,9 @@ fn write_calls(event: &Event) -> Vec<ItemCall> {
 
 /// Returns the time interval in which `call` took effect. `all` holds all operations on the same item.
 ///
-/// A transaction is linearized when its item changes, which is the state that Query and Scan see. A strong read by key
-/// sees the transaction earlier, as soon as it is decided. The interval of such a read is therefore extended to the end
-/// of the transaction.
+/// The checker linearizes a transaction at the moment when the stored item changes, because that is when Query and Scan
+/// see it. A strongly consistent read by key can see the transaction earlier, as soon as its commit is decided. The
+/// interval of such a read is therefore extended to the end of the transaction.
 pub(super) fn effect_interval(history: &[Event], (at, call): &(usize, Call), all: &[(usize, Call)]) -> Interval {
     let by_us = |at: usize, call: &Call| {
         history[at].ended_us.filter(|_| !matches!(call, Call::Write { outcome: WriteOutcome::Unknown, .. }))

@@ -20,8 +20,8 @@ use std::{
 const PADDING_MAX: usize = ITEM_BYTES_MAX - 256;
 /// Number of maximum-size items that fit within the 4 MB limit of a transaction.
 const LARGE_ITEMS: usize = 10;
-/// Average budget of padding bytes per second. It is limited because the simulation keeps about a dozen copies of the
-/// data in memory.
+/// Average number of filler bytes per second that the workload may write to make items large. It is limited because the
+/// simulation keeps about a dozen copies of the data in memory.
 const PADDING_BYTES_PER_S: u64 = 400_000;
 
 /// An item's attributes other than its key and `v`. `None` means that the attribute is absent.
@@ -65,9 +65,9 @@ impl Everything {
         }
     }
 
-    /// Returns an unconditional put or delete for the first table. The item has no expiry time, because the other
-    /// region could otherwise expire the item before replicating the put. This region's stream would then show a TTL
-    /// deletion of the previous version, which may have no expiry time.
+    /// Returns an unconditional put or delete for the table that is replicated to another region. The item has no
+    /// expiry time, because the other region could otherwise expire the item before replicating the put. This region's
+    /// stream would then show a TTL deletion of the previous version, which may have no expiry time.
     pub(super) fn blind_write(&self, session: &Session) -> Operation {
         let (mut item_id, mut value) = self.choose(session);
         while self.table(item_id.0) != self.tables[0] {
@@ -101,7 +101,8 @@ impl Everything {
         (self.table(first.0).to_owned(), chosen)
     }
 
-    /// Reserves `bytes` from the padding budget. Returns `false` if the budget accrued so far is too small.
+    /// Reserves `bytes` from the budget that limits the rate of filler bytes in written items. Returns `false` if the
+    /// budget accrued so far is too small.
     fn reserve_padding(&self, session: &Session, bytes: usize) -> bool {
         let earned = session.context.now_us() / 1_000_000 * PADDING_BYTES_PER_S;
         let is_within_budget = self.padding_bytes.load(Ordering::Relaxed) + bytes as u64 <= earned;
@@ -231,7 +232,8 @@ impl Everything {
         Operation::TransactWrite { writes: chosen.into_iter().map(write).collect(), token: None }
     }
 
-    /// Returns a transaction close to the 4 MB limit, or an ordinary one if the padding budget is used up.
+    /// Returns a transaction close to the 4 MB limit, or an ordinary one if the workload has used up its byte budget
+    /// for large items.
     fn large_transaction(&self, session: &Session) -> Operation {
         if !self.reserve_padding(session, LARGE_ITEMS * PADDING_MAX) {
             return self.transaction(session);

@@ -57,8 +57,8 @@ fn transaction(codes: &[&str]) -> (Operation, Answer) {
     (Operation::TransactWrite { writes, token: None }, Answer::Cancelled(codes))
 }
 
-/// Asserts whether the per-item checks accept `history`. The stream is not checked. Events without `latest_s` are taken
-/// to end at `SOON_S`, when the first items expire.
+/// Asserts whether the per-item checks accept `history`. The stream is not checked. For events without an upper bound
+/// on the database's clocks (`latest_s`), the bound is `SOON_S`, the expiry time of the first items.
 #[track_caller]
 fn assert_validity(history: &[Event], is_valid: bool) {
     let mut result = CheckResult::default();
@@ -114,7 +114,7 @@ fn write_may_fail_its_condition_only_if_the_condition_is_false_for_the_item() {
 }
 
 #[test]
-fn each_transaction_cancellation_reason_must_match_its_item() {
+fn checker_rejects_a_cancellation_reason_reported_for_the_wrong_transaction_item() {
     let first = event(0, 9, done(put(1, LONG_AGO_S, None)));
     assert_validity(&[first.clone(), event(10, 19, transaction(&["None", "ConditionalCheckFailed"]))], true);
     assert_validity(&[first.clone(), event(10, 19, transaction(&["ConditionalCheckFailed", "None"]))], false);
@@ -200,7 +200,7 @@ fn scan_that_skips_an_item_is_a_violation() {
 }
 
 #[test]
-fn partiql_select_may_miss_a_write_that_get_item_saw_only_until_its_transaction_ends() {
+fn checker_accepts_a_stale_partiql_select_only_while_the_write_transaction_is_running() {
     let writes = writes::requested(&put(1, LONG_AGO_S, None));
     let transaction = event(0, 50, done(Operation::TransactWrite { writes, token: None }));
     let get = event(10, 19, read(Some(new(1, LONG_AGO_S))));

@@ -32,8 +32,8 @@ pub(crate) async fn add_and_read_index(session: &Session, table: &str) -> Result
     Ok(())
 }
 
-/// Builds a Scan of the added index. It is strongly consistent because the index's followers may lag behind their
-/// leader.
+/// Builds a Scan of the global index that the workload adds during the run. The Scan is strongly consistent because the
+/// index's followers may lag behind their leader.
 pub(super) fn scan_added_index(table: &str) -> Operation {
     let (of, consistency) = (PageSource::Index { index: ADDED_INDEX.to_owned() }, Consistency::Strong);
     Operation::Page { table: table.to_owned(), of, consistency, limit: None, after: None }
@@ -66,8 +66,8 @@ pub(crate) fn check_added(history: &[Event], result: &mut CheckResult) {
 /// Returns the items that certainly did not change between `from_us` and `until_us`, each with the index of the event
 /// that put it.
 fn untouched(history: &[Event], table: &str, (from_us, until_us): (u64, u64)) -> Vec<(usize, Item)> {
-    // For each item: the time by which all its writes had ended, and its last write if that is a put that overlaps no
-    // other write.
+    // Maps each item's key to two values. The first is the time by which all writes to the item had ended. The second
+    // is the item's last write, if that was a put that ran concurrently with no other write.
     let mut items: BTreeMap<Item, (u64, Option<(usize, Item)>)> = BTreeMap::new();
     for (at, event) in history.iter().enumerate().filter(|(_, event)| event.started_us <= until_us) {
         for (write, outcome) in writes::of(event) {

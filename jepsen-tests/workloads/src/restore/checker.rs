@@ -28,8 +28,8 @@ struct RestoredTable<'h> {
     witnesses: Vec<usize>,
     /// The backup or time that was restored, or `None` if the client never learned the time.
     restore_point: Option<RestoreSource>,
-    /// Bounds of the restore point on the clients' clock. The table must have all writes acknowledged before the first
-    /// time, and none started after the second.
+    /// The earliest and latest time, on the clients' clock, to which the table may have been restored. The table must
+    /// have all writes acknowledged before the earliest time, and none started after the latest.
     between_us: (u64, u64),
     items: BTreeMap<&'h str, &'h Item>,
 }
@@ -115,8 +115,9 @@ fn status(answer: Option<&BackupAnswer>, arn: &str) -> Option<BackupStatus> {
     backups.iter().find(|(other, _)| other == arn).map(|(_, status)| *status)
 }
 
-/// Tightens the bounds of each restore point by comparing restores, because clients cannot read the database's clocks.
-/// A restore must have all writes that an earlier restore point must have, and none that a later one must lack.
+/// Narrows the time range to which each table may have been restored by comparing the restores, because clients cannot
+/// read the database's clocks. A write that is required in a restore to an earlier time is also required in one to a
+/// later time. A write that is forbidden in the later restore is also forbidden in the earlier one.
 fn narrow_bounds(restored: &mut [RestoredTable<'_>]) {
     let time = |one: &RestoredTable<'_>| {
         if let Some(RestoreSource::Time(at_ms)) = one.restore_point { Some(at_ms) } else { None }
@@ -214,8 +215,8 @@ fn check_transfers(
     }
 }
 
-/// Checks that each note (an item written outside of transfers) comes from a write that may precede the restore point
-/// and was not certainly overwritten before that point.
+/// Checks the items that are written outside of transfers ("notes") in a restored table. Each must come from a write
+/// that may have happened before the restored point in time and was not certainly overwritten by then.
 fn check_notes(one: &RestoredTable<'_>, history: &[Event], result: &mut CheckResult) {
     let mut writes: BTreeMap<&str, Vec<(&Event, Option<&Item>)>> = BTreeMap::new();
     writes.extend(one.items.keys().filter(|pk| !pk.starts_with("account")).map(|pk| (*pk, Vec::new())));
@@ -254,8 +255,8 @@ fn check_index(one: &RestoredTable<'_>, history: &[Event], result: &mut CheckRes
     }
 }
 
-/// Checks each pair of restored tables: the transfers of one must be a prefix of the other's, in the order of their
-/// restore points. Tables with the same restore point must be equal.
+/// Checks each pair of restored tables: the transfers in the table restored to the earlier time must be a prefix of
+/// those in the other table. Tables restored to the same time must be equal.
 fn check_order(restored: &[RestoredTable<'_>], result: &mut CheckResult) {
     let is_prefix = |one: &RestoredTable<'_>, of: &RestoredTable<'_>| {
         one.items.keys().all(|pk| of.listed(pk).starts_with(one.listed(pk)))
@@ -281,8 +282,8 @@ fn check_order(restored: &[RestoredTable<'_>], result: &mut CheckResult) {
     }
 }
 
-/// Checks that every accepted restore produces a table. A restore may fail only if its time has since left the recovery
-/// window, which happens when the archive falls too far behind.
+/// Checks that every accepted restore produces a table. A restore may fail only if its point in time is no longer
+/// restorable, which happens when the archiving of changes falls too far behind.
 fn check_failures(history: &[Event], result: &mut CheckResult) {
     for (at, _, call, answer) in calls(history) {
         let (BackupCall::Restore { source, target }, Some(BackupAnswer::Restoring { at_ms })) = (call, answer) else {
@@ -294,7 +295,7 @@ fn check_failures(history: &[Event], result: &mut CheckResult) {
         };
         let Some(missed) = history.iter().position(is_missed) else { continue };
         let has_left = |answer: Option<&BackupAnswer>| match answer {
-            // The recovery window is reported in whole seconds.
+            // DescribeContinuousBackups reports the restorable times in whole seconds.
             Some(BackupAnswer::Window(window)) => window.is_none_or(|(earliest_ms, _)| earliest_ms + 1_000 > *at_ms),
             _ => false,
         };

@@ -30,7 +30,7 @@ fn page(started_us: u64, reading: ReadKind, members: &[i64], more: bool) -> Even
 const QUERY: ReadKind = ReadKind::Query { collection: 0, backward: false };
 
 #[test]
-fn complete_paginated_reads_are_accepted() {
+fn checker_accepts_a_paginated_query_that_returns_every_written_item() {
     assert_valid(
         &set(),
         &[

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ORDER: &str = "the first deliveries of an item's records to a function are in order and without gaps";
 const WRITTEN: &str = "a function receives only written values";
 
-/// Checks the last list of deliveries, which includes all earlier ones. Records without a value are ignored.
+/// Checks the most recently fetched list of records that the trigger's function has received, which includes all
+/// earlier lists. Records without the attribute `v` are ignored.
 pub(super) fn check_deliveries(history: &[Event], observed: &ObservedStream<'_>, result: &mut CheckResult) {
     let last = history.iter().enumerate().rev().find_map(|(at, event)| match event.answer() {
         Some(Answer::Deliveries(deliveries)) => Some((at, deliveries)),
@@ -25,7 +26,7 @@ pub(super) fn check_deliveries(history: &[Event], observed: &ObservedStream<'_>,
     }
     for (keys, records) in observed.by_item() {
         let values: Vec<i64> = records.iter().filter_map(|(record, _)| number(record.new.as_ref()?, "v")).collect();
-        // Values that have not been delivered yet sort last.
+        // Values that have not been delivered to the trigger's function yet sort last.
         let positions: Vec<usize> =
             values.iter().map(|value| first_positions.get(value).copied().unwrap_or(usize::MAX)).collect();
         if !positions.is_sorted() {

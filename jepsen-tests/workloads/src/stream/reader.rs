@@ -83,8 +83,8 @@ impl Reader {
                 Answer::Iterator(iterator) => iterator,
                 other => return Err(Failure::Unknown(format!("expected a shard iterator, got {other:?}"))),
             };
-        // Change records that the stream does not show count towards `Limit`, so a page with a small limit may be empty
-        // although more records follow.
+        // The server also counts internal change records that are hidden from the stream towards `Limit`, so a page
+        // with a small limit may be empty although more records follow.
         let mut was_empty = false;
         for _ in 0..reads_max {
             let limit = if was_empty { LIMIT_MAX } else { 1 + session.below(20) as u32 };

@@ -176,7 +176,7 @@ fn transaction_with_stream_records_for_only_some_of_its_writes_is_a_violation() 
 }
 
 #[test]
-fn remove_record_must_name_the_service_as_user_identity_exactly_for_ttl_deletions() {
+fn checker_requires_the_service_identity_on_ttl_deletes_and_forbids_it_on_client_deletes() {
     let service = || Some(("Service".to_owned(), "dynamodb.amazonaws.com".to_owned()));
     let history = |identity, is_deleted: bool, second| {
         let expiring = item([("pk", "item 1".into()), ("v", 5.into()), ("expires", 100.into())]);

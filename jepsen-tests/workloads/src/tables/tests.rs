@@ -50,7 +50,7 @@ fn scan(items: &[i64]) -> (Operation, Answer) {
 }
 
 #[test]
-fn repeated_create_and_delete_is_accepted() {
+fn checker_accepts_a_history_that_creates_and_deletes_the_same_table_repeatedly() {
     use TableStatus::{Active, Creating, Deleting};
     let one = [
         create(),

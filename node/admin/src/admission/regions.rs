@@ -9,7 +9,8 @@ use stator_global_tables_service::Links;
 use stator_item::RegionId;
 use stator_transport::{Cluster, LinkRegionReply, LinkRegionRequest, Refusal};
 
-/// Links this cluster to a cluster that presents a region secret. Sets `caller` once the secret is verified.
+/// Links this cluster with another cluster that presents a valid secret for linking regions. Sets `caller`, for the
+/// audit log, once the secret is verified.
 pub async fn accept_link(
     links: &Links,
     request: LinkRegionRequest,
@@ -27,7 +28,8 @@ pub async fn accept_link(
         return Err(Refusal::WrongToken);
     }
     *caller = Identity::SecretHolder;
-    // Both operators must opt in to copying access keys. The keys are transferred later, over the link.
+    // Access keys are copied between the clusters only if the operators of both opt in. The keys are transferred later,
+    // once the clusters are linked.
     let disagreement = match (token.copies_keys(&node.catalog()), request.with_keys) {
         (true, false) => {
             "the region secret was created with --with-keys: add --with-keys here, or create a secret without it"
@@ -50,7 +52,8 @@ pub fn account_id(catalog: &Catalog) -> String {
     catalog.identity().map(|cluster| cluster.account_id.clone()).unwrap_or_default()
 }
 
-/// Returns the SHA-256 hash under which the catalog stores the token of a region secret.
+/// Returns the SHA-256 hash under which the catalog stores the token that authorizes another cluster to link with this
+/// one.
 pub fn hash(token: &str) -> RegionTokenHash {
     RegionTokenHash(Sha256::digest(token.as_bytes()).into())
 }
@@ -74,10 +77,10 @@ pub fn from_proto(clusters: Vec<Cluster>) -> Option<Vec<LinkedRegion>> {
             cluster_id,
             name: cluster.region,
             ca_pem: cluster.ca_pem,
-            // The region reports its CA version itself once it is linked.
+            // The remote region reports the version of its CA itself once it is linked.
             ca_version: 0,
             contacts: cluster.addresses,
-            // The catalog sets the link time.
+            // The catalog fills in the time at which the clusters were linked.
             linked_ms: 0,
         })
     });

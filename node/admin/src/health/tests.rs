@@ -1,6 +1,7 @@
 use super::*;
 
-/// Builds healthy reports for nodes 1 to 3, each with an archive, and applies `change` to the report of node 3.
+/// Builds health reports without problems for nodes 1 to 3, each with a backup archive configured, and applies `change`
+/// to the report of node 3.
 fn health(change: impl FnOnce(&mut NodeHealth)) -> ClusterHealth {
     let healthy = NodeHealth { lacks_archive: Some(false), ..NodeHealth::default() };
     let mut third = healthy.clone();
@@ -14,7 +15,7 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
 }
 
 #[test]
-fn node_without_archive_is_reported_only_if_another_node_has_one() {
+fn node_without_a_backup_archive_gets_a_warning_only_if_another_node_has_an_archive() {
     let mut cluster = health(|report| report.lacks_archive = Some(true));
     assert!(cluster.archive_failures()[0].starts_with("the archive fails on node 3: started without --archive"));
     cluster.reports.values_mut().for_each(|report| report.lacks_archive = Some(true));
@@ -56,7 +57,7 @@ fn warning_reported_by_several_nodes_is_listed_once() {
 }
 
 #[test]
-fn report_of_lost_raft_majority_is_used_only_if_both_nodes_miss_the_same_peers() {
+fn node_ignores_a_peers_report_of_quorum_loss_unless_it_also_sees_those_nodes_down() {
     let mut cluster = health(|report| {
         report.unresponsive_nodes_ms.insert(4, 2_000);
         report.without_majority.push(7);

@@ -15,7 +15,7 @@ const ERROR: &str = "UnknownOperationException";
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 const SERVICE_BYTES_MAX: usize = 64;
 
-/// Claims the requests that are signed for a service other than the `served` ones.
+/// Handles the requests that are signed for an AWS service that is not listed in `served`.
 pub(super) struct OtherServices {
     pub served: Vec<&'static str>,
 }
@@ -55,11 +55,13 @@ impl Handler for OtherServices {
 }
 
 impl Service for OtherServices {
-    /// No request that is claimed here has this name, so its body is discarded and its failure is audited.
+    /// A placeholder that never matches, because requests for unsupported services are signed with other service names.
+    /// The gateway therefore discards their bodies and records the failed requests in the audit log.
     const SIGNING_NAME: &'static str = "dynamodb";
 
     fn claim(&self, head: &request::Parts) -> Option<OtherRequest> {
-        // DynamoDB has its own error for a request that is signed for the wrong service.
+        // Leave requests for DynamoDB operations to the DynamoDB service, which has its own error for a signature that
+        // names the wrong service.
         if target(head).is_some_and(|target| target.starts_with("DynamoDB")) {
             return None;
         }

@@ -77,14 +77,15 @@ pub async fn verify(args: Verify, target: &Target) -> Result<ExitCode, ServerErr
     Ok(ExitCode::from(status))
 }
 
-/// Shows progress until anti-entropy pass `number` has finished. A later pass also counts, because it covers at least
-/// the same writes.
+/// Shows progress until the comparison of the regions (anti-entropy pass) with this `number` has finished. A later
+/// comparison also counts, because it covers at least the same writes.
 async fn follow(node: &mut Client, args: &Verify, number: u64) -> Result<Pass, ServerError> {
     let (mut meter, mut progress) = (Meter::default(), (Instant::now(), (number, 0)));
     loop {
         let (running, finished) = match node.describe_verification(TableRequest { table: args.table.clone() }).await {
             Ok(reply) => (reply.get_ref().running.clone().unwrap_or_default(), reply.into_inner().finished),
-            // The catalog is electing a leader, and the new leader will continue the anti-entropy pass.
+            // The catalog's Raft group is electing a leader. Keep waiting, because the new leader will continue
+            // comparing the regions.
             Err(status) if status.code() == Code::Unavailable => {
                 let (number, step) = progress.1;
                 (Pass { number, step, problem: status.message().to_owned(), ..Pass::default() }, None)

@@ -24,7 +24,7 @@ use stator_proto::backups::{
 use stator_server::error::ServerError;
 use std::time::Duration;
 
-/// Timeout of a backup call. It is long because the node may have to read thousands of manifests.
+/// Timeout of an admin call about backups. It is long because the node may have to read thousands of backup manifests.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
@@ -143,7 +143,7 @@ fn list(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) {
 }
 
 fn window(one: &Window) -> String {
-    // Round up to a whole second, so that the printed time is inside the recovery window.
+    // Round up to a whole second, so that the printed time is inside the point-in-time recovery window.
     let from_ms = one.earliest_ms.next_multiple_of(1_000);
     let archived = match one.latest_ms < from_ms {
         true => "none of this period is archived yet".to_owned(),
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_recovery_window_does_not_show_unarchived_time_as_archived() {
+    fn printed_point_in_time_recovery_window_does_not_claim_that_unarchived_changes_are_archived() {
         let text_for = |latest_ms| {
             window(&Window { table: "orders".to_owned(), days: 35, earliest_ms: 1_001, latest_ms, skews: Vec::new() })
         };

@@ -55,7 +55,7 @@ pub fn run(arguments: &CheckArgs) -> Result<ExitCode, ServerError> {
         return Err(ServerError::Usage(format!("{} is not a node's data directory", data.display())));
     }
     let mut report = Report::default();
-    // Report unreadable data as a finding rather than as a failure of the command.
+    // Report unreadable data as a problem that the check found, rather than as a failure of the command.
     if let Err(error) = check_directory(&data, &mut report)? {
         report.findings.push(error.to_string());
     }
@@ -163,8 +163,8 @@ fn check_global_indexes(rows: &Arc<dyn Rows>, report: &mut Report) -> Result<(),
     Ok(())
 }
 
-/// Looks up a replica's partition in this node's copy of the catalog. The copy may be stale, so the log of an unknown
-/// replica is checked without its partition.
+/// Looks up a replica's partition in this node's copy of the catalog. Returns `None` if the copy, which may be stale,
+/// does not list the replica. The replica's Raft log is then checked without knowing its partition.
 fn partition_of(catalog: &Catalog, replica: ReplicaId) -> Option<PartitionId> {
     let mut partitions = catalog.partitions();
     let partition = partitions.find(|partition| partition.members.iter().any(|member| member.replica == replica));

@@ -87,8 +87,8 @@ async fn convert(
         reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
         original = work => original?,
     };
-    // Flush the rows, so that the next start never sees the original cluster's catalog, even before it has replayed its
-    // log.
+    // Flush the storage engine to disk, so that the clone's next start never sees the original cluster's catalog, even
+    // before it has replayed its Raft log.
     tokio::task::block_in_place(|| Rows::flush(&*rows))?;
     credentials.remove_ca_key()?;
     Ok(original)
@@ -142,7 +142,8 @@ async fn start_as_sole_voter(deps: NodeDeps, registry: &mut Registry) -> Result<
     let (send_node, waiting_node) = oneshot::channel::<Arc<Node>>();
     let (send_done, done) = oneshot::channel();
     let take_over = async {
-        // If startup fails before it creates the node, let the startup error be reported instead.
+        // If startup fails before the `Node` is created, do nothing here, so that the startup error is the one
+        // reported.
         if let Ok(node) = waiting_node.await {
             clone::take_over_groups(&node).await?;
             let late = ServerError::Stopped("the catalog of the copy did not elect a leader in time".to_owned());
@@ -158,7 +159,8 @@ async fn start_as_sole_voter(deps: NodeDeps, registry: &mut Registry) -> Result<
     Ok(tokio::try_join!(start, take_over)?.0)
 }
 
-/// A network that never learns an address, so the copy cannot even connect to the original's nodes.
+/// A network that ignores all peer addresses, so that the cloned node cannot connect to the nodes of the original
+/// cluster.
 struct IsolatedNetwork(Arc<TonicNetwork>);
 
 impl Network for IsolatedNetwork {

@@ -27,8 +27,8 @@ pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerErro
 
 pub async fn socket_channel(target: &Target, call_timeout: Duration) -> Result<Channel, ServerError> {
     let data = data_directory(target.data.clone())?;
-    // Other commands follow the AWS endpoint variables. If these point to a different cluster, the user does not mean
-    // the `stator dev` that also runs here.
+    // Without `--data`, fail if the AWS endpoint variables do not point to the local `stator dev` node. Other commands
+    // follow these variables, so the user probably means a different cluster.
     if let Some(configured) = endpoint_from_env().filter(|_| target.data.is_none()) {
         let (served, _) = endpoint(&mut client::connect(&data).await?).await?;
         if configured.trim_end_matches('/').replace("//localhost:", "//127.0.0.1:") != served {
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timed_out_change_is_reported_as_uncertain_but_rejected_change_is_not() {
+    fn error_message_says_that_a_change_may_still_be_made_only_if_its_outcome_is_unknown() {
         let is_uncertain = |status| change_failed(status).to_string().contains("may still be made");
         assert!(is_uncertain(Status::unavailable("no majority")) && is_uncertain(Status::unknown("no answer")));
         assert!(!is_uncertain(Status::not_found("no such key")));

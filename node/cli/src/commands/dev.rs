@@ -18,7 +18,8 @@ use std::time::Duration;
 const THREADS: usize = 2;
 /// A small Raft log segment size, so that an empty table does not take 64 MB of a developer's disk.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// A short archive interval, so that a developer who tries a restore does not have to wait a minute.
+/// A short interval for archiving changes for point-in-time recovery, so that a developer who tries a restore does not
+/// have to wait a minute.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn run(settings: DevSettings) -> Result<(), ServerError> {
@@ -71,7 +72,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         functions: settings.functions.with_hidden_paths(&stores.secrets),
         stores,
     };
-    // The runtime is dropped before the temporary directory is deleted.
+    // The Tokio runtime is dropped at the end of this statement, before the temporary data directory is deleted.
     serving_runtime(THREADS)?
         .block_on(assembly::run(node_settings, |running| print_startup_banner(running, settings.ephemeral)))
 }

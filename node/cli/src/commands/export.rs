@@ -1,5 +1,5 @@
-//! `stator export`: a node reads the archive, and this process writes the files with the same code that the catalog
-//! leader uses for exports through the API.
+//! `stator export`: a node reads the table's data from the backup archive, and this process writes the export files. It
+//! uses the same code that the cluster runs for exports requested through the API.
 
 mod progress;
 
@@ -124,8 +124,8 @@ impl ExportRun {
             }
             Format::Parquet => ExportFormat::Parquet,
         };
-        // Manifests contain full object keys, so open the bucket at its root. A folder acts as a bucket with the
-        // folder's name.
+        // Export manifests contain full object keys, so open the destination bucket at its root. A local destination
+        // folder is treated as a bucket with the folder's name.
         let (name, prefix, root) = match to {
             ArchiveLocation::Folder(ref folder) => {
                 std::fs::create_dir_all(folder)

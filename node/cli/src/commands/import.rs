@@ -148,7 +148,8 @@ async fn import_file(
                 None => is_ended = true,
             }
         }
-        // Check for damage before flushing, so that buffered records from a damaged file are not written.
+        // Check whether the input file is damaged before writing the buffered records to the table, so that those from
+        // a damaged file are not written.
         if is_ended && let Some(reason) = open.damage(progress.checkpoint.records + count) {
             return Ok(Some(reason));
         }

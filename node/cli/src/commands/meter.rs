@@ -37,7 +37,8 @@ impl Meter {
         self.bar.set_length(progress.bytes_expected);
         self.bar.set_position(progress.bytes);
         if is_first_sample {
-            // The work may have started long before this command, so the first sample says nothing about the rate.
+            // The operation may have started long before this command, so the first progress value says nothing about
+            // the rate of progress.
             self.bar.reset_eta();
         }
         let text = describe(unit, progress, self.bar.eta());

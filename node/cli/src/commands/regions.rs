@@ -156,7 +156,8 @@ fn print(reply: &ListRegionsReply) {
         if region.unknown_partitions > 0 {
             waiting += " or more";
         }
-        // Hide short lags, because a region's replication position is saved only once a second.
+        // Hide replication lags of up to two seconds, because the progress of replication to a region is saved only
+        // once a second.
         let lag = if region.lag_ms > 2_000 { text::duration(region.lag_ms) } else { "-".to_owned() };
         let (name, id, tables) = (region.name.clone(), region.id.clone(), region.tables.to_string());
         vec![name, id, state, clock, tables, waiting, lag, region.addresses.join(", ")]

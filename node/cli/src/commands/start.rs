@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-/// The default cluster address of DAX clients.
+/// The default address on which a node listens for DAX clients.
 const DAX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8111);
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,7 @@ pub fn run(mut settings: StartSettings, is_accelerator: bool) -> Result<(), Serv
     logging::start(&settings.logs, "info")?;
     settings.cluster.parent.map(shutdown::end_with_parent).transpose()?;
     if is_accelerator {
-        // An accelerator node exists to serve DAX clients, so its DAX port is enabled by default.
+        // An accelerator (cache-only) node exists to serve DAX clients, so its DAX port is enabled by default.
         settings.accelerator.accelerator.get_or_insert(DAX_ADDRESS);
     }
     let cores = || thread::available_parallelism().map_or(2, |cores| cores.get().max(2));

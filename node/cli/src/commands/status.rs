@@ -161,8 +161,8 @@ fn streams(Streams { bytes, deleted_tables_bytes, max_partition_bytes, quota_byt
     format!("streams: {bytes}{deleted}; the fullest partition has {largest} of its quota of {quota}")
 }
 
-/// Prints the list of tables. It has a lag column for each change log consumer that is active on any table, and a
-/// stream column if any table has stream records.
+/// Prints the list of tables. It has a lag column for each background task that reads the change log of any table, and
+/// a column with the stream's size if any table has stream records.
 fn tables(tables: &[Table]) {
     let consumers: BTreeSet<&String> = tables.iter().flat_map(|table| table.lags_ms.keys()).collect();
     let has_streams = tables.iter().any(|table| table.stream_bytes > 0);

@@ -1,4 +1,4 @@
-//! `stator tables`: shows and changes the accelerator's cache settings for each table.
+//! `stator tables`: shows and changes each table's settings for the in-memory read cache (accelerator).
 
 use super::connection::{call_failed, change_failed, connect};
 use crate::{

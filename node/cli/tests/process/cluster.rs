@@ -92,7 +92,8 @@ fn node_run_by_another_os_user_can_join_only_with_a_valid_join_secret() {
     let data = |name: &str| directory.path().join(name);
     let (_one, address, key) = first_node(&data("1"));
     let secret = directory.path().join("join-secret");
-    // A different TMPDIR disables local discovery, which simulates a node run by another user.
+    // With a different TMPDIR, the nodes cannot discover each other on this machine, which simulates a node run by
+    // another user.
     let start = |name: &str, secret_file: Option<&Path>| {
         let ports = ["start", "--log-level", "error", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"];
         let mut start = command(&ports);

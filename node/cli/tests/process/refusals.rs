@@ -135,7 +135,7 @@ fn plain_http_on_non_loopback_address_requires_insecure_http_flag() {
 }
 
 #[test]
-fn commands_without_running_node_or_arguments_print_advice() {
+fn status_and_logs_commands_print_advice_if_the_node_or_an_argument_is_missing() {
     let directory = tempfile::tempdir().expect("create a temporary directory");
     let stderr = run_failing(&["status", "--data", text(directory.path())], 1);
     assert!(

@@ -14,10 +14,11 @@ const INTERNAL_SERVER_ERROR: &str = "com.amazonaws.dynamodb.v20120810#InternalSe
 const REQUEST_TIMEOUT: &str = "The request's body did not arrive in time. Retry the request.";
 const MISSING_TOKEN: &str = "Request is missing Authentication Token";
 const INVALID_TOKEN: &str = "The security token included in the request is invalid.";
-/// The usual cause is a dummy key copied from a `stator dev` setup.
+/// Error message for a made-up access key, which is usually copied from a `stator dev` setup.
 const DUMMY_ACCESS_KEY: &str = "The security token included in the request is invalid. Made-up credentials are \
                                 for `stator dev` only. Create an access key with `stator keys create --data DIR`";
-/// The usual cause is an AWS session token left in the environment, which is hard to notice without this hint.
+/// Error message for a session token that the access key does not use. The usual cause, an AWS session token left in
+/// the environment, is hard to notice without this hint.
 const UNEXPECTED_SESSION_TOKEN: &str = "The security token included in the request is invalid. The access key \
                                         has no session token: unset AWS_SESSION_TOKEN";
 
@@ -44,10 +45,10 @@ pub enum Error {
     #[error("unknown access key")]
     UnrecognizedClient,
     /// The access key is unknown and too short to be a real one, so it is probably a dummy value.
-    #[error("the access key is a dummy value")]
+    #[error("the access key ID is unknown and looks like a placeholder: use an access key of this cluster")]
     DummyAccessKey,
     /// The request has a session token, but its access key does not use one.
-    #[error("a session token was sent with an access key that has none")]
+    #[error("the request has a session token, but its access key does not use one: unset AWS_SESSION_TOKEN")]
     UnexpectedSessionToken,
     /// The signature is wrong, or too old.
     #[error("{0}")]
@@ -108,7 +109,8 @@ impl Error {
     }
 }
 
-/// Gives each error DynamoDB's type and status. A service that differs maps those errors before it falls back to this.
+/// Converts each error to the exception type and HTTP status that DynamoDB uses. A service with different responses
+/// converts those errors itself, and uses this conversion for the rest.
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> ErrorResponse {
         let bad_request = |type_name, text: &str| ErrorResponse::new(400, type_name, text);
@@ -140,9 +142,9 @@ impl From<Error> for ErrorResponse {
 /// Capitalization of the `message` key in an error response, which differs between exceptions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Spelling {
-    /// The key is `message`.
+    /// The JSON member is named `message`.
     Lower,
-    /// The key is `Message`.
+    /// The JSON member is named `Message`.
     Upper,
 }
 
@@ -157,9 +159,9 @@ pub struct ErrorResponse {
     pub message: Option<String>,
     /// Whether the message's key is `message` or `Message`.
     pub spelling: Spelling,
-    /// The JSON of the service's own members before the message, each preceded by a comma.
+    /// Service-specific JSON fields that are written before the error message, each preceded by a comma.
     pub leading: Vec<u8>,
-    /// Like `leading`, for the members after the message.
+    /// Service-specific JSON fields that are written after the error message, each preceded by a comma.
     pub trailing: Vec<u8>,
 }
 

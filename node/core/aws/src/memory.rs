@@ -6,7 +6,8 @@
 
 use stator_expression::REPEATED_BYTES_MAX;
 
-/// Fixed overhead per request in bytes, for its input, its commands and their minimum buffers.
+/// Fixed memory overhead per request in bytes, for its parsed input, the commands that it sends to partitions, and
+/// their smallest buffers.
 const REQUEST_BYTES: usize = 8 << 10;
 /// Overhead per JSON or CBOR value in bytes, for its tree nodes, which are stored in vectors that may be half empty.
 const VALUE_BYTES: usize = 512;
@@ -15,9 +16,11 @@ const VALUE_BYTES: usize = 512;
 const EXPRESSION_FACTOR: usize = 128;
 /// Maximum bytes counted per expression or statement. Longer ones are rejected before they are parsed.
 const EXPRESSION_BYTES_MAX: usize = 8 << 10;
-/// Number of copies of each name or value: parsed, encoded in a command, and buffered for hashing or for another node.
+/// Number of copies of each name or value that a request may hold in memory. Copies are made when it is parsed, encoded
+/// in a command, and buffered for hashing or for sending to another node.
 pub const COPIES: usize = 6;
-/// Maximum number of placeholder uses that are compared for duplicates. Further uses all count as repeats.
+/// Maximum number of placeholder occurrences in a request's expressions that are checked for duplicates. Further
+/// occurrences are all assumed to be duplicates.
 const COMPARED_USES_MAX: usize = 1024;
 /// Maximum number of JSON values in a request that uploads function code. Valid requests have far fewer.
 pub const UPLOAD_VALUES_MAX: usize = 1 << 16;
@@ -92,11 +95,14 @@ struct Scan<'b> {
     expression_bytes: usize,
     /// The placeholders used in all expressions, up to `COMPARED_USES_MAX`.
     uses: Vec<&'b [u8]>,
-    /// Number of placeholder uses that are not recorded in `uses` and are assumed to be repeats.
+    /// Number of placeholder occurrences that are not recorded in `uses` and are assumed to repeat an earlier
+    /// placeholder.
     repeats: usize,
-    /// Nesting depth and byte offset of the placeholder map that is currently being scanned.
+    /// Nesting depth and byte offset of the `ExpressionAttributeNames` or `ExpressionAttributeValues` map that is
+    /// currently being scanned.
     placeholders: Option<(usize, usize)>,
-    /// Length in bytes of the longest placeholder map. It bounds the encoded size of every name and value in the maps.
+    /// Length in bytes of the longest `ExpressionAttributeNames` or `ExpressionAttributeValues` map. It bounds the
+    /// encoded size of every name and value in these maps.
     placeholders_bytes: usize,
 }
 

@@ -68,7 +68,8 @@ pub trait Input: FromJson {
 
 /// The output structure of a REST-JSON operation.
 pub trait Output: ToJson + Sized {
-    /// Builds the HTTP response. `status` is the operation's, which an output with a status member overrides.
+    /// Builds the HTTP response. `status` is the operation's default HTTP status. If the output structure has a field
+    /// for the status, that field overrides it.
     fn into_response(self, status: u16) -> Response {
         Response { body: self.to_json(), ..Response::empty(status) }
     }
@@ -202,7 +203,8 @@ impl LazyRegex {
 }
 
 /// Expands to a `fn(&str) -> bool` that accepts a text if it matches `$allowed` and not `$denied`. A text that is
-/// certainly longer than `$max` UTF-16 code units passes unread, because the length check rejects it.
+/// certainly longer than `$max` UTF-16 code units is accepted without matching, because a separate length check rejects
+/// it.
 #[macro_export]
 macro_rules! matcher {
     ($max:expr, $allowed:expr $(, $denied:expr)?) => {

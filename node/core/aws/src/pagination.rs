@@ -5,8 +5,8 @@ pub fn limit(requested: Option<impl TryInto<usize>>, max: usize) -> usize {
     requested.and_then(|limit| limit.try_into().ok()).map_or(max, |limit: usize| limit.min(max))
 }
 
-/// Returns the first `limit` items. If more follow, also returns the token that `token` derives from the page's last
-/// item. The caller skips the items up to that token in the next request.
+/// Returns the first `limit` items. If more follow, also returns a pagination token, which the function `token` derives
+/// from the page's last item. In the next request, the caller skips the items up to that token.
 pub fn page<T>(
     items: impl IntoIterator<Item = T>,
     limit: usize,
@@ -18,7 +18,7 @@ pub fn page<T>(
     (page, next)
 }
 
-/// A requested page of a list whose token is the number of items to skip.
+/// A requested page of a list whose pagination token is the number of items to skip.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetPage {
     from: usize,
@@ -26,7 +26,8 @@ pub struct OffsetPage {
 }
 
 impl OffsetPage {
-    /// Reads a request's token. Returns `None` if it is malformed, because each service has its own error for that.
+    /// Parses a request's pagination token. Returns `None` if it is malformed, because each service has its own error
+    /// for that.
     pub fn new(token: Option<&str>, limit: usize) -> Option<OffsetPage> {
         Some(OffsetPage { from: token.map_or(Ok(0), str::parse::<usize>).ok()?, limit })
     }

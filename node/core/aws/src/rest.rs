@@ -58,7 +58,7 @@ pub fn query(text: &str) -> Vec<(String, String)> {
     read.flatten().collect()
 }
 
-/// The part of a request that carries a member.
+/// The part of an HTTP request (path, query or header) that carries a field of the operation's input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Location {
     /// The label with this name in the URI template.
@@ -95,7 +95,8 @@ pub struct HttpRequest<'a> {
 }
 
 impl<'a> HttpRequest<'a> {
-    /// Returns the members that are present at their `locations`, as JSON of the types that `input` gives them.
+    /// Reads input fields from the path, query and headers, as listed in `locations`. Returns those that are present,
+    /// as JSON values of the types that `input` declares.
     pub(crate) fn members(
         &self,
         locations: &[(&'static str, Location)],
@@ -137,7 +138,7 @@ fn scalar<'a>(text: &'a str, shape: &Shape) -> Json<'a> {
 pub struct Response {
     /// The HTTP status code.
     pub status: u16,
-    /// The headers that carry members of the output, with lower-case names.
+    /// The headers that carry fields of the operation's output, with lower-case names.
     pub headers: Vec<(&'static str, String)>,
     /// The JSON body or the raw payload. It may be empty.
     pub body: Vec<u8>,
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percent_decode_rejects_a_sign_in_an_escape() {
+    fn percent_decoding_rejects_a_plus_sign_in_place_of_a_hex_digit() {
         assert_eq!(decode("%+f"), None);
         assert_eq!(decode("%0f%4A").as_deref(), Some("\x0fJ"));
     }

@@ -23,7 +23,7 @@ pub fn is_tag_text(text: &str) -> bool {
         .all(|character| character.is_alphanumeric() || is_separator(character) || "_.:/=+-@".contains(character))
 }
 
-/// Adds a tag from a request's list of keys and values to the tags that precede it.
+/// Validates one tag of a request and adds it to `tags`, which holds the request's earlier tags.
 pub fn insert(tags: &mut Tags, key: &str, value: &str) -> Result<(), TagError> {
     if key.starts_with("aws:") {
         return Err(TagError::ReservedKey);
@@ -41,12 +41,12 @@ pub struct TagChange {
 }
 
 impl TagChange {
-    /// Returns the change of a TagResource request.
+    /// Creates a change that adds or overwrites tags (TagResource).
     pub fn tag(set: Tags) -> TagChange {
         TagChange { set, remove: Vec::new() }
     }
 
-    /// Returns the change of an UntagResource request.
+    /// Creates a change that removes tags (UntagResource).
     pub fn untag(remove: Vec<String>) -> TagChange {
         TagChange { set: Tags::new(), remove }
     }

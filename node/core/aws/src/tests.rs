@@ -1,4 +1,4 @@
-//! Tests the runtime of generated code with a small model written in the generator's style.
+//! Tests the helpers that generated API code calls, using a small hand-written API model in the style of that code.
 
 use crate::{
     Error, ErrorResponse, Spelling,
@@ -110,7 +110,7 @@ fn rest_request_is_read_from_path_query_headers_and_body() {
 }
 
 #[test]
-fn error_response_renders_extra_members_in_both_protocols() {
+fn error_response_includes_extra_fields_in_both_aws_json_and_rest_json() {
     let mut response = Exception { name: "Gone", status: 404, spelling: Spelling::Upper, has_type: true }.response("x");
     response.trailing_member("Count").push(b'1');
     assert_eq!(response.json(), br#"{"__type":"Gone","Type":"User","Message":"x","Count":1}"#);
@@ -119,7 +119,7 @@ fn error_response_renders_extra_members_in_both_protocols() {
 }
 
 #[test]
-fn page_has_a_token_only_if_more_items_follow() {
+fn page_has_a_continuation_token_only_if_more_items_follow() {
     assert_eq!(pagination::page(1..=3, 2, i32::to_string), (vec![1, 2], Some("2".to_owned())));
     assert_eq!(pagination::page(1..=2, 2, i32::to_string), (vec![1, 2], None));
     assert_eq!([None, Some(2_u64), Some(9)].map(|requested| pagination::limit(requested, 5)), [5, 2, 5]);

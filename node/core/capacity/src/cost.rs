@@ -35,12 +35,12 @@ pub struct EntryCost {
 }
 
 impl Cost {
-    /// Returns the cost of a client's command, given its outcome. A failed condition costs a write of the old item if
-    /// that is returned, and otherwise of the smallest item. A cancelled transaction is charged for each of its writes.
-    /// Other refusals cost nothing.
+    /// Returns the capacity that a client's command consumed, given its outcome. A failed condition is charged as a
+    /// write of the old item if that item is returned, and otherwise as the smallest possible write. A cancelled
+    /// transaction is charged for each of its writes. Other refused commands cost nothing.
     pub fn of(command: &Command, outcome: &Result<Reply, Refusal>, is_strong: bool) -> Cost {
-        // A cache loads with strong consistency, but its clients requested an eventually consistent read and pay only
-        // for that.
+        // The read cache fetches data with strong consistency, but charge only for the eventually consistent read that
+        // its client requested.
         let (outcome, is_strong) = match outcome {
             Ok(Reply::Loaded(loaded)) => (Ok(&loaded.reply), false),
             outcome => (outcome.as_ref(), is_strong),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_commands_and_empty_reads_cost_the_minimum_or_nothing() {
+    fn failed_conditions_and_empty_reads_consume_capacity_but_overload_errors_do_not() {
         let own = |outcome| Cost::of(&delete(), &outcome, true).own;
         assert_eq!(own(Err(Refusal::ConditionFailed { old_item: None })), Units::whole(1));
         assert_eq!(own(Err(Refusal::Overloaded)), Units::ZERO);

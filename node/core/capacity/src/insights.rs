@@ -27,7 +27,8 @@ use stator_item::{Key, KeyPart, TableId};
 use stator_rows::global_index::parse_row_key;
 use std::time::Duration;
 
-/// Length of a counting window. The counts of a finished window are kept for one more window.
+/// Length of the time window in which requests are counted. The counts of a finished window are kept for one more
+/// window.
 const WINDOW: Duration = Duration::from_secs(3_600);
 
 /// The key that a request accesses: the primary key of an item, or a key of a global index.
@@ -51,7 +52,8 @@ impl AccessedKey {
             PageRange::Compound { hash, .. } => vec![AccessedKey { hash: hash.clone(), range: Vec::new() }],
             PageRange::Tokens(_) => Vec::new(),
         };
-        // The second, versions-only round of a transactional read has no keys, because the first round counted them.
+        // The second round of a transactional read only rechecks item versions. Report no keys for it, because the
+        // first round already counted them.
         let of_gets = |read: &TransactGet| {
             if read.versions_only { Vec::new() } else { read.gets.iter().map(|get| of_item(&get.key)).collect() }
         };
@@ -86,8 +88,8 @@ impl AccessedKey {
     }
 }
 
-/// Returns the row keys of the global index entries that a command wrote, or on which the index throttled it. They are
-/// only available on the node that evaluated the command.
+/// Returns the row keys of the global index entries that a command wrote, or whose write was throttled. These keys are
+/// available only on the node that evaluated the command.
 pub fn entries(outcome: &Result<Reply, Refusal>) -> impl Iterator<Item = &Bytes> {
     let (written, throttled): (&[WriteReply], _) = match outcome {
         Ok(Reply::Written(written)) => (std::slice::from_ref(written), None),
@@ -180,7 +182,7 @@ struct Counts {
 #[derive(Debug)]
 pub struct Insights {
     mode: InsightsMode,
-    /// Start of the current window, on the node's monotonic clock.
+    /// Start of the current one-hour counting window, on the node's monotonic clock.
     window_start: Duration,
     current: Counts,
     previous: Counts,
@@ -218,7 +220,8 @@ impl Insights {
         }
     }
 
-    /// Returns all counted keys. A key that was counted in both the current and the previous window appears twice.
+    /// Returns the request count of each key. A key that was counted in both the current and the previous one-hour
+    /// window appears twice.
     pub fn report(&mut self, elapsed: Duration) -> Vec<Contributor> {
         self.rotate_window(elapsed);
         let mut contributors = Vec::new();

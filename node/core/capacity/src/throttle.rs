@@ -39,7 +39,7 @@ use std::{collections::BTreeMap, time::Duration};
 ///
 /// Source: Amazon DynamoDB Developer Guide, "Burst and adaptive capacity".
 pub const BURST_SECONDS: u64 = 300;
-/// The size of the hash space: the number of possible partition key tokens.
+/// The size of the hash space: the number of possible partition key hashes (tokens).
 const TOKENS_COUNT: u128 = 1 << 64;
 
 /// The maximum cost of one command: a 4 MB transaction, including its local index writes.
@@ -55,7 +55,7 @@ impl CapacityGrant {
         self.0 == 0
     }
 
-    /// Returns the part of the `shortfall` amount that is still missing after `granted` was granted.
+    /// Returns how much of the needed capacity (`shortfall`) is still missing after other nodes have granted `granted`.
     pub fn remaining(shortfall: CapacityGrant, granted: CapacityGrant) -> CapacityGrant {
         CapacityGrant(shortfall.0.saturating_sub(granted.0))
     }
@@ -68,7 +68,8 @@ pub enum Pool {
     Read,
     /// The write capacity of the table or index.
     Write,
-    /// The write capacity of the global index with this id. The base table's throttle holds this pool.
+    /// The write capacity of the global index with this id. It is tracked by the base table's `Throttle`, not the
+    /// index's.
     IndexWrite(TableId),
 }
 
@@ -90,7 +91,7 @@ impl From<CapacityKind> for Pool {
     }
 }
 
-/// The rate-limit buckets of a partition that this node leads, and the size of its hash range (in tokens).
+/// The rate-limit buckets of a partition that this node leads, and the number of partition key hashes that it owns.
 #[derive(Clone, Debug)]
 struct LedPartition {
     tokens_count: u128,
@@ -113,11 +114,11 @@ pub struct Throttle {
     resource_id: TableId,
     led: BTreeMap<PartitionId, LedPartition>,
     pools: BTreeMap<Pool, Bucket>,
-    /// The amount that each pool needs from other nodes, for pools that throttled a command since the last
+    /// The capacity to request from other nodes, for each capacity pool that throttled a command since the last
     /// `take_shortfalls`.
     shortfalls: BTreeMap<Pool, CapacityGrant>,
-    /// Global index partitions that are over their write limit. Maps index id and first token to the last token and the
-    /// time until which writes are throttled.
+    /// Global index partitions that are over their write limit. The key is the index id and the start of the
+    /// partition's hash range. The value is the end of that range and the time until which writes are throttled.
     full: BTreeMap<(TableId, Token), (Token, Duration)>,
 }
 
@@ -154,8 +155,8 @@ impl Throttle {
         self.rescale_pools(before, now);
     }
 
-    /// Sets the rates of all pools from the table's description. Call it when a partition begins to lead and when its
-    /// description changes, so that the pools save unused capacity even if no request arrives.
+    /// Sets the refill rates of all capacity pools from the table's description. Call this when the node becomes a
+    /// partition's leader and when the description changes, so that burst capacity accrues even if no request arrives.
     pub fn set_rates(&mut self, table: &TableDescription, now: Duration) {
         let mut pools = vec![Pool::Read];
         if self.resource_id == table.id {
@@ -170,7 +171,7 @@ impl Throttle {
     }
 
     /// Rescales the refill rates of all capacity pools after this node's share of the hash space changed. `before` is
-    /// the previous share, in partition key tokens.
+    /// the previous share, as a number of partition key hashes.
     fn rescale_pools(&mut self, before: u128, now: Duration) {
         let after = self.tokens_count();
         for bucket in self.pools.values_mut() {
@@ -178,8 +179,8 @@ impl Throttle {
         }
     }
 
-    /// Checks the partition's hard limit and the shared pool for a client command. Fails if the command must be
-    /// throttled.
+    /// Checks a client command against the partition's own throughput limit and the table's shared capacity. Fails if
+    /// the command must be throttled.
     pub fn admit(
         &mut self,
         partition: PartitionId,
@@ -196,8 +197,8 @@ impl Throttle {
         self.admit_pool(table, Pool::from(kind), now)
     }
 
-    /// Checks only the partition's own throughput limit. Used when the table's shared capacity pool has already
-    /// admitted the command's request.
+    /// Checks only the partition's own throughput limit. Used when the client's request has already passed the check of
+    /// the table's capacity.
     pub fn admit_to_partition(
         &mut self,
         partition: PartitionId,
@@ -235,8 +236,8 @@ impl Throttle {
         self.full.retain(|_, (_, until)| now < *until);
     }
 
-    /// Charges a global index partition for delivered index writes, and returns how long it is now over its hard limit.
-    /// Never rejects the writes, because they were already admitted at the table.
+    /// Charges a global index partition for the index writes that it received. Returns how long the partition will now
+    /// stay over its hard throughput limit. Never rejects the writes, because the table has already admitted them.
     pub fn receive(
         &mut self,
         partition: PartitionId,
@@ -285,14 +286,14 @@ impl Throttle {
         }
     }
 
-    /// Returns the pools that throttled a command since the last call, each with the amount to request from other
-    /// nodes.
+    /// Returns the capacity pools that throttled a command since the last call, each with the capacity to request from
+    /// other nodes.
     pub fn take_shortfalls(&mut self) -> BTreeMap<Pool, CapacityGrant> {
         std::mem::take(&mut self.shortfalls)
     }
 
-    /// Removes up to `shortfall` unused capacity from `pool` and returns it as a grant for another node. The pool
-    /// always keeps one second of its own rate.
+    /// Removes up to `shortfall` unused capacity from `pool` and returns it, to be given to another node. The pool
+    /// always keeps one second's worth of capacity.
     pub fn grant(
         &mut self,
         table: &TableDescription,
@@ -372,7 +373,7 @@ fn warm_throughput(table: &TableDescription, resource_id: TableId) -> Option<Thr
     table.global_index_by_id(resource_id).map(|index| index.warm_throughput)
 }
 
-/// Returns the pool's limit in units per second and the kind of limit, or `None` if the pool is unlimited.
+/// Returns a capacity pool's limit in units per second and the kind of limit, or `None` if the pool is unlimited.
 fn limit_of(table: &TableDescription, resource_id: TableId, pool: Pool) -> Option<(u64, Limit)> {
     let billing = match (index_of(table, resource_id, pool), pool) {
         (Some(index), _) => &index.billing,

@@ -10,7 +10,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 
-/// The consistency guarantee of reads that are served from the accelerator's cache.
+/// The consistency guarantee of reads that are served from the read cache (accelerator).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub enum ConsistencyLevel {
     /// Like Amazon DynamoDB Accelerator: cached data may be up to five minutes stale by default, despite later writes.
@@ -52,17 +52,17 @@ pub enum AcceleratorChange {
     },
     /// A change requested through the DAX management API.
     Dax(#[serde(deserialize_with = "Payload::inline::<DAX, CHANGE, _>")] Payload),
-    /// Deletes the system table that stores DAX attribute name lists. The table must have this id, so that a retry
-    /// cannot delete a newer table. The table is created again when a client next defines a list.
+    /// Deletes the system table that stores the attribute name lists of DAX clients, but only if it has this id, so
+    /// that a retry cannot delete a newer table. The table is created again when a client next defines a list.
     ClearAttributeLists(TableId),
 }
 
-/// A read-only view of the accelerator's metadata in a catalog.
+/// A read-only view of the catalog's metadata about the read cache (accelerator).
 #[derive(Clone, Copy)]
 pub struct AcceleratorView<'a>(pub &'a Catalog);
 
 impl<'a> AcceleratorView<'a> {
-    /// Returns a table's accelerator settings. For the id of a global index, returns the settings of its table.
+    /// Returns a table's read cache settings. For the id of a global index, returns the settings of its table.
     pub fn table(self, table_id: TableId) -> Acceleration {
         let AcceleratorView(catalog) = self;
         if catalog.per_table.accelerations.is_empty() {
@@ -116,7 +116,7 @@ fn accelerate(catalog: &mut Catalog, table: &str, settings: Acceleration) -> Res
     if AcceleratorView(catalog).table(table_id) == settings {
         return Ok(Outcome::Unchanged);
     }
-    // The defaults are not stored, so that older nodes can read the catalog until the accelerator is used.
+    // Do not store default settings, so that older nodes can read the catalog until the read cache is configured.
     if settings == Acceleration::default() {
         catalog.per_table.accelerations.remove(&table_id);
     } else {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn accelerator_settings_are_stored_per_table_unless_they_are_the_defaults() {
+    fn read_cache_settings_are_stored_per_table_unless_they_are_the_defaults() {
         let mut catalog = cluster(1);
         let Outcome::Table(table) = done(&mut catalog, create(spec("t"))) else {
             panic!("CreateTable should return the table")
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn index_inherits_accelerator_settings_of_its_own_table() {
+    fn index_inherits_the_read_cache_settings_of_its_base_table() {
         let mut catalog = cluster(1);
         let table = active(&mut catalog, TableSpec { global_indexes: vec![plain_index("i", None)], ..spec("t") });
         let (index, other) = (catalog.tables[&table].global_indexes[0].id, active(&mut catalog, spec("u")));

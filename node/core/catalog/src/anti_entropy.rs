@@ -52,24 +52,25 @@ pub struct Pass {
     /// The start time of the anti-entropy pass, in milliseconds since 1970.
     pub started_ms: u64,
     /// The [`GlobalTable::version`](crate::GlobalTable::version) when the anti-entropy pass started. The pass is valid
-    /// only for that set of replicas.
+    /// only while the table's replicas stay the same.
     pub replicas_version: u64,
-    /// The operator's choice for every difference in this anti-entropy pass that item versions cannot decide. With
-    /// `None`, such items are only reported.
+    /// The operator's choice (keep or delete) for items that differ between regions and whose versions do not show
+    /// which state is correct. With `None`, such items are only reported.
     pub resolution: Option<Resolution>,
     /// The number of checkpoints so far. Used to fence off a former leader that still works on the anti-entropy pass.
     pub step: u64,
     /// Only items whose version timestamp is below this time are compared, in milliseconds since 1970. `None` before
     /// the first checkpoint.
     pub watermark_ms: Option<u64>,
-    /// The token and key at which the anti-entropy pass continues, encoded as in row keys. Empty at the start of the
-    /// table.
+    /// The partition key hash and item key at which the anti-entropy pass continues, encoded as in row keys. Empty at
+    /// the start of the table.
     pub position: Bytes,
     /// The statistics of the anti-entropy pass up to its last checkpoint.
     pub counts: PassCounts,
     /// The number of repairs started since the last checkpoint.
     pub repairing: u64,
-    /// The first items that need the operator's decision, up to a size limit. `counts.undecided` has the full count.
+    /// The first items found whose difference between regions the operator must resolve, up to a size limit.
+    /// `counts.undecided` has the full count.
     pub undecided: Vec<UndecidedItem>,
     /// The error of the last attempt to continue the anti-entropy pass, if that attempt failed.
     pub problem: Option<String>,
@@ -78,16 +79,17 @@ pub struct Pass {
 /// Statistics of an anti-entropy pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PassCounts {
-    /// The number of this region's items that were compared because their version is below the watermark.
+    /// The number of this region's items that were compared. Only items older than the cutoff time (`watermark_ms`) are
+    /// compared.
     pub compared: u64,
-    /// The number of this region's items with a version at or above the watermark. A later anti-entropy pass compares
-    /// them.
+    /// The number of this region's items that were skipped because they were written at or after the cutoff time
+    /// (`watermark_ms`). A later anti-entropy pass compares them.
     pub too_new: u64,
     /// The number of items that differed between regions and were repaired by comparing their versions.
     pub repaired: u64,
     /// The number of items that differ between regions and need the operator's decision.
     pub undecided: u64,
-    /// The number of undecided items to which the anti-entropy pass applied the operator's [`Resolution`].
+    /// The number of differing items that were kept or deleted according to the operator's [`Resolution`].
     pub resolved: u64,
     /// The number of tombstones that the anti-entropy pass removed.
     pub tombstones_dropped: u64,
@@ -116,7 +118,7 @@ pub struct UndecidedItem {
     pub version: Timestamp,
     /// The regions that have the item's highest version.
     pub holders: Vec<RegionId>,
-    /// Whether the regions in `holders` have different attributes under the same version.
+    /// Whether the item's attributes differ between the regions in `holders`, although they all have the same version.
     pub contents_differ: bool,
 }
 
@@ -130,7 +132,7 @@ pub struct Checkpoint {
     /// Statistics since the previous checkpoint. `repaired` is ignored, because [`PassChange::Repairing`] reports
     /// repairs.
     pub counts: PassCounts,
-    /// The items found since the previous checkpoint that need the operator's decision.
+    /// The items found since the previous checkpoint whose difference between regions the operator must resolve.
     pub undecided: Vec<UndecidedItem>,
 }
 
@@ -141,7 +143,8 @@ pub enum PassChange {
     Start {
         /// The number of the new anti-entropy pass.
         number: u64,
-        /// The operator's choice for differences that item versions cannot decide. With `None`, they are only reported.
+        /// The operator's choice (keep or delete) for items that differ between regions and whose versions do not show
+        /// which state is correct. With `None`, such items are only reported.
         resolution: Option<Resolution>,
     },
     /// Records the number of differing items before they are repaired, so that a crash cannot hide that they differed.
@@ -202,13 +205,14 @@ impl TablePasses {
         self.passes().map(|pass| pass.number).max().unwrap_or(0) + 1
     }
 
-    /// Returns the number of items that are known to need the operator's decision.
+    /// Returns the number of items whose difference between regions the operator must resolve.
     pub fn undecided_count(&self) -> u64 {
         let counted = self.passes().map(|pass| pass.counts.undecided).max().unwrap_or(0);
         counted.max(self.undecided().len() as u64)
     }
 
-    /// Returns the undecided items that the running or the last completed anti-entropy pass lists, by id.
+    /// Returns, by id, the differing items that await the operator's decision, as listed by the running or the last
+    /// completed anti-entropy pass.
     pub fn undecided(&self) -> BTreeMap<u64, &UndecidedItem> {
         self.passes().flat_map(|pass| &pass.undecided).map(|item| (item.id, item)).collect()
     }
@@ -226,7 +230,8 @@ impl TablePasses {
         self.running.as_mut().filter(|pass| (pass.number, pass.step) == (number, step))
     }
 
-    /// Returns the number of new differences, or `None` if the change is out of date.
+    /// Applies the change. Returns the number of newly found items that differ between regions, or `None` if the change
+    /// is out of date.
     fn apply(&mut self, change: PassChange, replicas_version: u64, free_bytes: usize, at: &Stamp) -> Option<u64> {
         match change {
             PassChange::Start { number, resolution } => {
@@ -240,7 +245,8 @@ impl TablePasses {
                 Some(0)
             }
             PassChange::Repairing { number, step, count } => {
-                // A retry reports the items that are not yet repaired a second time, so count only the increase.
+                // After a retry, items that are not yet repaired are reported again. Count only the increase, so that
+                // none is counted twice.
                 let pass = self.running_at(number, step)?;
                 let new = count.saturating_sub(pass.repairing);
                 pass.repairing += new;
@@ -273,8 +279,8 @@ impl TablePasses {
     }
 }
 
-/// Adds a checkpoint to an anti-entropy pass. `free_bytes` is the remaining size budget for the undecided items of all
-/// passes.
+/// Adds a checkpoint to an anti-entropy pass. `free_bytes` is the space left, across all passes, for listing items that
+/// await the operator's decision.
 fn advance(pass: &mut Pass, Checkpoint { watermark_ms, next, counts, undecided }: Checkpoint, free_bytes: usize) {
     let mut free_bytes = free_bytes.min(LISTED_BYTES_MAX.saturating_sub(pass.listed_bytes()));
     for item in undecided {
@@ -307,8 +313,8 @@ impl PassChange {
         let (replicas_version, all) = (global.version(), &mut catalog.anti_entropy);
         let listed: usize = all.tables.values().flat_map(|passes| passes.passes()).map(Pass::listed_bytes).sum();
         let mut passes = all.tables.get(&table).map(|passes| TablePasses::clone(passes)).unwrap_or_default();
-        // A repeated `Repairing` changes nothing, but must return `Done` so that its sender knows it still owns the
-        // anti-entropy pass.
+        // A repeated `Repairing` change has no effect, but must still return `Done`. That result tells the sender that
+        // no other node has taken over the anti-entropy pass.
         let is_fence = matches!(self, PassChange::Repairing { .. });
         let Some(found) = passes.apply(self, replicas_version, ALL_LISTED_BYTES_MAX.saturating_sub(listed), at) else {
             return Ok(Outcome::Unchanged);
@@ -328,9 +334,10 @@ pub fn is_replicated(catalog: &Catalog, table: TableId) -> bool {
     global.is_some_and(|(own, global)| global.partners(own).next().is_some())
 }
 
-/// Refuses to remove the replica in region `leaving` while differences between regions await the operator's decision.
-/// After a removal, the remaining regions copy all their items to each other, which would implicitly keep every such
-/// item. Never refuses before [`ANTI_ENTROPY_FORMAT`], because no anti-entropy passes exist then.
+/// Refuses to remove the replica in region `leaving` while some items differ between regions and the operator has not
+/// yet decided whether to keep them. After a removal, the remaining regions copy all their items to each other, so all
+/// those items would be kept without a decision. Never refuses in cluster formats before [`ANTI_ENTROPY_FORMAT`], which
+/// have no anti-entropy passes.
 pub(crate) fn check_replica_removal(
     catalog: &Catalog,
     table: TableId,

@@ -37,8 +37,8 @@ pub const DAY_MS: u64 = 86_400_000;
 /// The longest point-in-time recovery period in days, which is also the retention of a deleted table's backup. Source:
 /// AWS API reference.
 pub const RECOVERY_DAYS_MAX: u8 = 35;
-/// The first cluster format version that has the archive's writer lease, protection against wrong clocks, and resource
-/// policies that outlive their tables.
+/// The first cluster format version that supports the lease for writing to the backup archive, protection of backups
+/// against wrong clocks, and resource policies that outlive their tables.
 pub const SAFEGUARDS_FORMAT: u32 = 5;
 /// The first cluster format in which a longer retention (`retention_ms`) applies to existing backups, and in which the
 /// final backup of a deleted table is retried without limit.
@@ -56,15 +56,15 @@ pub struct Window {
     pub latest_ms: u64,
 }
 
-/// The catalog's record of the archive's contents: chains, backups, restores and schedules.
+/// The catalog's record of the backup archive's contents: backup chains, backups, restores and schedules.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Inventory {
-    /// A random id that is also stored in the archive. Nodes compare the two to verify that they all use the same
-    /// archive.
+    /// A random id that is also stored in the backup archive itself. Nodes compare the two copies to verify that they
+    /// all use the same archive.
     pub claim: Option<u128>,
     /// The most recently assigned backup chain id.
     pub last_chain: ChainId,
-    /// All backup chains, including dropped chains whose files are not yet deleted.
+    /// All backup chains, including those that are no longer needed but whose files are not yet deleted.
     pub chains: BTreeMap<(TableId, ChainId), Arc<Chain>>,
     /// The recovery period in days of each table that has point-in-time recovery enabled.
     pub recovery_days: BTreeMap<TableId, u8>,
@@ -87,7 +87,7 @@ impl Inventory {
         self.chains.get(&(table, id))
     }
 
-    /// Returns the backup chains that have not been dropped, whose files must be kept.
+    /// Returns the backup chains whose files must be kept, which are all that are not marked for deletion.
     pub fn kept_chains(&self) -> impl Iterator<Item = &Arc<Chain>> {
         self.chains.values().filter(|chain| !matches!(chain.state, ChainState::Dropped { .. }))
     }
@@ -127,16 +127,16 @@ impl Inventory {
         Some(self.window(table).first()?.from_ms.max(self.period_from_ms(table, now_ms)?))
     }
 
-    /// Returns whether times before [`earliest_ms`](Inventory::earliest_ms) were once restorable. The start of the
-    /// recovery window moves when a backup chain fails, and advances with the clock once the window spans the whole
-    /// recovery period.
+    /// Returns whether times before [`earliest_ms`](Inventory::earliest_ms) were once restorable. The earliest
+    /// restorable time moves forward when a backup chain fails, and also as history older than the recovery period
+    /// expires.
     pub fn has_window_start_moved(&self, table: TableId, now_ms: u64) -> bool {
         let has_broken_chain = self.chains_of(table).any(|chain| chain.is_continuous && chain.failure.is_some());
         has_broken_chain || self.earliest_ms(table, 0) != self.earliest_ms(table, now_ms)
     }
 
-    /// Returns whether point-in-time recovery is enabled but cannot restore any time until its next backup chain has
-    /// started.
+    /// Returns whether point-in-time recovery is enabled but has no restorable time yet, because its next backup chain
+    /// has not started.
     pub fn is_recovery_starting(&self, table: TableId) -> bool {
         self.recovery_days.contains_key(&table) && self.window(table).is_empty()
     }
@@ -168,14 +168,14 @@ impl Inventory {
         None
     }
 
-    /// Returns whether point-in-time recovery still needs this backup chain to record changes. That is the case until a
+    /// Returns whether point-in-time recovery still needs this backup chain to record changes, which it does until a
     /// later chain has a complete base snapshot.
     pub fn is_current(&self, chain: &Chain) -> bool {
         let takes_over = |later: &Arc<Chain>| later.id > chain.id && later.is_continuous && later.has_base_snapshot();
         chain.is_continuous && chain.is_active() && !self.chains_of(chain.table).any(takes_over)
     }
 
-    /// Returns the backups that refer to a chain, including deleted backups.
+    /// Returns the backups whose data is in the given backup chain, including deleted backups.
     pub fn backups_of(&self, chain: ChainId) -> impl Iterator<Item = &Arc<Backup>> {
         self.backups.values().filter(move |backup| backup.chain == chain)
     }
@@ -185,15 +185,16 @@ impl Inventory {
     }
 }
 
-/// Returns the chains whose files a backup, restore, export or point-in-time recovery needs at `now_ms`.
+/// Returns the backup chains whose files are needed at `now_ms` by a backup, a restore, an export or point-in-time
+/// recovery.
 pub fn needed_chains(catalog: &Catalog, now_ms: u64) -> BTreeSet<ChainId> {
     let mut needed = chains_needed_for_time_reads(catalog, now_ms);
     needed.extend(catalog.archive.backups.values().filter(|backup| backup.is_kept()).map(|backup| backup.chain));
     needed
 }
 
-/// Returns the chains that point-in-time recovery, restores to a point in time or exports need. Unlike a chain used
-/// only by backups, such a chain may end only after all its changes are archived.
+/// Returns the backup chains that are needed by point-in-time recovery, restores to a point in time or exports. Such a
+/// chain may end only after all its changes are archived, unlike a chain that only backups use.
 pub fn chains_needed_for_time_reads(catalog: &Catalog, now_ms: u64) -> BTreeSet<ChainId> {
     let inventory = &*catalog.archive;
     let is_in_period = |chain: &&Arc<Chain>| {

@@ -52,9 +52,10 @@ pub(crate) struct PreviousCa {
 /// The keys that authenticate one kind of client token, such as shard iterators. Only the cluster's nodes know them.
 #[derive(Clone)]
 pub struct ClusterKeys {
-    /// The key used to issue new tokens.
+    /// The key that authenticates newly issued client tokens, such as shard iterators.
     pub current: [u8; 32],
-    /// Additional keys whose tokens are accepted. Non-empty during a CA rotation and for a while after it.
+    /// Other keys that are accepted when verifying client tokens. Non-empty during a CA rotation and for a while after
+    /// it.
     pub others: Vec<[u8; 32]>,
 }
 
@@ -146,7 +147,8 @@ impl<'a> TrustedAuthorities<'a> {
         self.0.ca.previous.as_ref().map(|former| former.replaced_ms)
     }
 
-    /// Derives the keys for client tokens of the given purpose. Returns `None` if the cluster is not initialised yet.
+    /// Derives the keys that authenticate one kind of client token (`purpose`), such as shard iterators. Returns `None`
+    /// if the cluster is not initialised yet.
     pub fn keys(self, purpose: &str, now_ms: u64) -> Option<ClusterKeys> {
         let cluster = self.0.identity()?;
         let key = |authority: &Secret<Bytes>| {

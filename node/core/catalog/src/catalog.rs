@@ -66,7 +66,7 @@ pub struct Catalog {
     pub anti_entropy: crate::anti_entropy::AntiEntropy,
     /// The metadata of backups, point-in-time recovery and restores.
     pub archive: Arc<crate::archive::Inventory>,
-    /// The state that protects the archive from wrong clocks.
+    /// The state that protects backups from wrong clocks.
     pub archive_clocks: crate::archive::Clocks,
     /// The random id of each node's running process. The backup archive's lease file lists the ids that may write to
     /// the archive.
@@ -77,7 +77,7 @@ pub struct Catalog {
     pub(crate) placement: Placement,
     pub(crate) replication: Replication,
     pub(crate) derived: Derived,
-    /// The states of the services' sections that are not empty, by section number.
+    /// The catalog state that services such as Lambda own, by each service's section number. Empty states are omitted.
     pub(crate) sections: BTreeMap<u8, Payload>,
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct Membership {
     pub recoveries: Vec<crate::Recovery>,
 }
 
-/// The state of the cluster's certificate authority (CA), apart from the current CA in the cluster's identity.
+/// The state of certificate authority (CA) rotation. The current CA is not stored here, but in the cluster's identity.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct CaState {
     /// The version of the set of trusted certificate authorities (CAs). Increases with each step of a CA rotation.
@@ -113,7 +113,7 @@ pub(crate) struct PerTable {
     /// Only a few switches per day are allowed.
     pub on_demand_switches: BTreeMap<TableId, Vec<u64>>,
     pub scalable_targets: BTreeMap<ScalableDimension, ScalableTarget>,
-    /// The accelerator settings of tables that do not use the defaults.
+    /// The read cache settings of tables that do not use the defaults.
     pub accelerations: BTreeMap<TableId, Acceleration>,
     /// Tables that a restore or an import is still loading with items.
     pub loading: BTreeSet<TableId>,
@@ -132,23 +132,22 @@ pub(crate) struct Placement {
 pub(crate) struct Replication {
     /// The other clusters (regions) that this cluster is linked with.
     pub regions: BTreeMap<RegionId, LinkedRegion>,
-    /// The tokens that allow other clusters to link with this one, by their hash.
+    /// The secret tokens that allow other clusters to link with this one, keyed by the token's SHA-256 hash.
     pub region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
     pub unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
     /// The replication metadata of global tables, which are tables with replicas in other regions.
     pub global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
     /// For each global table, the versions of the settings that it has adopted from other regions.
     pub adopted_settings: BTreeMap<TableId, SettingVersions>,
-    /// For each global table, this region's overrides of the shared settings, as last applied. Stored since cluster
-    /// format 6.
+    /// For each global table, the region-specific setting overrides that were last applied in this region. Stored since
+    /// cluster format 6.
     pub applied_overrides: BTreeMap<TableId, ReplicaSettings>,
-    /// Global tables whose replica in this region may be removed from its replication group.
+    /// Global tables whose replica in this region may be disassociated, which turns it into a standalone table.
     pub disassociable: BTreeSet<TableId>,
     /// Global tables whose replica in this region is being deleted without ever having been ACTIVE.
     pub cancelled_replicas: BTreeSet<TableId>,
-    /// This region's replica records for replication groups whose local table was deleted or never created, oldest
-    /// first. They are kept so that other regions learn of the removal, and so that a stale update does not recreate
-    /// the table.
+    /// Records of this region's global table replicas that were deleted or never created, oldest first. They are kept
+    /// so that other regions learn of the removal, and so that a stale update does not recreate the table.
     pub former_replicas: VecDeque<(u128, TableReplica)>,
 }
 
@@ -157,7 +156,7 @@ pub(crate) struct Replication {
 pub(crate) struct Derived {
     /// The ids of user tables by name.
     pub table_ids: BTreeMap<String, TableId>,
-    /// The map from tokens to partitions.
+    /// The map from partition key hashes to partitions.
     pub routing: Routing,
     /// The ids of system tables by name.
     pub system_table_ids: BTreeMap<String, TableId>,
@@ -171,8 +170,8 @@ impl Catalog {
         self.revision
     }
 
-    /// Returns the newest format of stored and transmitted data that every node can read. Features that need a newer
-    /// format are refused.
+    /// Returns the cluster format version: the newest format of stored and transmitted data that every node can read.
+    /// Operations that need a newer format are refused.
     pub fn format(&self) -> u32 {
         self.format
     }
@@ -315,8 +314,8 @@ impl Catalog {
         Some(ScalingResource { table: table.name.clone(), index, capacity_kind: dimension.capacity_kind })
     }
 
-    /// Returns the provisioned capacity units of a dimension, or `None` if the table or index is on-demand or not
-    /// active.
+    /// Returns the provisioned read or write capacity units that `dimension` selects, or `None` if the table or index
+    /// is on-demand or not active.
     pub fn provisioned(&self, dimension: &ScalableDimension) -> Option<u64> {
         crate::step::scaling::provisioned(self.tables.get(&dimension.table)?, dimension)
     }
@@ -331,7 +330,7 @@ impl Catalog {
         self.placement.partitions.values()
     }
 
-    /// Returns the routing table, which maps tokens to partitions.
+    /// Returns the routing table, which maps partition key hashes to partitions.
     pub fn routing(&self) -> &Routing {
         &self.derived.routing
     }

@@ -67,8 +67,8 @@ pub enum Change {
         /// The node's current information about itself.
         node: NodeInfo,
     },
-    /// Removes a node immediately, regardless of the effect on its Raft groups. Used by clusters whose format does not
-    /// support `Decommission` yet.
+    /// Removes a node immediately, regardless of the effect on its Raft groups. Used while the cluster format version
+    /// is too old for `Decommission`.
     RemoveNode {
         /// The node to remove.
         id: NodeId,
@@ -164,20 +164,19 @@ pub enum Change {
     },
     /// Plans a membership change of a partition's Raft group.
     PlanMembers(MembershipProposal),
-    /// Removes a partition's membership change plan. Only releases before cluster format 4 propose this change. Later
-    /// ones do not, because it can race with the Raft group's own membership changes.
+    /// Cancels a partition's pending membership change. Only releases before cluster format 4 propose this, because it
+    /// can race with the Raft group's own membership changes.
     DropPlan {
-        /// The partition whose membership change plan is removed.
+        /// The partition whose pending membership change is cancelled.
         partition: PartitionId,
-        /// The epoch of the membership change plan.
+        /// The epoch of the pending membership change.
         epoch: u64,
     },
-    /// Records that the partition's Raft group has reached its target membership, which completes the membership change
-    /// plan. A stale report is ignored.
+    /// Records that the partition's Raft group has completed its pending membership change. A stale report is ignored.
     MembersChanged {
         /// The partition whose membership changed.
         partition: PartitionId,
-        /// The partition's new epoch, which follows the epoch of the membership change plan.
+        /// The partition's new epoch, which is one more than the epoch of the pending membership change.
         epoch: u64,
         /// The new members of the partition's Raft group.
         members: Vec<Member>,
@@ -237,7 +236,7 @@ pub enum Change {
         /// The table's id.
         table: TableId,
         /// The time in milliseconds since 1970. The proposer supplies it because the leader's wall clock may be wrong.
-        /// `u64::MAX` removes a deleted table early.
+        /// `u64::MAX` removes a deleted table without waiting for its streams to expire.
         now_ms: u64,
     },
     /// A change requested through, or made by, Application Auto Scaling.
@@ -275,17 +274,17 @@ pub enum Change {
     Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, CHANGE, _>")] Payload),
     /// Starts or advances a bulk operation.
     Bulk(#[serde(deserialize_with = "Payload::inline::<BULK, CHANGE, _>")] Payload),
-    /// Reverses a membership plan, so that the Raft group returns to the partition's current members. Reversing it
-    /// again restores the planned members as the target.
+    /// Rolls back a pending membership change, so that the Raft group returns to the partition's current members.
+    /// Applying this a second time resumes the original change.
     ReversePlan {
-        /// The partition whose membership change plan is reversed.
+        /// The partition whose pending membership change is reversed.
         partition: PartitionId,
-        /// The epoch of the membership change plan. The reversal is ignored if the plan has another epoch.
+        /// The expected epoch of the pending membership change. The reversal is ignored if the epoch differs.
         epoch: u64,
     },
     /// Gives a copied cluster a new identity, which makes it an independent clone. See [`crate::clone`].
     ResetIdentity(crate::clone::NewIdentity),
-    /// A change to any other section. See [`Change::of`].
+    /// A change to a service's own catalog state (section), for services without a variant above. See [`Change::of`].
     Section(
         #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<CHANGE, _>")] Payload,
     ),
@@ -385,7 +384,7 @@ pub enum Outcome {
     Node(NodeId),
     /// The table's description after the change.
     Table(Arc<TableDescription>),
-    /// The membership plan that the change created.
+    /// The pending Raft membership change that was created.
     Planned(MembershipPlan),
     /// The Lambda function after the change.
     Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, OUTCOME, _>")] Payload),
@@ -400,7 +399,8 @@ pub enum Outcome {
     Job(crate::JobId),
     /// The export that this request, or an earlier request with the same client token, started.
     Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, OUTCOME, _>")] Payload),
-    /// An outcome of any other section. See [`Outcome::of`] and [`Outcome::get`].
+    /// The result of a change to a service's own catalog state (section), for services without a variant above. See
+    /// [`Outcome::of`] and [`Outcome::get`].
     Section(
         #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<OUTCOME, _>")] Payload,
     ),

@@ -33,7 +33,7 @@ impl NewIdentity {
         catalog.notify(Event::Cloned(at));
         forget_archive(catalog);
         unlink_regions(catalog, RegionId::of_cluster(original.cluster_id), RegionId::of_cluster(self.cluster_id));
-        // Delete the queue of function events. The next asynchronous invocation creates a new, empty queue.
+        // Delete the queue of asynchronous Lambda invocations. The next such invocation creates a new, empty queue.
         if let Some(queue) = catalog.system_table(SystemTable::FunctionEvents).cloned() {
             begin_deletion(catalog, TableDescription::clone(&queue));
         }
@@ -66,8 +66,8 @@ fn unlink_regions(catalog: &mut Catalog, original: RegionId, own: RegionId) {
     catalog.replication.disassociable.clear();
     catalog.replication.cancelled_replicas.clear();
     catalog.replication.applied_overrides.clear();
-    // Keep the global table entries: their version must keep increasing, or partitions would continue to retain changes
-    // for other regions.
+    // Keep each global table's metadata, because its version must keep increasing. Otherwise partitions would ignore
+    // the update and continue to retain changes for other regions.
     for global in catalog.replication.global_tables.values_mut().map(Arc::make_mut) {
         global.group ^= u128::from(own.0);
         global.replicas.values_mut().for_each(|replica| replica.status = ReplicaStatus::Gone);

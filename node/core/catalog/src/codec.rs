@@ -1,7 +1,7 @@
 //! The binary encoding of catalog changes for the Raft log, and of the catalog's state for snapshots.
 //!
-//! The state is a list of separately versioned sections. Empty sections are omitted, so a node that lacks a feature can
-//! read the catalog until that feature is used.
+//! A snapshot is a list of separately versioned parts (sections). Empty sections are omitted, so a node of an older
+//! release can read the catalog until a newer feature is first used.
 
 use crate::{
     CaRotation, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable, GlobalTable, JoinToken,
@@ -25,7 +25,7 @@ use std::{
 #[derive(Serialize, Deserialize)]
 struct LoggedChange(Change, Stamp);
 
-/// The encoded catalog state: a list of section numbers, each with the section's encoded record.
+/// The encoded catalog state: a list of its separately versioned parts (sections), each as a number and its bytes.
 #[derive(Serialize, Deserialize)]
 struct Sections(Vec<(u8, Vec<u8>)>);
 
@@ -37,12 +37,13 @@ pub fn encode_change(change: &Change, at: &Stamp) -> Vec<u8> {
 }
 
 /// Decodes an entry of the catalog's Raft log. Fails if the entry is damaged, has an unknown version, or belongs to a
-/// section that is not registered.
+/// service that has not registered its catalog state in this process.
 pub fn decode_change(bytes: &[u8]) -> Result<(Change, Stamp), FormatError> {
     stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at)).map_err(section::explain)
 }
 
-/// Defines the records of the engine's own state. Each is the listed fields of the catalog, in this order.
+/// Defines the snapshot records for the catalog's built-in state, as opposed to state that services own. Each record
+/// holds the listed catalog fields, in the listed order.
 macro_rules! records {
     ($($number:literal $record:ident $name:literal { $($($path:ident).+: $content:ty),+ $(,)? },)+) => {
         $(
@@ -73,8 +74,8 @@ macro_rules! records {
     };
 }
 
-// A new record must stay empty until the cluster format supports it. The gaps are in `section::number`, except for 22,
-// which is unused.
+// A new snapshot record must stay empty until the cluster format supports it. Record numbers missing from this list
+// belong to services (see `section::number`), except for 22, which is unused.
 records! {
     1 Cluster "catalog's cluster" { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
     2 Nodes "catalog's nodes" {
@@ -124,10 +125,10 @@ records! {
     },
 }
 
-/// The record of the empty DAX section: version 1 and four empty collections.
+/// The snapshot encoding of the DAX service's empty state: version 1 and four empty collections.
 const EMPTY_DAX: [u8; 5] = [1, 0, 0, 0, 0];
 
-/// Inserts the engine's accelerator settings into the DAX section's record, after its version byte.
+/// Inserts the read cache settings into the snapshot record of the DAX service, after the record's version byte.
 fn encode_accelerator(catalog: &Catalog, records: &mut BTreeMap<u8, Vec<u8>>) {
     let settings = (&catalog.per_table.accelerations, &catalog.membership.accelerators);
     if records.contains_key(&DAX) || !settings.0.is_empty() || !settings.1.is_empty() {
@@ -159,8 +160,8 @@ impl Catalog {
         stator_format::encode(&Sections(records.into_iter().collect()), bytes)
     }
 
-    /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged, has an unknown version, or has a section that
-    /// is not registered.
+    /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged, has an unknown version, or contains the state
+    /// of a service that is not registered in this process.
     pub fn decode(bytes: &[u8]) -> Result<Catalog, FormatError> {
         let mut catalog = Catalog::default();
         let Sections(records) = stator_format::decode(bytes)?;

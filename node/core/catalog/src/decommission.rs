@@ -31,7 +31,8 @@ impl Decommission {
         if staying.is_empty() {
             return Err(CatalogRefusal::LastNode(node));
         }
-        // Intersect with the joined nodes, because another command may have removed a node since it responded.
+        // Count only nodes that still belong to the cluster, because a node may have been removed since it last
+        // responded.
         let (alive, dead): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             catalog.joined_nodes().map(|other| other.id).partition(|other| self.alive.contains(other));
         for partition in catalog.partitions() {
@@ -40,7 +41,7 @@ impl Decommission {
             for members in configurations(catalog, partition).filter(votes_in) {
                 let left: Vec<Member> =
                     members.iter().filter(|member| staying.contains(&member.node)).copied().collect();
-                // If no current voter stays, placement adds new voters before it removes the old ones.
+                // If all current voters are being removed, new voters are added before the old ones are removed.
                 let is_replaced = left.iter().all(|member| member.role != Role::Voter);
                 let keeps_majority =
                     if is_replaced { !staying.is_disjoint(&alive) } else { has_majority(catalog, &left, &alive) };
@@ -79,7 +80,7 @@ pub fn groups_count(catalog: &Catalog, node: NodeId) -> usize {
     groups.filter(|partition| configurations(catalog, partition).flatten().any(|member| member.node == node)).count()
 }
 
-/// Removes the leaving nodes that no longer have any replicas. Runs after every catalog change.
+/// Removes decommissioning nodes that no longer have any replicas. Runs after every catalog change.
 pub(crate) fn reconcile(catalog: &mut Catalog) {
     for node in catalog.membership.leaving.clone() {
         if groups_count(catalog, node) == 0 {

@@ -33,8 +33,8 @@ pub enum GlobalTableChange {
     MergeReplicas {
         /// The other region's view of the replicas and shared settings.
         known: GlobalTable,
-        /// The other region's description of the table. If that region's view (`known`) arrived in a response instead
-        /// of a request, this is the local description.
+        /// The other region's description of the table. If `known` came in a reply to this region's own request, this
+        /// is the local description instead.
         #[serde(with = "stator_format::versioned")]
         description: Box<TableDescription>,
         /// The configured initial number of partitions if the table is created, as in CreateTable.
@@ -43,7 +43,7 @@ pub enum GlobalTableChange {
         avoid: Vec<NodeId>,
     },
     /// Completes the deletion or disassociation of this region's replica once the other regions have received all its
-    /// writes. The table is deleted or leaves the replication group.
+    /// writes. The table is deleted or becomes a single-region table.
     Leave {
         /// The local table's id.
         table: TableId,
@@ -101,7 +101,7 @@ impl TableReplica {
         TableReplica { version: 1, status, region }
     }
 
-    /// Returns the next version of this replica record, with the status that a request has set.
+    /// Returns a copy of this replica record with the requested `status` and the next version number.
     pub(crate) fn with_status(&self, status: ReplicaStatus) -> TableReplica {
         TableReplica { version: self.version + 1, status, ..self.clone() }
     }
@@ -121,7 +121,7 @@ impl GlobalTable {
         self.lost.extend(&known.lost);
     }
 
-    /// Returns whether merging the other region's view would change this one.
+    /// Returns whether another region's view of the global table (`known`) has information that this view lacks.
     fn is_behind(&self, known: &GlobalTable) -> bool {
         let is_newer = |(region, remote)| self.replicas.get(region).is_none_or(|replica| replica < remote);
         let is_lost = !known.lost.is_subset(&self.lost);
@@ -130,8 +130,9 @@ impl GlobalTable {
 
     /// Returns a version number that increases with every change of any replica's status.
     pub fn version(&self) -> u64 {
-        // Weight each replica's version above its status rank. A request increases the version by one but may reset the
-        // rank from highest to lowest, and the sum must still increase.
+        // The result is the sum of `version * 8 + rank` over all replicas, where `rank` numbers the statuses in
+        // lifecycle order. The factor 8 exceeds every rank, so the sum also grows when a request increments a replica's
+        // version and resets its status to an earlier one.
         let rank = |status: &ReplicaStatus| match status {
             ReplicaStatus::Creating => 0,
             ReplicaStatus::Failed(_) => 1,
@@ -173,8 +174,8 @@ pub fn is_leaving(catalog: &Catalog, table: TableId) -> bool {
     own_replica(catalog, table).is_some_and(|replica| replica.status.is_deleting())
 }
 
-/// Returns whether this region's replica is leaving its replication group. It becomes a single-region table once the
-/// other regions have received its earlier writes.
+/// Returns whether this region's replica is being disassociated from the global table. It becomes a single-region table
+/// once the other regions have received its earlier writes.
 pub fn is_disassociating(catalog: &Catalog, table: TableId) -> bool {
     own_replica(catalog, table).is_some_and(|replica| replica.status == ReplicaStatus::Disassociating)
 }
@@ -185,7 +186,7 @@ fn own_replica(catalog: &Catalog, table: TableId) -> Option<&TableReplica> {
 }
 
 /// Returns the named table with the status that clients see: CREATING while the replica receives its initial data,
-/// DELETING while it is being deleted, and UPDATING while it leaves its replication group.
+/// DELETING while it is being deleted, and UPDATING while it is being disassociated from the global table.
 pub fn served_table(catalog: &Catalog, name: &str) -> Option<Arc<TableDescription>> {
     let table = catalog.table(name)?;
     let status = match table.status {
@@ -197,8 +198,8 @@ pub fn served_table(catalog: &Catalog, name: &str) -> Option<Arc<TableDescriptio
     Some(Arc::new(TableDescription { status, ..TableDescription::clone(table) }))
 }
 
-/// Returns this region's view of a replication group, for replying to another region. Returns `None` if this region
-/// never had a replica in the group or no longer has a record of it.
+/// Returns this region's view of the global table with the id `group`, for replying to another region. Returns `None`
+/// if this region never had a replica of that table or no longer has a record of it.
 pub fn known_group(catalog: &Catalog, group: u128) -> Option<GlobalTable> {
     if let Some((_, here)) = table_of(catalog, group) {
         return Some(GlobalTable::clone(here));
@@ -243,23 +244,25 @@ pub fn has_former_replicas(catalog: &Catalog) -> bool {
     !catalog.replication.former_replicas.is_empty()
 }
 
-/// Returns whether `table` has the name of this region's former replica of `group` but is not replicated to `region`,
-/// where that global table still exists. A table that was deliberately disassociated does not count.
+/// Returns whether `table` looks like a replica of the global table `group` but is not one. That is the case if it has
+/// the name of this region's former replica but is not replicated to `region`, where the global table still exists.
+/// Returns `false` for a table that was deliberately disassociated from the global table.
 pub fn is_split_from(catalog: &Catalog, table: TableId, (region, group): (RegionId, u128)) -> bool {
     let is_related = |global: &Arc<GlobalTable>| {
         let has_replica = global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone);
-        // When a table leaves its replication group, its group id becomes the bitwise complement of the old id.
+        // When a table is disassociated from a global table, its `group` id becomes the bitwise complement of the old
+        // id.
         has_replica || global.group == !group
     };
     former_replica(catalog, group).is_some() && !catalog.replication.global_tables.get(&table).is_some_and(is_related)
 }
 
-/// Returns this region's table in the given replication group.
+/// Returns the local table that is this region's replica of the global table with the id `group`.
 pub fn table_of(catalog: &Catalog, group: u128) -> Option<(TableId, &Arc<GlobalTable>)> {
     catalog.regions().tables().find(|(_, global)| global.group == group)
 }
 
-/// Returns this region's replica record for a replication group that has no table in this region.
+/// Returns the record of this region's deleted or never created replica of the global table with the id `group`.
 fn former_replica(catalog: &Catalog, group: u128) -> Option<&TableReplica> {
     catalog.replication.former_replicas.iter().find(|(former, _)| *former == group).map(|(_, replica)| replica)
 }

@@ -21,7 +21,7 @@ impl fmt::Display for JobId {
 
 /// The error for a string that is not a valid [`JobId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("invalid id: expected 14 digits, a dash and 8 hexadecimal digits")]
+#[error("invalid job ID: expected 14 digits, a dash and 8 hexadecimal digits")]
 pub struct JobIdError;
 
 impl FromStr for JobId {

@@ -2,7 +2,8 @@
 //! state as a [`section`].
 //!
 //! The catalog is the source of truth for names, ids and descriptions. A partition's own Raft log is the source of
-//! truth for its token range, replicas and epoch. The catalog keeps a copy of these, in which the higher epoch wins.
+//! truth for its hash range, replicas and epoch. The catalog keeps a copy of these three, and replaces it when a higher
+//! epoch is reported.
 //!
 //! [`Catalog::step`] is deterministic: the same changes produce the same catalog on every node. A refused change has no
 //! effect. [`placement`] only proposes where replicas should be, and never changes the catalog itself.

@@ -23,9 +23,9 @@ pub struct NewTable {
 }
 
 impl NewTable {
-    /// Returns the initial partition count to propose to the catalog, given the node's configured count `setting`. A
-    /// restore requests as many partitions as its source table had. That number is only a minimum, so a table from a
-    /// single node still gets more partitions in a larger cluster.
+    /// Returns the initial partition count to propose to the catalog. `setting` is the count configured on this node. A
+    /// restore requests as many partitions as its source table had, but only as a minimum. So a table that was backed
+    /// up on a single-node cluster gets more partitions when it is restored into a larger cluster.
     pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
         let warm = match self.spec.billing {
             BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
@@ -47,8 +47,8 @@ pub fn is_loading(catalog: &Catalog, table: TableId) -> bool {
     catalog.per_table.loading.contains(&table)
 }
 
-/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called. Like those, it may be used only
-/// while a change is applied.
+/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called. All three functions may be called
+/// only while a catalog change is being applied.
 pub fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
     let NewTable { spec, partitions, tables_max, avoid } = new;
     let table = catalog.create_table(spec, partitions, tables_max, &avoid, at)?;

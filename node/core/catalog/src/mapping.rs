@@ -1,5 +1,5 @@
-//! The parts of Lambda's event source mappings that partitions need, because they store each mapping's read position.
-//! The mappings themselves are a section of the Lambda service.
+//! The types of Lambda's event source mappings that partitions need, because partitions store each mapping's read
+//! position. The mappings themselves are in the catalog state that the Lambda service owns.
 
 use serde::{Deserialize, Serialize};
 use stator_item::Uuid;

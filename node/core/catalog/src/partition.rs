@@ -1,4 +1,4 @@
-//! The description of a partition: its token range, epoch and replicas.
+//! The description of a partition: its range of partition key hashes, its epoch and its replicas.
 
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId, Token};
@@ -6,23 +6,23 @@ use stator_item::{NodeId, PartitionId, ReplicaId, TableId, Token};
 /// An inclusive range of tokens (partition key hashes).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TokenRange {
-    /// The lowest token in the range.
+    /// The lowest partition key hash in the range.
     pub first: Token,
-    /// The highest token in the range.
+    /// The highest partition key hash in the range.
     pub last: Token,
 }
 
 impl TokenRange {
-    /// The range that contains all tokens.
+    /// The range that contains all partition key hashes.
     pub const ALL: TokenRange = TokenRange { first: Token(0), last: Token(u64::MAX) };
 
-    /// Returns whether the token lies in this range.
+    /// Returns whether the partition key hash (token) lies in this range.
     pub fn contains(&self, token: Token) -> bool {
         self.first <= token && token <= self.last
     }
 
-    /// Splits the token space into `count` non-overlapping ranges of about equal size, and returns the range with the
-    /// zero-based index `number`.
+    /// Splits the space of partition key hashes into `count` non-overlapping ranges of about equal size, and returns
+    /// the range with the zero-based index `number`.
     pub fn slice(number: u64, count: u64) -> TokenRange {
         debug_assert!(number < count, "the slice index must be less than the slice count");
         let boundary = |n: u64| ((u128::from(n) << 64) / u128::from(count.max(1))) as u64;
@@ -30,7 +30,7 @@ impl TokenRange {
         TokenRange { first: Token(boundary(number)), last: Token(last) }
     }
 
-    /// Returns the tokens that both ranges contain, or `None` if the ranges are disjoint.
+    /// Returns the overlap of the two hash ranges, or `None` if they are disjoint.
     pub fn intersection(&self, other: &TokenRange) -> Option<TokenRange> {
         let (first, last) = (self.first.max(other.first), self.last.min(other.last));
         (first <= last).then_some(TokenRange { first, last })
@@ -67,14 +67,14 @@ pub fn learners(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)>
     members.iter().filter(|member| member.role == Role::Learner).map(|member| (member.replica, member.node))
 }
 
-/// A partition's token range and replicas, which is all the information needed to route a request to it.
+/// A partition's hash range and replicas, which is all the information needed to route a request to it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionDescription {
     /// The partition's id, which is never reused.
     pub id: PartitionId,
     /// The table or global index that the partition belongs to.
     pub table: TableId,
-    /// The tokens that the partition owns.
+    /// The range of partition key hashes that the partition owns.
     pub tokens: TokenRange,
     /// A version number that increases with every split, merge or membership change.
     pub epoch: u64,
@@ -99,8 +99,9 @@ pub struct MembershipProposal {
 /// The nodes of these members may already open the new replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MembershipPlan {
-    /// The partition's epoch plus the number of times that this plan was reversed. The membership change completes with
-    /// the next epoch, so an epoch never refers to two different target memberships.
+    /// The plan's epoch: the partition's epoch plus the number of times that this membership change was reversed. When
+    /// the change completes, the partition's epoch becomes this value plus one. This ensures that no epoch refers to
+    /// two different target memberships.
     pub epoch: u64,
     /// The Raft members that the partition will have after the change.
     pub members: Vec<Member>,
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_cover_all_tokens_once() {
+    fn splitting_the_hash_space_covers_every_hash_exactly_once() {
         for count in [1u64, 2, 3, 4, 7, 1_000, 1_000_000] {
             let mut next = 0u128;
             for number in (0..count.min(1_000)).chain(count.saturating_sub(3).max(1_000)..count) {
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn token_range_includes_both_ends() {
+    fn hash_range_includes_both_ends() {
         let range = |first, last| TokenRange { first: Token(first), last: Token(last) };
         assert_eq!([2, 3, 5, 6].map(|token| range(3, 5).contains(Token(token))), [false, true, true, false]);
         for (other, common) in [(range(0, 2), None), (range(0, 3), Some(range(3, 3))), (range(4, 9), Some(range(4, 5)))]

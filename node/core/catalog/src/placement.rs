@@ -123,8 +123,9 @@ impl ReplicaPlacer {
             .and_then(|group| group.members.iter().find(|member| member.role == Role::Voter))
             .map(|member| member.node)
             .filter(|node| nodes.contains_key(node));
-        // Skip unresponsive nodes. Even the catalog's first voter may be dead, if a third node that is being
-        // decommissioned keeps the catalog's Raft group available.
+        // In a two-node cluster, a partition has only one voter, so place it on a responsive node. Even the node that
+        // hosts the catalog's first voter may be dead: a third node that is being decommissioned may be keeping the
+        // catalog available.
         let is_responsive = |node: &NodeId| !avoid.contains(node) || catalog.format() < LEAVING_FORMAT;
         let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(is_responsive);
         ReplicaPlacer { nodes, voter_of_two }
@@ -138,8 +139,8 @@ impl ReplicaPlacer {
     pub(crate) fn add_partition(&mut self, catalog: &mut Catalog, table: TableId, tokens: TokenRange, number: u64) {
         catalog.last_ids.partition.0 += 1;
         let mut members = Vec::new();
-        // Only voters bootstrap a Raft group, so the group would never know about a learner listed at creation. A later
-        // membership change adds the learner.
+        // Leave out learners: a new Raft group is bootstrapped from its voters only, so it would never know about them.
+        // A later membership change adds them.
         let is_initial_member = |role| role == Role::Voter || catalog.format < ONLY_VOTERS_FORMAT;
         let mut placed = self.place_partition(number);
         placed.retain(|(_, role)| is_initial_member(*role));

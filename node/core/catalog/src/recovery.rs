@@ -14,8 +14,8 @@ use std::{
 
 /// Maximum number of past recoveries that the catalog keeps.
 const RECOVERIES_MAX: usize = 16;
-/// The number by which a recovery advances each id counter. The surviving catalog replica may lack the latest changes,
-/// and this exceeds the number of ids that those changes can have assigned.
+/// The number of ids that a recovery skips in each id counter, so that no id is reused. The surviving catalog replica
+/// may lack the latest changes, but those cannot have assigned this many ids.
 const IDS_SKIPPED: u64 = 1_000_000;
 
 /// The catalog change that recovers the cluster from a lost majority.
@@ -107,7 +107,8 @@ impl Recover {
             catalog.membership.recoveries.remove(0);
         }
         catalog.membership.recoveries.push(self.record(catalog, at.now_ms));
-        // Skip ahead, because nodes accept only higher catalog revisions and ids must never be reused.
+        // Advance the catalog's revision and id counters past any values that lost changes may have used. Nodes accept
+        // only higher revisions, and ids must never be reused.
         if self.known_revision > catalog.revision {
             catalog.revision = self.known_revision;
             let ids = &mut catalog.last_ids;

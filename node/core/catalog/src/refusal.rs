@@ -20,7 +20,7 @@ fn group_name(partition: PartitionId) -> String {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum CatalogRefusal {
     /// The cluster was already bootstrapped.
-    #[error("the cluster is already bootstrapped")]
+    #[error("the cluster has already been initialized by its first node")]
     AlreadyInitialised,
     /// The cluster has not been bootstrapped yet.
     #[error("the cluster is not bootstrapped yet")]
@@ -41,8 +41,8 @@ pub enum CatalogRefusal {
     NoSuchNode(NodeId),
     /// The node's start counter did not increase, so its data directory is a copy or was rolled back.
     #[error(
-        "node {id} reports start number {reported}, but has started {known} times already: its data directory was \
-         copied or rolled back"
+        "node {id} has started {known} times, but its data directory counts this as start {reported}: the directory \
+         is a copy or was rolled back"
     )]
     DirectoryRolledBack {
         /// The node that was refused.
@@ -53,15 +53,18 @@ pub enum CatalogRefusal {
         reported: u64,
     },
     /// The node's release cannot read the cluster's data format.
-    #[error("the data has format {needed}, this program reads up to {reads}: start the version that wrote it or later")]
+    #[error(
+        "the cluster uses data format {needed}, but this stator release only supports up to {reads}: upgrade stator \
+         on this node"
+    )]
     ReleaseTooOld {
         /// The newest format that the node can read.
         reads: u32,
-        /// The cluster's format.
+        /// The data format version that the cluster uses, which the node must be able to read.
         needed: u32,
     },
     /// The node's id belongs to a different data directory.
-    #[error("node {0} joined with a different data directory")]
+    #[error("node ID {0} belongs to a different data directory: start the node with its original directory")]
     DirectoryMismatch(NodeId),
     /// Removing the node would leave no node to store replicas.
     #[error("node {0} is the last storage node and cannot be removed")]
@@ -90,7 +93,7 @@ pub enum CatalogRefusal {
     #[error("Table: {0} not found")]
     NoSuchTable(String),
     /// The table is being created, updated or deleted.
-    #[error("table {name} is busy: {status:?}")]
+    #[error("table {name} is busy (status {status:?}): retry when its current operation has finished")]
     TableBusy {
         /// The table name.
         name: String,
@@ -114,7 +117,9 @@ pub enum CatalogRefusal {
     #[error("partition {0} does not exist")]
     NoSuchPartition(PartitionId),
     /// The partition has changed since the proposal was made.
-    #[error("partition {partition} has changed and is now at epoch {current}")]
+    #[error(
+        "partition {partition} changed after this request was prepared; its configuration is now at version {current}"
+    )]
     StaleEpoch {
         /// The affected partition.
         partition: PartitionId,
@@ -125,7 +130,7 @@ pub enum CatalogRefusal {
     #[error("partition {0} already has a pending membership change")]
     PlanExists(PartitionId),
     /// The proposed membership of the partition is invalid.
-    #[error("the planned membership of partition {0} is invalid")]
+    #[error("the planned set of replicas for partition {0} is invalid")]
     BadPlan(PartitionId),
     /// An access key with this id exists and has a different secret.
     #[error("access key {0} already exists")]
@@ -140,7 +145,7 @@ pub enum CatalogRefusal {
         max: usize,
     },
     /// The table or index has no capacity that auto scaling can manage.
-    #[error("the table or index has no capacity that can be scaled")]
+    #[error("the table or index has no provisioned capacity for auto scaling to adjust")]
     NothingToScale(ScalingResource),
     /// No scalable target is registered for the resource.
     #[error("the scalable target does not exist")]
@@ -160,7 +165,7 @@ pub enum CatalogRefusal {
     #[error("event source mapping {0} does not exist")]
     NoSuchMapping(MappingId),
     /// The event source mapping with this id already connects the same stream and function.
-    #[error("event source mapping {0} has the same source and function")]
+    #[error("event source mapping {0} already connects this stream to this function: update or delete that mapping")]
     MappingExists(MappingId),
     /// A previous change of the event source mapping is still in progress.
     #[error("event source mapping {0} is being changed")]
@@ -217,7 +222,8 @@ pub enum CatalogRefusal {
     /// A request about an import or a bulk operation was refused.
     #[error("{0}")]
     Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, REFUSAL, _>")] Payload),
-    /// A change to any other section was refused. See [`CatalogRefusal::of`] and [`CatalogRefusal::get`].
+    /// A change to a service's own catalog state (section) was refused, for services without a variant above. See
+    /// [`CatalogRefusal::of`] and [`CatalogRefusal::get`].
     #[error("{0}")]
     Section(
         #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<REFUSAL, _>")] Payload,

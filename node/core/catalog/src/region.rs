@@ -63,8 +63,8 @@ impl<'a> Regions<'a> {
         self.0.replication.global_tables.iter().map(|(id, table)| (*id, table))
     }
 
-    /// Returns whether this region's replica of the global table may be disassociated: leave the replication group but
-    /// keep its table.
+    /// Returns whether this region's replica of the global table may be disassociated, which turns it into a
+    /// single-region table.
     pub fn may_disassociate(self, table: TableId) -> bool {
         self.0.replication.disassociable.contains(&table)
     }
@@ -91,8 +91,8 @@ pub const REGIONS_MAX: usize = 32;
 /// Maximum number of contact addresses of a linked region.
 pub const REGION_CONTACTS_MAX: usize = 8;
 
-/// The SHA-256 hash of the token with which another cluster links to this one. The token itself is displayed once, as
-/// part of the region secret, and is never stored.
+/// The SHA-256 hash of the secret token with which another cluster links to this one. The token itself is shown to the
+/// operator once and is never stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct RegionTokenHash(pub [u8; 32]);
 
@@ -115,8 +115,8 @@ pub enum LinkOrigin {
     Operator,
     /// The other cluster presented a token that this cluster had issued.
     Token(RegionTokenHash),
-    /// The other cluster was learned from an already linked region. That region's information may be stale, so it does
-    /// not relink a cluster that was unlinked later.
+    /// A region that is already linked listed the other cluster among its own links. That list may be stale, so it does
+    /// not restore a link that was removed more recently.
     Region,
 }
 
@@ -171,16 +171,16 @@ pub enum RegionRefusal {
         "the region secret is unknown, was used by another cluster, or has expired: create a new one with `stator \
          regions secret`"
     )]
-    /// The region token is unknown, used by another cluster, or expired.
+    /// The secret token for linking regions is unknown, expired, or already used by another cluster.
     BadToken,
-    /// The limit on unexpired region tokens is reached.
-    #[error("the limit of {max} region secrets has been reached: wait until some have expired")]
+    /// The limit on unexpired tokens for linking regions is reached.
+    #[error("the limit of {max} secrets for linking regions has been reached: wait until one expires")]
     TokensMax {
         /// The limit.
         max: usize,
     },
     /// The cluster tried to link with itself.
-    #[error("both are the same cluster: give the address of a node in the other cluster")]
+    #[error("a cluster cannot be linked with itself: give the address of a node in the other cluster")]
     SameCluster,
     #[error(
         "two clusters would be region {0}. If that region was rebuilt, first run `stator regions remove {0}` in every \
@@ -215,7 +215,7 @@ pub enum RegionRefusal {
         max: usize,
     },
     /// The description of the named region is invalid.
-    #[error("the description of region {0:?} is not valid")]
+    #[error("the information received about region {0:?} is not valid")]
     Malformed(String),
     #[error(
         "region {region} has replicas of tables ({}). Remove each replica first: UpdateTable with ReplicaUpdates \
@@ -279,7 +279,7 @@ pub enum ReplicaStatus {
         /// region is cancelled if it would remove the last replica.
         is_local_request: bool,
     },
-    /// The region is leaving the replication group but keeps its table. This status sorts after `Deleting`, so that it
+    /// The region is leaving the global table but keeps its local table. This status sorts after `Deleting`, so that it
     /// wins if deletion and disassociation are requested concurrently.
     Disassociating,
     /// The region no longer has a replica.

@@ -4,14 +4,15 @@ use crate::partition::PartitionDescription;
 use stator_item::{PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The routing table: the partitions of all tables and global indexes, ordered by token.
+/// The routing table: the partitions of all tables and global indexes, ordered by their hash ranges.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Routing {
     by_token: BTreeMap<(TableId, Token), Arc<PartitionDescription>>,
 }
 
 impl Routing {
-    /// Builds the routing table from the given partitions. The catalog's own Raft group owns no tokens and is skipped.
+    /// Builds the routing table from the given partitions. Skips the catalog's own Raft group, because it stores no
+    /// table data and has no key range.
     pub(crate) fn of<'a>(partitions: impl Iterator<Item = &'a Arc<PartitionDescription>>) -> Routing {
         let mut routing = Routing::default();
         partitions.for_each(|partition| routing.put(partition));
@@ -28,13 +29,13 @@ impl Routing {
         self.by_token.remove(&(partition.table, partition.tokens.first));
     }
 
-    /// Returns the partition that owns the token, or `None` if the table or index does not exist.
+    /// Returns the partition that owns the partition key hash (token), or `None` if the table or index does not exist.
     pub fn partition(&self, table: TableId, token: Token) -> Option<&Arc<PartitionDescription>> {
         let (_, partition) = self.by_token.range((table, Token::MIN)..=(table, token)).next_back()?;
         partition.tokens.contains(token).then_some(partition)
     }
 
-    /// Returns a table's partitions in token order.
+    /// Returns a table's partitions in the order of their hash ranges.
     pub fn partitions(&self, table: TableId) -> impl DoubleEndedIterator<Item = &Arc<PartitionDescription>> {
         self.by_token.range((table, Token::MIN)..=(table, Token::MAX)).map(|(_, partition)| partition)
     }

@@ -1,5 +1,5 @@
-//! Application Auto Scaling: scalable targets with their policies and activities. They are not a section, because
-//! global tables replicate them as part of a table's settings.
+//! Application Auto Scaling: scalable targets with their policies and activities. Unlike the state of other services,
+//! they are built into the catalog, because global tables replicate them as part of a table's settings.
 //!
 //! Sources: Amazon DynamoDB Developer Guide, "Managing throughput capacity automatically with DynamoDB auto scaling";
 //! Application Auto Scaling User Guide, "Target tracking scaling policies".
@@ -57,7 +57,7 @@ pub struct SuspendedState {
     pub scheduled: bool,
 }
 
-/// A capacity that Application Auto Scaling may change, with its limits and policies.
+/// A capacity setting that Application Auto Scaling may change, with its limits and scaling policies.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScalableTarget {
     /// The target's id. Ids are never reused, because the target's ARN is derived from the id.

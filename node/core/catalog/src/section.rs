@@ -21,17 +21,19 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The lowest number for a new section. Lower numbers are reserved for the engine's state and for [`number`].
+/// The lowest id number for a new section (a service's state in the catalog). Lower numbers are reserved for the
+/// catalog's built-in state and for the older sections in [`number`].
 pub const NUMBER_MIN: u8 = 100;
 
-/// The numbers of the sections that are older than [`Change::Section`]. Their payloads keep their own variants of
-/// `Change`, `Outcome` and `CatalogRefusal`, because Raft logs and snapshots contain the variant indexes.
+/// The id numbers of the sections (services' states in the catalog) that predate [`Change::Section`]. These services
+/// keep their own variants of `Change`, `Outcome` and `CatalogRefusal`, because Raft logs and snapshots contain the
+/// variant indexes.
 pub mod number {
     /// Lambda functions.
     pub const FUNCTIONS: u8 = 10;
     /// Lambda's event source mappings.
     pub const MAPPINGS: u8 = 11;
-    /// DAX resources. In a snapshot, they share a record with the engine's accelerator settings.
+    /// DAX resources. In a catalog snapshot, they share a record with the tables' read cache settings.
     pub const DAX: u8 = 15;
     /// Table exports.
     pub const EXPORTS: u8 = 19;
@@ -53,13 +55,14 @@ impl<T: Clone + PartialEq + Debug + Serialize + DeserializeOwned + Send + Sync +
 /// A service's state in the catalog. The default value is the empty state, which is not stored. All functions must be
 /// deterministic, because every replica of the catalog runs them.
 pub trait Section: Data + Default + Record {
-    /// The section's number in Raft logs and snapshots: at least [`NUMBER_MIN`], unique, and never reused.
+    /// The number that identifies this service's state in Raft logs and snapshots: at least [`NUMBER_MIN`], unique, and
+    /// never reused.
     const NUMBER: u8;
-    /// The section's commands. See [`Change::of`].
+    /// The commands that change this service's state. See [`Change::of`].
     type Change: Data;
-    /// The section's own results, or [`Unused`]. See [`Outcome::of`].
+    /// The service-specific results of a change, or [`Unused`]. See [`Outcome::of`].
     type Outcome: Data;
-    /// The section's own errors, or [`Unused`]. See [`CatalogRefusal::of`].
+    /// The service-specific errors of a change, or [`Unused`]. See [`CatalogRefusal::of`].
     type Refusal: Data + Display;
 
     /// Applies a change. The catalog must stay unmodified if the result is an error or [`Outcome::Unchanged`].
@@ -78,27 +81,28 @@ pub trait Section: Data + Default + Record {
         None
     }
 
-    /// Reacts to an event, as part of the change that caused it. Not called while the section is empty.
+    /// Updates this service's state after a catalog event, such as a table deletion. Runs as part of the change that
+    /// caused the event. Not called while the service's state is empty.
     fn on_event(_catalog: &mut Catalog, _event: Event<'_>) {}
 
-    /// Returns the backup chains that the archive must retain for this section, each with the last time that is read
-    /// from it, in milliseconds since 1970.
+    /// Returns the backup chains that this service still needs, each with the latest point in time that the service
+    /// reads from it, in milliseconds since 1970.
     fn chains_in_use(&self) -> Vec<(ChainId, u64)> {
         Vec::new()
     }
 
-    /// Returns the tables whose streams this section reads. The streams of such a table are kept for their full
+    /// Returns the tables whose streams this service reads. The streams of such a table are kept for their full
     /// retention period after the table is deleted.
     fn streams_in_use(&self) -> Vec<TableId> {
         Vec::new()
     }
 }
 
-/// An uninhabited type for a section that has no changes, outcomes or refusals of its own.
+/// An uninhabited type for a service that defines no catalog changes, results or errors of its own.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Unused {}
 
-/// A change of the engine's state to which sections may have to react.
+/// A change of the catalog's built-in state, such as a table deletion, to which services may have to react.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     /// The deletion of this table, including its indexes, has completed. Its streams may still be readable.
@@ -109,7 +113,7 @@ pub enum Event<'a> {
     StreamsRemoved {
         /// The table's description with the remaining streams.
         table: &'a TableDescription,
-        /// The proposer's time, in milliseconds since 1970.
+        /// The time according to the node that proposed the change, in milliseconds since 1970.
         now_ms: u64,
     },
     /// The last stream of this deleted table has expired, and its partitions are removed.
@@ -133,12 +137,12 @@ impl<T: Data> Value for T {
 
 type Decoder = fn(&mut dyn erased_serde::Deserializer<'_>) -> Result<Payload, erased_serde::Error>;
 
-// Indexes into `Vtable::decoders`.
+// The position in `Vtable::decoders` of the decoder for each kind of value.
 pub(crate) const CHANGE: usize = 0;
 pub(crate) const OUTCOME: usize = 1;
 pub(crate) const REFUSAL: usize = 2;
 
-/// The functions of a [`Section`], for payloads instead of the section's own types.
+/// The functions of a [`Section`], wrapped to take type-erased values.
 pub(crate) struct Vtable {
     number: u8,
     decoders: [Decoder; 3],
@@ -177,11 +181,11 @@ fn vtable<S: Section>() -> &'static Vtable {
     }
 }
 
-/// The empty state of each registered section, by section number.
+/// The empty catalog state of each registered service, indexed by the service's section number.
 static REGISTRY: [OnceLock<Payload>; 256] = [const { OnceLock::new() }; 256];
 
-/// Enables this process to decode the section. Idempotent. Reading the section or creating one of its payloads also
-/// registers it.
+/// Enables this process to decode a service's catalog state (section). Idempotent. Reading that state or wrapping one
+/// of the service's values also registers it.
 ///
 /// # Panics
 /// If the section's number is reserved, or another section has the same number.
@@ -203,7 +207,8 @@ fn registered(number: u8) -> Result<&'static Vtable, FormatError> {
         .ok_or(FormatError::UnknownVersion { record_name: "catalog section", version: number })
 }
 
-/// Adds the unregistered sections to a decoding error, because postcard discards the text of our own errors.
+/// Extends a decoding error with the numbers of the services (sections) that are not registered, which may be the
+/// cause. This is needed because postcard discards custom error messages.
 pub(crate) fn explain(mut error: FormatError) -> FormatError {
     let missing: Vec<u8> = number::ALL.into_iter().filter(|number| registered(*number).is_err()).collect();
     if let (FormatError::Damaged { reason, .. }, false) = (&mut error, missing.is_empty()) {
@@ -212,7 +217,8 @@ pub(crate) fn explain(mut error: FormatError) -> FormatError {
     error
 }
 
-/// A section's state, change, outcome or refusal, with its type erased. Clones share the value.
+/// A type-erased value that a service stores in or passes through the catalog: its state, a change, a result or an
+/// error. Clones share the value.
 #[derive(Clone)]
 pub struct Payload {
     pub(crate) section: &'static Vtable,
@@ -243,7 +249,8 @@ impl Payload {
         value.downcast_mut().expect("each section number belongs to one section type")
     }
 
-    /// Decodes a payload of the section `NUMBER` that is encoded like the plain value.
+    /// Decodes a value that belongs to the service with section number `NUMBER`. The input is the bare value, without a
+    /// section number or length prefix.
     pub(crate) fn inline<'de, const NUMBER: u8, const KIND: usize, D: Deserializer<'de>>(
         input: D,
     ) -> Result<Payload, D::Error> {
@@ -251,7 +258,7 @@ impl Payload {
         decode(&mut <dyn erased_serde::Deserializer>::erase(input)).map_err(D::Error::custom)
     }
 
-    /// Encodes the payload as its section number, followed by the length-prefixed value.
+    /// Encodes the section number of the service that owns the value, followed by the length-prefixed value.
     pub(crate) fn to_numbered<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         (self.section.number, postcard::to_stdvec(self).map_err(S::Error::custom)?).serialize(output)
     }
@@ -266,7 +273,7 @@ impl Payload {
         if is_complete { Ok(payload) } else { Err(D::Error::custom("the payload has trailing bytes")) }
     }
 
-    /// Decodes a section's state from its record in a snapshot.
+    /// Decodes a service's state from its record in a catalog snapshot.
     pub(crate) fn state(number: u8, record: &[u8]) -> Result<Payload, FormatError> {
         (registered(number)?.decode_state)(record)
     }
@@ -299,47 +306,47 @@ impl Display for Payload {
 }
 
 impl Catalog {
-    /// Returns the state of a section.
+    /// Returns the catalog state (section) that the service `S` owns.
     pub fn section<S: Section>(&self) -> &S {
         self.sections.get(&S::NUMBER).unwrap_or_else(|| empty::<S>()).typed()
     }
 
-    /// Returns the state of a section for modification. Only [`Section::apply`] and [`Section::on_event`] may use this,
-    /// or the catalog's replicas would diverge.
+    /// Returns the catalog state of the service `S` for modification. Only [`Section::apply`] and [`Section::on_event`]
+    /// may use this, or the catalog's replicas would diverge.
     pub fn section_mut<S: Section>(&mut self) -> &mut S {
         self.sections.entry(S::NUMBER).or_insert_with(|| empty::<S>().clone()).typed_mut()
     }
 
-    /// Returns the last assigned Lambda function id, which snapshots store among the engine's ids. Newer sections keep
-    /// their counters in their own state.
+    /// Returns the last assigned Lambda function id, which snapshots store with the catalog's built-in id counters.
+    /// Newer services keep their counters in their own state.
     pub fn last_function_id(&mut self) -> &mut u64 {
         &mut self.last_ids.function
     }
 
-    /// Removes the sections that have become empty, so that equal catalogs have equal encodings.
+    /// Removes the service states that have become empty, so that equal catalogs have equal encodings.
     pub(crate) fn remove_empty_sections(&mut self) {
         self.sections.retain(|number, state| REGISTRY[usize::from(*number)].get() != Some(&*state));
     }
 
-    /// Passes an event to the sections, in the order of their numbers.
+    /// Lets each service update its catalog state after an event, in the order of the services' section numbers.
     pub(crate) fn notify(&mut self, event: Event<'_>) {
         for section in self.sections.values().map(|state| state.section).collect::<Vec<_>>() {
             (section.on_event)(self, event);
         }
     }
 
-    /// Returns [`Section::streams_in_use`] of all sections.
+    /// Returns the tables whose streams any service reads. See [`Section::streams_in_use`].
     pub fn streams_in_use(&self) -> impl Iterator<Item = TableId> {
         self.sections.values().flat_map(|state| (state.section.streams_in_use)(state))
     }
 
-    /// Returns [`Section::chains_in_use`] of all sections.
+    /// Returns the backup chains that any service still needs. See [`Section::chains_in_use`].
     pub(crate) fn chains_in_use(&self) -> impl Iterator<Item = (ChainId, u64)> {
         self.sections.values().flat_map(|state| (state.section.chains_in_use)(state))
     }
 }
 
-/// A pattern that matches the payload of any section's change.
+/// A pattern that matches every `Change` variant that belongs to a service, and binds the type-erased change in it.
 macro_rules! section_change {
     ($payload:pat) => {
         Change::Function($payload)
@@ -366,7 +373,7 @@ macro_rules! section_from {
 }
 
 impl Change {
-    /// Wraps a change of the section `S`.
+    /// Wraps a change of the service `S` in a catalog change.
     pub fn of<S: Section>(change: S::Change) -> Change {
         let payload = Payload::new::<S, _>(change);
         match S::NUMBER {
@@ -380,7 +387,7 @@ impl Change {
         }
     }
 
-    /// Returns the wrapped change if it belongs to the section `S`.
+    /// Returns the wrapped change if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Change> {
         let section_change!(payload) = self else { return None };
         payload.get().filter(|_| payload.section.number == S::NUMBER)
@@ -388,7 +395,7 @@ impl Change {
 }
 
 impl Outcome {
-    /// Wraps an outcome of the section `S`.
+    /// Wraps a result of the service `S` in a catalog outcome.
     pub fn of<S: Section>(outcome: S::Outcome) -> Outcome {
         let payload = Payload::new::<S, _>(outcome);
         match S::NUMBER {
@@ -399,7 +406,7 @@ impl Outcome {
         }
     }
 
-    /// Returns the wrapped outcome if it belongs to the section `S`.
+    /// Returns the wrapped result if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Outcome> {
         use Outcome::{Export, Function, Mapping, Section};
         let (Function(payload) | Mapping(payload) | Export(payload) | Section(payload)) = self else { return None };
@@ -408,7 +415,7 @@ impl Outcome {
 }
 
 impl CatalogRefusal {
-    /// Wraps a refusal of the section `S`.
+    /// Wraps an error of the service `S` in a catalog error.
     pub fn of<S: Section>(refusal: S::Refusal) -> CatalogRefusal {
         let payload = Payload::new::<S, _>(refusal);
         match S::NUMBER {
@@ -420,7 +427,7 @@ impl CatalogRefusal {
         }
     }
 
-    /// Returns the wrapped refusal if it belongs to the section `S`.
+    /// Returns the wrapped error if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Refusal> {
         use CatalogRefusal::{Dax, Export, Function, Import, Section};
         let (Function(payload) | Dax(payload) | Export(payload) | Import(payload) | Section(payload)) = self else {

@@ -50,8 +50,8 @@ impl SystemTable {
         SystemTable::Declared(DeclaredTable { name: bytes, name_length: name.len() as u8, has_range, expires, format })
     }
 
-    /// Returns the name in the system table's description. [`Catalog::table`](crate::Catalog::table) does not look up
-    /// system tables by name.
+    /// Returns the system table's name. [`Catalog::table`](crate::Catalog::table) does not find system tables by this
+    /// name.
     pub fn name(&self) -> &str {
         match self {
             SystemTable::FunctionCode => "stator:function-code",

@@ -159,9 +159,9 @@ impl GlobalIndex {
         self.hash.iter().chain(&self.range)
     }
 
-    /// Returns how many leading parts of an index row's key are hashed to choose the row's partition. These are the
-    /// index's partition key attributes. If the index has none, the row key starts with the item's own partition key,
-    /// which is hashed instead.
+    /// Returns how many leading components of an index row's key are hashed to choose the row's partition: one per
+    /// partition key attribute of the index. If the index has no partition key, the row key starts with the item's own
+    /// partition key, which is hashed instead.
     pub fn token_parts(&self) -> usize {
         self.hash.len().max(1)
     }

@@ -1,4 +1,5 @@
-//! Test helpers that build catalogs and apply changes, for this crate and for the crates that define sections.
+//! Test helpers that build catalogs and apply changes, for this crate and for the services that store state in the
+//! catalog.
 
 use crate::{
     archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
@@ -66,7 +67,8 @@ pub fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcom
         }
         #[cfg(test)]
         Ok(_) => crate::step::tests::invariants::check(&before, catalog),
-        // Tests that make more changes do so only to reach a limit, and encoding would slow them down.
+        // Skip the encoding check after many changes. Tests that make so many only want to reach a limit, and the check
+        // would slow them down.
         #[cfg(not(test))]
         Ok(_) => assert!(catalog.revision() > 40 || Catalog::decode(&catalog.encode()).as_ref() == Ok(&*catalog)),
     }
@@ -168,7 +170,7 @@ pub fn start_restore(table: loading::NewTable) -> Change {
     ArchiveChange::Restore(RestoreChange::Start { table: Box::new(table), restore }).into()
 }
 
-/// A minimal section, as a new service might add it: a set of table and index ids.
+/// A minimal example of a service's own catalog state (section): a set of table and index ids.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Bookmarks(pub BTreeSet<TableId>);
 
@@ -214,7 +216,7 @@ pub fn set_format(catalog: &mut Catalog, format: u32) {
     catalog.format = format;
 }
 
-/// Asserts that `value` is encoded as `bytes`, and the reverse.
+/// Asserts that `value` encodes to `bytes`, and that `bytes` decodes to `value`.
 pub fn check_encoding<T: Data>(value: T, bytes: &[u8]) {
     assert_eq!(postcard::to_stdvec(&value).as_deref(), Ok(bytes));
     assert_eq!(postcard::from_bytes::<T>(bytes), Ok(value));

@@ -113,7 +113,8 @@ fn kind_from_tag(tag: u8) -> Option<ChangeKind> {
     }
 }
 
-/// Returns the byte that encodes the writer of a change. These tags are persisted, so never reuse one.
+/// Returns the byte that encodes who made a change: a client, TTL expiry or a Lambda function. These tags are
+/// persisted, so never reuse one.
 fn writer_tag(by: ChangedBy) -> u8 {
     match by {
         ChangedBy::Client => 0,
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn decoding_a_record_of_a_version_only_change_fails_without_an_old_image() {
+    fn decoding_a_version_only_change_record_fails_if_it_has_no_old_image() {
         let touch = |old, new| ChangeRecord { kind: ChangeKind::Touch, ..record(old, new, 0) };
         let read = |record: &ChangeRecord| decode_record(record.sequence, &encode_record(record));
         for touch in [touch(Some(vec![1]), None), touch(Some(vec![1]), Some(vec![1]))] {

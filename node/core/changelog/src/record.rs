@@ -30,12 +30,13 @@ pub enum ChangedBy {
     /// A Lambda function. `hops` (at least 1) is the length of the chain of function invocations that led to the write,
     /// where each invocation was caused by the previous one.
     Function {
-        /// The number of invocations in the chain.
+        /// The number of Lambda invocations that triggered one another and led to this write.
         hops: u8,
     },
 }
 
-/// Offset added to the hop count when `ChangedBy::Function` is encoded. The sum must fit in one byte.
+/// `ChangedBy::Function` is encoded as this offset plus the number of chained Lambda invocations (hops). The sum must
+/// fit in one byte.
 pub(crate) const FUNCTION_TAG: u8 = 2;
 
 /// Maximum length of a chain of functions that trigger each other through their writes. A longer chain is stopped as a
@@ -43,11 +44,11 @@ pub(crate) const FUNCTION_TAG: u8 = 2;
 pub const HOPS_MAX: u8 = 16;
 
 impl ChangedBy {
-    /// Returns the writer at the end of a chain of `hops` function invocations. Zero hops means a client.
+    /// Returns the originator of a write that `hops` successive Lambda invocations led to. Zero hops means a client.
     pub fn from_hops(hops: u8) -> ChangedBy {
         match hops {
             0 => ChangedBy::Client,
-            // Clamp the hop count, because the writer is encoded in one byte.
+            // Clamp the number of successive Lambda invocations, because it is encoded in one byte.
             hops => ChangedBy::Function { hops: hops.min(u8::MAX - FUNCTION_TAG) },
         }
     }
@@ -68,7 +69,7 @@ pub struct ChangeRecord {
     pub sequence: SequenceNumber,
     /// Whether the item was inserted, modified, removed or only given a new version.
     pub kind: ChangeKind,
-    /// The writer that made the change.
+    /// Who made the change: a client, TTL expiry or a Lambda function.
     pub by: ChangedBy,
     /// The hybrid logical clock (HLC) timestamp of the write, which serves as its version.
     pub timestamp: Timestamp,
@@ -85,8 +86,8 @@ pub struct ChangeRecord {
 
 impl ChangeRecord {
     /// The value of `origin` for a global table write whose timestamp may be much older than the time at which it was
-    /// applied. This covers writes replicated from other regions, repair writes, and writes that used the other
-    /// regions' time because this region's clock was ahead.
+    /// applied. This covers writes replicated from other regions and anti-entropy repairs. It also covers local writes
+    /// that were timestamped by the other regions' clocks, because this region's clock was ahead.
     pub const BACKDATED: u8 = 1;
 }
 

@@ -10,7 +10,7 @@ pub struct SequenceNumber(pub u64);
 
 /// The error returned when a string is not a sequence number that Stator could have issued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not a sequence number")]
+#[error("the value is not a valid stream sequence number")]
 pub struct SequenceNumberError;
 
 const OFFSET: u128 = 100_000_000_000_000_000_000;

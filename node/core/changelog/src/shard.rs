@@ -22,7 +22,7 @@ pub struct ShardId {
 
 /// The error returned when a string is not a valid shard ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not a shard id")]
+#[error("the value is not a valid stream shard ID")]
 pub struct ShardIdError;
 
 impl fmt::Display for ShardId {
@@ -80,14 +80,14 @@ pub struct Lineage {
     shards: Vec<Shard>,
 }
 
-/// The reason why a change to a `Lineage` was rejected.
+/// The reason why opening or splitting a stream shard was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LineageError {
-    /// The shard to split is not in the lineage.
-    #[error("the shard is not in the lineage")]
+    /// The shard to split is not among the stream's shards.
+    #[error("the shard to split is not one of the stream's shards")]
     Unknown,
     /// The shard to split is already closed.
-    #[error("the shard is already closed")]
+    #[error("the stream shard cannot be split, because it is already closed")]
     Closed,
     /// A new shard has the ID of an existing shard.
     #[error("a shard with this ID already exists")]
@@ -103,7 +103,7 @@ impl Lineage {
         &self.shards
     }
 
-    /// Returns the shard with this ID, if it is in the lineage.
+    /// Returns the shard with this ID, or `None` if it is unknown or was dropped.
     pub fn get(&self, id: ShardId) -> Option<&Shard> {
         self.shards.iter().find(|shard| shard.id == id)
     }
@@ -148,7 +148,8 @@ impl Lineage {
     /// long as its parent is, because readers must see parents disappear before their children.
     pub fn drop_closed_before(&mut self, before_ms: u64) -> bool {
         let listed = self.shards.len();
-        // Parents precede their children, so a single pass decides on each parent before it reaches the children.
+        // Parent shards precede their children in the list, so one iteration is enough: each parent is kept or dropped
+        // before its children are examined.
         let mut kept: Vec<Shard> = Vec::with_capacity(listed);
         for shard in self.shards.drain(..) {
             let is_expired = shard.closed.is_some_and(|closed| closed.at_ms < before_ms);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn split_closes_parent_and_opens_children_after_it() {
+    fn splitting_a_shard_closes_it_and_opens_child_shards_at_later_sequence_numbers() {
         let mut lineage = Lineage::default();
         lineage.open(id(1, 1), SequenceNumber(1)).unwrap();
         let children = [(id(5, 1), SequenceNumber(10)), (id(5, 2), SequenceNumber(10))];

@@ -1,4 +1,4 @@
-//! Commands that let a read over several partitions pass capacity enforcement once, as a whole.
+//! Commands that make a read over several partitions subject to one throttling check for the whole request.
 //!
 //! The sender first sends [`CheckCapacity`], which costs nothing, to the partitions' leaders. If no leader throttles
 //! the check, the sender sends its reads as [`AdmittedRead`]. So a throttled request consumes no capacity, and an
@@ -18,8 +18,9 @@ pub struct CheckCapacity;
 /// limit applies. The reply is the same as for the wrapped read.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AdmittedRead {
-    /// Continues a Query or Scan whose earlier commands have read, and been charged for, `paid_bytes`. The size of the
-    /// whole request is rounded up to capacity units once, as in its `ConsumedCapacity`.
+    /// Continues a Query or Scan. Its earlier commands have already read `paid_bytes` and were charged for them. Bytes
+    /// are rounded up to capacity units once for the whole request, not per command, which matches its
+    /// `ConsumedCapacity`.
     Page {
         /// The read to run.
         page: Box<Page>,
@@ -31,7 +32,8 @@ pub enum AdmittedRead {
 }
 
 impl Command {
-    /// Turns a `Page` into [`AdmittedRead::Page`]. Other commands are returned unchanged.
+    /// Wraps a Query or Scan command in [`AdmittedRead::Page`], which exempts it from throttling by the table's
+    /// capacity. Other commands are returned unchanged.
     pub fn into_admitted_page(self, paid_bytes: u64) -> Command {
         match self {
             Command::Page(page) => AdmittedRead::Page { page: Box::new(page), paid_bytes }.into(),

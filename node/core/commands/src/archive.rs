@@ -16,7 +16,7 @@ pub const FILL_BYTES_MAX: usize = 512 * 1024;
 
 /// Bulk-writes items for a restore or an import, in order. The items are not validated again and consume no capacity.
 ///
-/// Refused with `TooLargeForOne` if the effects do not fit in one Raft entry. The effects of a single item always fit.
+/// Refused with `TooLargeForOne` if the resulting row writes do not fit in one Raft entry. A single item always fits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fill {
     /// Each item's key, and the item in the encoding of `stator_item::row`.
@@ -34,7 +34,7 @@ impl_ask!(Seal, Done);
 /// An item as the archive stores it, independent of any table id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    /// The item's row key, starting at the token, so that the rows of all partitions share one sort order.
+    /// The item's row key from the partition key hash onward, so that the rows of all partitions share one sort order.
     pub key: Bytes,
     /// The item in the encoding of `stator_item::row`.
     pub item: Bytes,
@@ -43,7 +43,7 @@ pub struct Row {
 /// One change to an item, as the archive stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ItemChange {
-    /// The item's row key, starting at the token.
+    /// The item's row key, from the partition key hash onward.
     pub key: Bytes,
     /// Time of the change, in milliseconds since the Unix epoch. All items of a transaction have the same time, so
     /// times may decrease along a log.
@@ -66,7 +66,7 @@ impl ItemChange {
 pub struct ReadBaseSnapshot {
     /// The page starts after this [key](Row::key). Empty for the first page.
     pub after: Bytes,
-    /// The page ends with the item at which its stored size reaches this many bytes.
+    /// The size limit of the page, in stored bytes. The item that reaches the limit is included, and is the last one.
     pub bytes_max: u64,
 }
 
@@ -80,7 +80,7 @@ pub struct BaseSnapshotPage {
     pub written_ms: Vec<u64>,
     /// Whether the scan reached the end of the partition.
     pub is_last: bool,
-    /// The partition's last change record at the time of the read.
+    /// The sequence number of the partition's last change record at the time of the read.
     pub read_at: SequenceNumber,
 }
 
@@ -94,7 +94,7 @@ impl BaseSnapshotPage {
 pub struct ReadChanges {
     /// The read starts after this change record.
     pub after: SequenceNumber,
-    /// The read ends with the record at which the stored size reaches this many bytes.
+    /// The size limit of the read, in stored bytes. The record that reaches the limit is included, and is the last one.
     pub bytes_max: u64,
 }
 
@@ -116,8 +116,8 @@ pub struct ShowArchive;
 pub struct ArchiveStatus {
     /// The progress of each active backup chain.
     pub chains: BTreeMap<ChainId, ChainCursor>,
-    /// The time just before the first change that the most advanced backup chain has not stored, in milliseconds since
-    /// the Unix epoch. `None` if there is no such change.
+    /// The time up to which changes are backed up, in milliseconds since the Unix epoch. It is just before the oldest
+    /// change that no backup chain has stored yet. `None` if there is no such change.
     pub stored_ms: Option<u64>,
     /// Number of items in the partition.
     pub items: u64,
@@ -157,8 +157,8 @@ pub struct LogProgress {
     pub up_to: SequenceNumber,
     /// The resolved timestamp, in milliseconds since the Unix epoch: all changes at or before it are stored.
     pub resolved_ms: u64,
-    /// Time of the latest stored change, in milliseconds since the Unix epoch. Until this time is resolved, no point in
-    /// time that includes the change can be restored from the files alone.
+    /// Time of the latest stored change, in milliseconds since the Unix epoch. A restore from the files alone can
+    /// include this change only after `resolved_ms` has reached this time.
     pub latest_ms: u64,
     /// Number of stored segment files.
     pub segments: u64,
@@ -169,9 +169,9 @@ pub struct LogProgress {
 /// The progress of one backup chain in this partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChainCursor {
-    /// The backup chain contains the change records after this one.
+    /// The sequence number after which the backup chain starts to record the partition's changes.
     pub after: SequenceNumber,
-    /// The stored part of the change log.
+    /// How much of the change log this backup chain has stored.
     pub log: LogProgress,
     /// The base snapshot's files, in key order.
     pub files: Vec<BaseSnapshotFile>,
@@ -180,8 +180,8 @@ pub struct ChainCursor {
 }
 
 impl ChainCursor {
-    /// Returns the change record up to which every restore must replay the log to make the base snapshot consistent.
-    /// Returns `None` until the snapshot and that much of the log are stored.
+    /// Returns the sequence number up to which every restore must replay the change log to make the base snapshot
+    /// consistent. Returns `None` until the snapshot and that much of the log are stored.
     pub fn snapshot_consistent_at(&self) -> Option<SequenceNumber> {
         match self.base_snapshot {
             BaseSnapshotProgress::Done { read_at } if read_at <= self.log.up_to => Some(read_at),
@@ -196,15 +196,15 @@ impl ChainCursor {
 pub struct KeepChains {
     /// The highest backup chain id assigned so far. The command does not affect chains with higher ids.
     pub last: ChainId,
-    /// The active backup chains. All other chains up to `last` are ended.
+    /// The backup chains that stay active. The command ends every other chain whose id is at most `last`.
     pub chains: BTreeSet<ChainId>,
 }
 
-/// A backup barrier: every later write gets a timestamp after `at_ms`. The backup chains then store all changes up to
-/// that time. The reply contains `at_ms` or the partition's latest timestamp, whichever is later.
+/// Fixes a backup's point in time: every later write gets a timestamp after `at_ms`. The backup chains then store all
+/// changes up to that time. The reply contains `at_ms` or the partition's latest timestamp, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ArchiveBarrier {
-    /// The barrier's time, in milliseconds since the Unix epoch.
+    /// The backup's point in time, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Reads for caches on other nodes. Each reply names the Raft entry that it reflects.
+//! Reads that fill the read caches of other nodes. Each reply includes the last Raft entry that the partition had
+//! applied.
 
 use crate::{
     command::{Command, EntryNumber, impl_ask},
@@ -19,7 +20,7 @@ pub enum Load {
 /// The reply to a cache's [`Load`], with the Raft entry that the data reflects.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LoadReply {
-    /// The last entry that the partition had applied. The data that was read may be newer.
+    /// The last Raft entry that the partition had applied. The data that was read may be newer.
     pub entry: EntryNumber,
     /// The reply to the wrapped read.
     pub reply: Reply,

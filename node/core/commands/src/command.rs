@@ -1,4 +1,4 @@
-//! The list of all commands that a partition accepts. Each command's type is defined in its feature's module.
+//! The list of all commands that a partition accepts. The commands' types are defined in the other modules, by topic.
 
 use crate::{
     admission::{AdmittedRead, CheckCapacity},
@@ -82,7 +82,7 @@ macro_rules! define_command {
     (@is_write read) => { false };
     ($($(#[$doc:meta])* $kind:ident $name:ident($command:ty as $held:ty),)+) => {
         /// A request to a partition. The `api` crate has already validated it, so the partition checks only the rules
-        /// that depend on its own state: conditions, sizes after an update, index keys and its token range.
+        /// that depend on its own state: conditions, sizes after an update, index keys, and that it owns the key.
         #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
         pub enum Command {
             $($(#[$doc])* $name($held),)+
@@ -131,15 +131,16 @@ macro_rules! with_commands {
             write Describe(TableDescription as Box<TableDescription>),
             /// Closes the partition of a deleted table.
             write Close(Close as Close),
-            /// Advances the low-water mark, below which command ids are forgotten.
+            /// Advances the low-water mark: client writes that started before this time are rejected, so their ids need
+            /// not be kept for deduplication.
             write AdvanceLowWaterMark(AdvanceLowWaterMark as AdvanceLowWaterMark),
             /// Commits a transaction's writes to this partition in a single Raft entry.
             write TransactOne(TransactOne as Box<TransactOne>),
-            /// Evaluates a transaction's writes and leaves an intent on each item.
+            /// Evaluates a transaction's writes and stores each as a provisional write (intent) that locks its item.
             write Prepare(Prepare as Box<Prepare>),
             /// Records a transaction's commit or abort decision, unless one exists.
             write Decide(Decide as Box<Decide>),
-            /// Commits or discards a transaction's intents.
+            /// Commits or discards a transaction's provisional writes (intents).
             write Finish(Finish as Finish),
             /// Deletes commit decisions that all participants have applied.
             write Forget(Forget as Forget),
@@ -153,9 +154,9 @@ macro_rules! with_commands {
             write Deliver(Delivery as Box<Delivery>),
             /// Reads the next batch of changes for a global index.
             read ReadFeed(ReadFeed as ReadFeed),
-            /// Saves a global index's position in the change log.
+            /// Saves how far a global index has received this partition's change log.
             write MoveFeed(MoveFeed as MoveFeed),
-            /// Reads the progress of each global index.
+            /// Reads how far each global index has received this partition's changes.
             read ShowFeeds(ShowFeeds as ShowFeeds),
             /// Runs this partition's part of a vector search.
             read Search(Search as Box<Search>),
@@ -175,11 +176,11 @@ macro_rules! with_commands {
             read ShowTrigger(ShowTrigger as ShowTrigger),
             /// Deletes items whose TTL has expired.
             write Expire(Expire as Box<Expire>),
-            /// Reads the next page of items for the TTL backfill.
+            /// Reads the next page of items that existed before TTL was enabled and must be added to the expiry index.
             read ReadUnindexed(ReadUnindexed as ReadUnindexed),
             /// Adds a page of existing items to the TTL expiry index.
             write IndexExpiries(IndexExpiries as Box<IndexExpiries>),
-            /// Reads the TTL attribute and whether its backfill is complete.
+            /// Reads the TTL attribute, and whether all existing items have been added to the expiry index.
             read ShowExpiries(ShowExpiries as ShowExpiries),
             /// Sets the other regions to which the table is replicated.
             write Replicate(Replicate as Replicate),
@@ -187,9 +188,10 @@ macro_rules! with_commands {
             write Merge(Merge as Merge),
             /// Reads the next batch of changes for another region.
             read ReadRegionFeed(ReadRegionFeed as ReadRegionFeed),
-            /// Saves another region's position in the change log.
+            /// Saves how far another region has received this partition's change log.
             write MoveRegionFeed(MoveRegionFeed as MoveRegionFeed),
-            /// Replaces a lagging region's backlog with a full copy, if the backlog is too large.
+            /// Discards the changes retained for a lagging region if they are too large, and starts a full copy of the
+            /// items instead.
             write ReleaseLog(ReleaseLog as ReleaseLog),
             /// Reads the replication progress of each other region.
             read ShowRegionFeeds(ShowRegionFeeds as ShowRegionFeeds),
@@ -201,7 +203,7 @@ macro_rules! with_commands {
             write DropTombstones(DropTombstones as DropTombstones),
             /// Reads an item or a page for a cache.
             read Load(Load as Box<Load>),
-            /// Reads a start timestamp that the partition would not reject as too old.
+            /// Returns a start timestamp that a new write can use without being rejected as too old.
             read ShowLatestStartTs(ShowLatestStartTs as ShowLatestStartTs),
             /// Sets the backup chains for which changes are retained.
             write KeepChains(KeepChains as KeepChains),
@@ -219,10 +221,10 @@ macro_rules! with_commands {
             write Fill(Fill as Fill),
             /// Marks a restore or import as complete.
             write Seal(Seal as Seal),
-            /// Raises the lower bound for new item versions to the current time, so that anti-entropy can compare the
-            /// latest writes.
+            /// Ensures that the version timestamps of all future writes are later than the current time. Anti-entropy
+            /// can then compare all writes up to now between regions.
             write RaiseFloor(RaiseFloor as RaiseFloor),
-            /// Reads the digest of a range, for comparison between regions.
+            /// Reads a hash of the items in a key range, for comparison between regions.
             read ReadDigest(ReadDigest as Box<ReadDigest>),
             /// Reads the item or tombstone version of each given key.
             read ReadVersions(ReadVersions as ReadVersions),
@@ -267,8 +269,8 @@ impl Command {
         )
     }
 
-    /// Returns whether the command consumes read or write capacity. Returns `None` for internal commands, and if
-    /// another command of the same request is charged instead.
+    /// Returns which kind of capacity (read or write) the command consumes. Returns `None` for internal commands, and
+    /// if another command of the same request is charged instead.
     pub fn capacity_kind(&self) -> Option<CapacityKind> {
         match self {
             Command::Get(_) | Command::Page(_) | Command::Load(_) => Some(CapacityKind::Read),
@@ -288,8 +290,8 @@ impl Command {
         }
     }
 
-    /// Returns whether the command adds new data from a client or another region. Deletes do not, nor do follow-up
-    /// commands of writes that were already accepted.
+    /// Returns whether the command adds new data from a client or another region. False for deletes, and for commands
+    /// that complete a write that was already accepted.
     pub fn adds_data(&self) -> bool {
         let adds = |write: &TransactionWrite| matches!(write, TransactionWrite::Put(_) | TransactionWrite::Update(_));
         match self {
@@ -341,7 +343,8 @@ impl Command {
 
 /// Identifies a Raft entry within its partition. Numbers start at 1 and increase.
 ///
-/// A number is never reused within a term, because an abandoned proposal may still be committed. If its replacement had
-/// the same number, entries that were evaluated on top of the replacement would be applied on top of the wrong entry.
+/// A leader never reuses a number within its term, because a proposal that it gave up on may still be committed. If a
+/// replacement proposal had the same number, later entries that depend on the replacement could be applied after the
+/// abandoned entry instead.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct EntryNumber(pub u64);

@@ -8,7 +8,8 @@ use stator_catalog::TableDescription;
 /// The first cluster format in which all nodes support [`TrimGaps`].
 pub const TRIM_GAPS_FORMAT: u32 = 6;
 
-/// Deletes the change records that belong to no stream, and that all other consumers have processed.
+/// Deletes the change log records that belong to no DynamoDB stream, and that all other readers of the log have
+/// processed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrimGaps;
 
@@ -18,16 +19,18 @@ impl_ask!(TrimGaps, Done);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Close;
 
-/// Advances the low-water mark. The partition may forget the ids of commands that started before it, and rejects client
-/// writes that old.
+/// Advances the low-water mark. The partition rejects client writes that started before this time, so it no longer
+/// needs their ids to deduplicate retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AdvanceLowWaterMark {
-    /// The new low-water mark: the wall-clock part of a start timestamp, in milliseconds since the Unix epoch.
+    /// The new low-water mark: client writes that started before this time are rejected. In milliseconds since the Unix
+    /// epoch.
     pub start_ms: u64,
 }
 
-/// Reads a start timestamp that the partition would not reject as too old: the latest start timestamp of any remembered
-/// command, or the low-water mark if that is later. Requires cluster format 3.
+/// Returns a start timestamp that a new write can use without being rejected as too old. It is the later of two values:
+/// the newest start timestamp among the commands kept for deduplication, and the oldest one still accepted (the
+/// low-water mark). Requires cluster format 3.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowLatestStartTs;
 

@@ -16,7 +16,7 @@ pub const INDEX_ITEMS_MAX: usize = 512;
 pub struct Expire {
     /// The items' row keys in the expiry index, at most [`EXPIRE_ITEMS_MAX`].
     pub due: Vec<Bytes>,
-    /// The range of expiry times that count as expired, as the leader determined it once for this command.
+    /// The range of TTL values that count as expired. The leader computes it once for the whole command.
     pub window: Window,
 }
 
@@ -27,7 +27,7 @@ pub struct ExpiryBackfillPage {
     pub attribute: String,
     /// Row keys of the items that need a row in the expiry index.
     pub row_keys: Vec<Bytes>,
-    /// The backfill's progress once this page is indexed.
+    /// How far the indexing of existing items has progressed once this page is added to the expiry index.
     pub backfill: Backfill,
 }
 
@@ -35,7 +35,7 @@ pub struct ExpiryBackfillPage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadUnindexed;
 
-/// Adds one backfill page of items to the expiry index.
+/// Adds one page of items that existed before TTL was enabled to the expiry index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct IndexExpiries(pub ExpiryBackfillPage);
 

@@ -15,34 +15,35 @@ use stator_item::{TableId, Timestamp, Token, key};
 use stator_rows::global_index::IndexRow;
 use std::time::Duration;
 
-/// A batch of index row changes from one table partition (the source) to one index partition. It contains all changes
-/// in (`after`, `up_to`] that belong to the index partition.
+/// A batch of index row changes that one table partition sends to one index partition. It contains all changes for that
+/// index partition with sequence numbers in (`after`, `up_to`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     /// The global index that the rows belong to.
     pub index: TableId,
-    /// The token range of the table partition that sent the delivery.
+    /// The hash range of the table partition that sent these changes.
     pub source: TokenRange,
-    /// The table partition's last change record before it learned of the index. An index partition that has received
-    /// nothing from this table partition starts at this change log position.
+    /// The change log position at which the table partition learned of the index. An index partition that has received
+    /// nothing from this table partition expects changes from here on.
     pub start_sequence: SequenceNumber,
-    /// The delivery covers the source's change records after this one.
+    /// This batch covers the table partition's change records after this sequence number.
     pub after: SequenceNumber,
-    /// The last change record that the delivery covers.
+    /// The sequence number of the last change record that this batch covers.
     pub up_to: SequenceNumber,
     /// The changed index rows, in the order of their change records.
     pub changes: Vec<IndexRow>,
-    /// Index rows from the backfill, which reflect the items at `up_to` or later.
+    /// Index rows for items that existed before the index (backfill). They reflect the items as of change record
+    /// `up_to` or later.
     pub page: Vec<IndexRow>,
 }
 
 /// An index partition's reply to a [`Delivery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DeliveryReply {
-    /// The index partition has all changes of the source up to this record.
+    /// The index partition has all changes from the sending table partition up to this sequence number.
     pub up_to: SequenceNumber,
-    /// The write capacity that the changes consumed, excluding backfill rows. Only set on the node that evaluated the
-    /// delivery.
+    /// The write capacity that the changes consumed, excluding backfill rows. Set only on the node that evaluated the
+    /// command.
     #[serde(skip)]
     pub units: Units,
     /// How long the index partition's hard throughput limit stays exhausted. Meanwhile, table writes that would affect
@@ -72,9 +73,9 @@ pub enum Backfill {
 /// The next batch of changes and backfill rows to deliver to a global index.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Feed {
-    /// The partition's last change record before it learned of the index.
+    /// The change log position at which the table partition learned of the index.
     pub start_sequence: SequenceNumber,
-    /// `changes` contains all index changes of the records after this one, up to `up_to`.
+    /// The batch starts after this sequence number: `changes` has all index changes from here up to `up_to`.
     pub after: SequenceNumber,
     /// The last change record that the batch covers.
     pub up_to: SequenceNumber,
@@ -104,8 +105,8 @@ pub struct FeedStatus {
     pub backfill: Backfill,
 }
 
-/// Reads the next batch to deliver to a global index. Only the partition's leader node sends this command, so neither
-/// it nor [`Feed`] is stored or sent to another node.
+/// Reads the next batch of changes to send to a global index. The command runs locally on the partition's leader, so
+/// neither it nor its reply ([`Feed`]) is stored or sent to another node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReadFeed {
     /// The global index to read changes for.
@@ -141,7 +142,8 @@ impl_ask!(MoveFeed, Done);
 impl_ask!(ShowFeeds, Feeds(Vec<FeedStatus>));
 
 impl Backfill {
-    /// Returns the backfill progress of the left and the right half of a partition that is split at token `at`.
+    /// Returns the backfill progress of the left and the right half of a partition that is split at the partition key
+    /// hash `at`.
     pub fn split(&self, at: Token) -> (Backfill, Backfill) {
         match self {
             Backfill::Done => (Backfill::Done, Backfill::Done),

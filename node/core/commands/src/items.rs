@@ -92,7 +92,7 @@ pub struct Get {
 pub struct Page {
     /// The local index to read, or `IndexNumber::ITEMS` for the table itself or a global index.
     pub index: IndexNumber,
-    /// The keys or tokens to read.
+    /// The range of keys or of partition key hashes to read.
     pub range: PageRange,
     /// The position after which reading resumes (`ExclusiveStartKey`). No item needs to exist there.
     pub after: Option<Position>,
@@ -119,8 +119,8 @@ pub struct Page {
 pub enum ItemsAs {
     /// One buffer per item, in the item encoding.
     Encoded,
-    /// DynamoDB JSON. Each buffer holds one or more items, each preceded by a comma, so they need not be copied into a
-    /// list.
+    /// DynamoDB JSON. Each buffer holds one or more items, each preceded by a comma. The buffers can therefore be sent
+    /// as the elements of a JSON array without being copied.
     Json,
     /// No items are returned, only their count.
     Count,
@@ -136,7 +136,7 @@ pub enum PageRange {
         /// The condition on the range key, or `None` for all items with the hash key.
         range: Option<RangeCondition>,
     },
-    /// A Scan of all tokens, or of the tokens in one segment of a parallel Scan.
+    /// A Scan of a range of partition key hashes: all of them, or one segment of a parallel Scan.
     Tokens(TokenRange),
     /// A Query of a global index: all parts of the hash key, exact values for the leading range key parts, and an
     /// optional condition on the next part.
@@ -168,8 +168,8 @@ pub struct Count;
 impl_ask!(Put, Written(WriteReply));
 impl_ask!(UpdateItem, Written(WriteReply));
 impl_ask!(Delete, Written(WriteReply));
-// If the item has a transaction intent, the partition may return both candidate values, and the `PartitionClient`
-// resolves which one applies.
+// If a transaction has a pending write to the item, the partition may return both the old and the new value. The
+// `PartitionClient` then determines which one applies.
 impl_ask!(Get, Get(GetReply));
 impl_ask!(Page, Page(PageReply));
 impl_ask!(Count, Counts(Vec<IndexCount>));

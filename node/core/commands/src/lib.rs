@@ -1,5 +1,6 @@
 //! The interface of a partition: the [commands](Command) that it accepts, and its [replies](Reply) and
-//! [refusals](Refusal), with their limits and their encoding between nodes. Each feature has a module.
+//! [refusals](Refusal), with their limits and their encoding between nodes. The commands are grouped into modules by
+//! topic.
 //!
 //! Senders of commands need only this crate. It knows nothing of a partition's state: `stator-partition` executes the
 //! commands.

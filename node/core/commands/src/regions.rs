@@ -13,50 +13,49 @@ use std::collections::BTreeSet;
 
 /// Maximum number of replicated items in one [`Merge`] command. Kept small because other commands wait meanwhile.
 pub const MERGE_ITEMS_MAX: usize = 256;
-/// Bytes of changes after which a [`Merge`] command leaves its remaining items to be retried. The first item is
-/// accepted regardless of its size.
+/// A [`Merge`] command stops once its changes reach this size in bytes, and its remaining items must be retried. The
+/// first item is accepted regardless of its size.
 pub const MERGE_BYTES_MAX: usize = 1 << 20;
 
-/// Clock skew between regions, in milliseconds, above which a region's clock is considered wrong. Writes to one item in
-/// two regions may well be closer together than this.
+/// Clock skew between regions, in milliseconds, above which a region's clock is considered wrong. A smaller skew can
+/// still let the earlier of two nearly simultaneous writes to an item win.
 pub const CLOCK_SKEW_MS_MAX: u64 = 1_000;
-
-/// Maximum bytes of change records retained for a lagging region. Beyond this, the region catches up through a scan of
-/// the partition instead.
-pub const LOG_BYTES_MAX: u64 = if cfg!(test) { 2 } else { 256 } * 1024 * 1024;
 
 /// Reads the next batch of items to replicate to a region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadRegionFeed {
     /// The receiving region.
     pub region: RegionId,
-    /// Only change records after this one are read. `None` starts at the region's saved cursor.
+    /// Only change records after this one are read. `None` starts at the change log position saved for the region.
     pub after: Option<SequenceNumber>,
-    /// The id and progress of the current table copy, if the caller is ahead of the progress saved in the partition.
+    /// The id and progress of the running copy of all items to the region. Set if the caller has progressed further
+    /// than the partition has saved.
     pub copied: Option<(u64, Backfill)>,
-    /// Size limit in bytes, applied separately to the change records and to the page of the table copy.
+    /// Size limit in bytes. It applies separately to the change records and to the page of existing items that are
+    /// copied to the region.
     pub bytes_max: u64,
 }
 
 /// A batch of item versions to replicate to another region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RegionFeed {
-    /// The items from the change records up to `up_to`, each at most once, followed by the page of the table copy.
+    /// The items that this batch's change records modified, each listed once. While the partition is being copied in
+    /// full to the region, the list ends with a page of existing items.
     pub items: Vec<ItemVersion>,
     /// The change record after which this batch starts. The region already has all records up to it.
     pub after: SequenceNumber,
     /// The last change record that this batch covers.
     pub up_to: SequenceNumber,
-    /// The id of the current table copy.
+    /// The id of the current full copy of the partition's items to the region.
     pub copy: u64,
-    /// The progress of the table copy, including this batch.
+    /// The progress of the full copy of the partition's items to the region, including this batch.
     pub copied: Backfill,
     /// Creation time of the batch's first change record, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// Whether more change records or pages of the table copy follow.
+    /// Whether more change records, or more pages of existing items to copy, follow this batch.
     pub more: bool,
-    /// Once the region has this batch, it has all local writes with a version before this time, in milliseconds
-    /// since 1970. `None` if no such bound is known yet.
+    /// The replication watermark, in milliseconds since 1970. Once the receiving region has applied this batch, it has
+    /// all of the sending region's writes with an earlier timestamp. `None` if no such time is known yet.
     pub watermark_ms: Option<u64>,
 }
 
@@ -69,11 +68,12 @@ pub struct MoveRegionFeed {
     pub region: RegionId,
     /// The last change record that the region has received.
     pub to: SequenceNumber,
-    /// The latest watermark returned by [`ReadRegionFeed`], in milliseconds since 1970.
+    /// The region has received all local writes whose version is older than this time, in milliseconds since 1970. Pass
+    /// the latest watermark that [`ReadRegionFeed`] returned.
     pub watermark_ms: Option<u64>,
-    /// The id of the table copy, as returned by [`ReadRegionFeed`].
+    /// The id of the full copy of the partition's items to the region, as returned by [`ReadRegionFeed`].
     pub copy: u64,
-    /// The progress of that table copy.
+    /// The progress of the full copy of the partition's items to the region.
     pub copied: Backfill,
 }
 
@@ -81,8 +81,8 @@ pub struct MoveRegionFeed {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowRegionFeeds;
 
-/// Releases the change records retained for a lagging region if they exceed the size limit, and starts a table copy
-/// instead.
+/// Releases the change records retained for a lagging region if they exceed the size limit, and starts a full copy of
+/// the partition's items to that region instead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReleaseLog {
     /// The lagging region.
@@ -95,11 +95,12 @@ impl_ask!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
 
 /// Makes the partition refuse client writes. Requires cluster format 5.
 ///
-/// Returns whether the partition is drained: it has no intents, so every acknowledged write is in its change log.
+/// Returns whether the partition is drained: no transaction has pending writes (intents) in it, so every acknowledged
+/// write is in its change log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FenceWrites {
-    /// Blocks writes until the next [`Replicate`], because a replica's deletion can be cancelled.
-    /// Refused as `Unavailable` unless `version` matches the partition's latest `Replicate`.
+    /// Blocks writes until the next [`Replicate`] command. The block is not permanent, because a replica's deletion can
+    /// be cancelled. Refused as `Unavailable` unless `version` matches the partition's latest `Replicate`.
     UntilReplicate {
         /// The version of the table's list of replicas.
         version: u64,
@@ -121,7 +122,7 @@ pub struct Merge {
 /// The reply to a [`Merge`]. Items are identified by their index in the command.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MergeReply {
-    /// The items to retry, because they have a transaction intent or the command reached its size limit.
+    /// The items to retry, because a transaction has locked them or the command reached its size limit.
     pub busy: Vec<u32>,
     /// The incoming writes that lost to a concurrent local write.
     pub conflicts: Vec<Conflict>,
@@ -139,12 +140,13 @@ pub struct Conflict {
 
 impl_ask!(Merge, Merged(MergeReply));
 
-/// Announces that all writes of `region` within `tokens` with a version before `up_to_ms` have been delivered.
+/// Announces that all writes from `region` in the hash range `tokens` with a version before `up_to_ms` have been
+/// delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Watermark {
     /// The sending region.
     pub region: RegionId,
-    /// The token range of the sending partition.
+    /// The hash range of the sending partition.
     pub tokens: TokenRange,
     /// Exclusive upper bound on the delivered versions, in milliseconds since 1970.
     pub up_to_ms: u64,
@@ -211,7 +213,8 @@ pub struct Replicate {
 pub struct RegionFeedStatus {
     /// The receiving region.
     pub region: RegionId,
-    /// Whether the table copy is complete. A region needs a copy when it joins and after it has lagged too far behind.
+    /// Whether the full copy of the partition's items to the region is complete. A region needs such a copy when it
+    /// joins and after it has lagged too far behind.
     pub is_backfilled: bool,
     /// The last change record that the region has received.
     pub cursor: SequenceNumber,

@@ -39,15 +39,15 @@ pub enum Reply {
     Counts(Vec<IndexCount>),
     /// The command succeeded and has no result.
     Done,
-    /// An index partition's acknowledgement of a batch of changes.
+    /// A global index partition's acknowledgement of a batch of item changes from its table.
     Delivered(DeliveryReply),
     /// The next batch of changes for a global index.
     Feed(Box<Feed>),
-    /// The delivery progress of each global index.
+    /// How far the partition has delivered its item changes to each global index.
     Feeds(Vec<FeedStatus>),
     /// The reply to a `TransactOne` that committed.
     Transacted(TransactOneResult),
-    /// The request's idempotency token belongs to a transaction that has already committed.
+    /// The request's `ClientRequestToken` belongs to a transaction that has already committed.
     Repeated(DuplicateRequest),
     /// The partition has prepared its part of a transaction.
     Prepared(PrepareResult),
@@ -83,17 +83,17 @@ pub enum Reply {
     RegionFeeds(Vec<RegionFeedStatus>),
     /// A page of tombstones that are no longer needed.
     OldTombstones(OldTombstones),
-    /// The result of a read for a cache, with the last log entry applied before it.
+    /// The result of a read on behalf of a cache, with the last Raft entry that was applied before the read.
     Loaded(Box<LoadReply>),
-    /// A start timestamp that the partition does not consider too old, in milliseconds since 1970.
+    /// A start timestamp for commands that is recent enough for the partition to accept, in milliseconds since 1970.
     StartTs(u64),
-    /// The point in time at which a backup barrier took effect.
+    /// The point in time fixed by a backup barrier, a command after which new writes get later timestamps.
     Barrier(PointInTime),
     /// A page of items for a backup's base snapshot.
     CopyPage(BaseSnapshotPage),
-    /// Item changes for the archive.
+    /// Item changes for the backup archive.
     Changes(Changes),
-    /// The partition's archiving progress.
+    /// How far the partition's data has been stored in the backup archive.
     Archive(Box<ArchiveStatus>),
     /// The lower bound for new item versions in a global table, in milliseconds since 1970.
     Floor(u64),
@@ -103,9 +103,9 @@ pub enum Reply {
     Versions(Vec<Option<StoredVersion>>),
     /// The result of an anti-entropy repair.
     Repaired(RepairReply),
-    /// The number of verified tombstones that were dropped.
+    /// The number of tombstones that were dropped after anti-entropy found their range equal in all regions.
     TombstonesDropped(u64),
-    /// Whether the fenced partition is drained, meaning that it has no transaction intents.
+    /// Whether the partition, which is fenced off from new writes, has no transaction intents left.
     Drained(bool),
 }
 
@@ -123,7 +123,7 @@ pub enum Refusal {
     #[error("{0}")]
     Invalid(String),
     /// The write would grow an item collection beyond its limit (10 GB in tables with local indexes).
-    #[error("the item collection is full")]
+    #[error("the item collection has reached its size limit: delete or shrink items with this partition key")]
     CollectionFull,
     /// The table was deleted, or this partition was closed.
     #[error("the table does not exist")]
@@ -131,7 +131,7 @@ pub enum Refusal {
     /// The caller's routing information is outdated. It should refresh it from the catalog and retry.
     #[error("stale routing information: the partition's epoch is now {current}")]
     StaleEpoch {
-        /// The partition's current epoch.
+        /// The partition's current epoch, which is the version of its routing information.
         current: u64,
     },
     /// This replica is not the leader. `leader` is the node that probably is, if known.
@@ -140,9 +140,9 @@ pub enum Refusal {
         /// The node that probably leads the partition, if known.
         leader: Option<stator_item::NodeId>,
     },
-    /// The command's start timestamp is below the low-water mark, so the partition no longer knows whether it was
-    /// applied.
-    #[error("the command is too old to be retried")]
+    /// The command started too long ago (before the partition's low-water mark), so the partition no longer knows
+    /// whether it has already applied the command.
+    #[error("the request is too old to retry safely: the partition no longer knows whether it was applied")]
     TooOld,
     /// Too many commands are already queued. The command was not executed.
     #[error("the partition is overloaded")]
@@ -154,7 +154,7 @@ pub enum Refusal {
     #[error("the replica is unavailable: {0}")]
     Unavailable(String),
     /// The change log is full because one of its consumers is lagging. The command was not executed.
-    #[error("the change log is full")]
+    #[error("the partition's change log is full, because one of its readers is lagging: retry later")]
     ChangeLogFull,
     /// Another transaction has an intent on the item.
     #[error("another transaction is in progress on the item")]
@@ -162,28 +162,28 @@ pub enum Refusal {
     /// The transaction could not be prepared. Contains the reason for each write, in order.
     #[error("the transaction was cancelled")]
     Cancelled(CancellationReasons),
-    /// The request token was already used with a different payload.
-    #[error("the request token was used for another request")]
+    /// The `ClientRequestToken` was already used for a different request.
+    #[error("the ClientRequestToken was already used for a different request: use a new token")]
     TokenMismatch,
-    /// A transaction with the same request token is not decided yet.
+    /// A transaction with the same `ClientRequestToken` has not committed or aborted yet.
     #[error("a transaction with the same request token is in progress")]
     TransactionInProgress,
-    /// The transaction's effects do not fit in one log entry, so it must go through the prepare phase.
+    /// The transaction's writes do not fit in one Raft entry, so it must use two-phase commit.
     #[error("the transaction does not fit in one log entry")]
     TooLargeForOne,
     /// The items that the transaction writes or reads exceed 4 MB in total.
-    #[error("the transaction is too large")]
+    #[error("the items in the transaction exceed 4 MB in total: split the transaction")]
     TransactionTooLarge,
     /// The stream's records have reached their storage quota. The command was not executed.
-    #[error("the stream's records have reached their quota")]
+    #[error("the stream has reached its storage quota, so the write was rejected")]
     StreamFull,
     /// The shard does not exist in this partition's stream, or no longer exists.
     #[error("the stream has no such shard")]
     NoSuchShard,
-    /// The requested position is before the oldest retained change record.
-    #[error("the requested change records have been trimmed")]
+    /// The read would start before the oldest change record that is still retained.
+    #[error("the requested change records are no longer retained")]
     Trimmed,
-    /// The available capacity is used up. The command was not executed.
+    /// The available read or write throughput is used up. The command was not executed.
     #[error("throttled: {}", .0.reason())]
     Throttled(Box<Throttled>),
     /// The command would add data, but this node's disk is nearly full. The command was not executed.
@@ -191,8 +191,8 @@ pub enum Refusal {
     DiskFull(stator_item::NodeId),
 }
 
-/// Classifies a [`Refusal`] of one write attempt by its consequences for other attempts, which may still be in the
-/// network.
+/// Classifies the [`Refusal`] of a write by whether another attempt of the same write, delayed in the network, may
+/// still be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RefusalKind {
     /// The refusal is the write's final outcome. If it answers a retry, the partition records it, so that a delayed
@@ -201,14 +201,14 @@ pub enum RefusalKind {
     /// Space or capacity is temporarily exhausted. The refusal is not recorded, so a delayed earlier attempt may still
     /// be applied. A client must therefore not see this refusal after an attempt with an unknown outcome.
     Backpressure,
-    /// The refusal concerns routing, timing or a read. The router has a specific rule for each such refusal that a
-    /// write can get.
+    /// The refusal is about routing or timing, or only occurs for reads. If a write gets such a refusal, the request
+    /// router handles it case by case.
     Other,
 }
 
 impl Refusal {
-    /// Classifies the refusal. Partitions and the router share this classification, so that a refusal is only reported
-    /// as "not applied" if it was recorded.
+    /// Returns whether the refusal is final, backpressure or neither. Partitions and the request router share this
+    /// classification, so that a write is reported as "not applied" only if the partition has recorded its refusal.
     pub fn kind(&self) -> RefusalKind {
         match self {
             Refusal::ConditionFailed { .. }

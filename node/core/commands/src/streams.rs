@@ -15,7 +15,8 @@ pub const RECORDS_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the suffix of the partition's shard ids. The suffix identifies the partition that holds a shard.
 pub fn shard_tail(partition: PartitionId) -> u32 {
-    // Truncating is safe: a cluster would have to create a million partitions a day for ten years to reuse a suffix.
+    // Truncating the partition id is safe: a cluster would have to create a million partitions a day for ten years
+    // before a shard id suffix repeats.
     partition.0 as u32
 }
 

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use stator_item::{TableId, Timestamp, Token};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Minimum time in milliseconds that a request token is remembered (AWS: ten minutes after the request that used it).
+/// Minimum time in milliseconds that a `ClientRequestToken` is remembered (AWS: ten minutes after the request that used
+/// it).
 pub const REQUEST_AGE_MS_MAX: u64 = 600_000;
 /// Maximum total size in bytes of the items in a transaction's request or response, as DynamoDB counts it (AWS: 4 MB).
 /// Also limits the items that one command stores in intents or returns in cancellation reasons.
@@ -42,7 +43,8 @@ impl Decision {
     }
 }
 
-/// Identifies a transaction. Ids sort by start timestamp, so all ids below the low-water mark form one range.
+/// Identifies a transaction. Ids sort by start timestamp, so all transactions that started before a given time form one
+/// range.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct TransactionId {
     /// The time at which the coordinator started the transaction. All of the transaction's commands carry this
@@ -77,7 +79,8 @@ impl TransactionId {
     }
 }
 
-/// Locates an item or a transaction's decision by table and token, so it stays valid when partitions split or merge.
+/// Locates an item or a transaction's decision by table and partition key hash (token), so the location stays valid
+/// when partitions split or merge.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ItemLocation {
     /// The table that contains the item.

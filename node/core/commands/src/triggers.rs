@@ -7,11 +7,11 @@ use stator_catalog::{MappingId, StartingPosition, StreamLabel};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_format::first_version;
 
-/// Maximum number of ranges of records processed out of order that a mapping's checkpoint (`TriggerPosition`) lists.
-/// Limited because the checkpoint is rewritten often.
+/// Maximum length of the list of out-of-order processed record ranges in an event source mapping's checkpoint
+/// (`TriggerPosition`). The list is limited because the checkpoint is rewritten often.
 pub const FINISHED_MAX: usize = 1_000;
-/// Maximum number of failed batches awaiting a retry that a mapping's checkpoint lists. Each parallel delivery lane has
-/// at most one, but a change of the lane count can leave more.
+/// Maximum number of failed batches that an event source mapping's checkpoint lists for retry. There is normally at
+/// most one per concurrent invocation, but changing the parallelization factor can leave more.
 pub const RETRIES_MAX: usize = 1_000;
 /// Maximum size in bytes of a tumbling window's state (Lambda Developer Guide, "Tumbling windows": 1 MB per shard).
 pub const WINDOW_STATE_BYTES_MAX: usize = 1 << 20;
@@ -89,7 +89,8 @@ pub struct TriggerWindow {
 pub struct Trigger {
     /// The stream that the mapping reads.
     pub stream: StreamLabel,
-    /// The id of the only delivery session that may advance the mapping's stream position, or 0 if no session is open.
+    /// Fencing id of the only delivery task (session) that may advance the event source mapping's stream position, or 0
+    /// if there is none.
     pub session: u64,
     /// Whether the mapping is disabled. Its unprocessed records then do not keep the Raft group from quiescing.
     pub is_disabled: bool,
@@ -111,29 +112,29 @@ pub enum TriggerChange {
         /// Whether the mapping starts out disabled.
         is_disabled: bool,
     },
-    /// Opens a delivery session and enables the mapping. From then on, only this session can advance the mapping's
-    /// stream position. The session id is never 0.
+    /// Enables the event source mapping and registers a new task (session) that delivers its records. From then on,
+    /// only this session can advance the mapping's stream position. The session id is never 0.
     Open {
         /// The event source mapping.
         mapping: MappingId,
-        /// The id of the delivery session.
+        /// Fencing id of the task that will deliver the stream's records to the function.
         session: u64,
     },
-    /// Saves the stream position that a delivery session has reached.
+    /// Saves the stream position up to which an event source mapping has delivered records.
     Move {
         /// The event source mapping.
         mapping: MappingId,
-        /// The id of the delivery session.
+        /// Fencing id of the task that delivered the stream's records to the function.
         session: u64,
         /// The mapping's position in the stream.
         position: Box<TriggerPosition>,
     },
-    /// Disables the mapping and ends its session.
+    /// Disables the event source mapping, so that its current delivery task can no longer advance the stream position.
     Disable {
         /// The event source mapping.
         mapping: MappingId,
     },
-    /// Removes the state of a deleted mapping.
+    /// Removes the state of a deleted event source mapping.
     End {
         /// The event source mapping.
         mapping: MappingId,
@@ -187,7 +188,7 @@ impl TriggerPosition {
                 from <= sequence && sequence <= up_to,
                 "unprocessed records must be sorted and within the records read"
             );
-            // The first range ends just before the first unprocessed record, and may be empty.
+            // The first range of processed records ends just before the first unprocessed record, and may be empty.
             if ranges.is_empty() || from < sequence {
                 ranges.push(SequenceRange { first: from, last: SequenceNumber(sequence.0.saturating_sub(1)) });
             }
@@ -198,14 +199,14 @@ impl TriggerPosition {
         }
         let mut ranges = ranges.into_iter();
         let done = ranges.next().map_or(up_to, |first| first.last);
-        // Processed ranges beyond the count limit are not saved, so their records are delivered again after a leader
-        // change.
+        // Only a limited number of ranges of processed records is saved. The records of the remaining ranges are
+        // delivered again after a leader change.
         let finished = ranges.take(FINISHED_MAX).collect();
         TriggerPosition { finished, ..TriggerPosition::at(shard, done) }
     }
 
-    /// Returns whether this position may replace `before`: it does not move backwards, its ranges are sorted and
-    /// separate, and it is within all size limits.
+    /// Returns whether this stream position may replace `before`. It must not move backwards, its ranges of finished
+    /// records must be sorted with gaps between them, and it must be within all size limits.
     pub fn follows(&self, before: &TriggerPosition) -> bool {
         let state_bytes = self.window.as_ref().map_or(0, |window| window.state.len());
         let mut last = self.done;

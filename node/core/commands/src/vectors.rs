@@ -28,7 +28,7 @@ pub struct Search {
     pub filter: Option<SearchFilter>,
     /// The attributes to return for each item. `None` returns all attributes in the index except the vector.
     pub projection: Option<Projection>,
-    /// The scan stops after the row with which the scanned bytes reach this limit.
+    /// The limit on scanned bytes. The scan stops after the row that reaches this limit.
     pub bytes_max: u64,
 }
 
@@ -39,7 +39,7 @@ impl_ask!(Search, SearchResult(SearchResult));
 pub enum SearchRange {
     /// The entries with this value of the index's hash key.
     Hash(KeyPart),
-    /// The entries whose hash key tokens are in this range.
+    /// The index entries whose partition key hash (token) is in this range.
     Tokens(TokenRange),
 }
 

@@ -161,10 +161,11 @@ pub enum ExpressionError {
         /// The attribute's type in the schema, such as `S`.
         schema_type: &'static str,
     },
-    /// The named placeholder map is present but empty.
+    /// `ExpressionAttributeNames` or `ExpressionAttributeValues` is present but empty. Holds the parameter's name.
     #[error("{0} must not be empty")]
     PlaceholdersEmpty(&'static str),
-    /// The request has the named placeholder map but no expression.
+    /// The request has `ExpressionAttributeNames` or `ExpressionAttributeValues`, but no expression. Holds the
+    /// parameter's name.
     #[error("{0} can only be specified when using expressions")]
     PlaceholdersWithoutExpression(&'static str),
     /// A key of a placeholder map is not a well-formed `#name` or `:value`.
@@ -254,8 +255,8 @@ pub enum Problem {
     /// A `:value` placeholder is missing from `ExpressionAttributeValues`.
     #[error("An expression attribute value used in expression is not defined; attribute value: {0}")]
     ValueNotDefined(String),
-    /// The expanded placeholders are too large. This limit is Stator's own: a parsed expression holds a placeholder's
-    /// value once for each use.
+    /// The expression is too large once its placeholders are substituted. This limit is Stator's own, because a parsed
+    /// expression holds a placeholder's value once for each use.
     #[error(
         "The expression attribute names and values that the expression uses exceed the maximum size; limit: {bytes_max}"
     )]

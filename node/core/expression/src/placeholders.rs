@@ -38,7 +38,8 @@ impl<'a> Placeholders<'a> {
         }
     }
 
-    /// Continues the count of [`repeated_bytes`](Placeholders::repeated_bytes) from the earlier items of a transaction.
+    /// Sets the initial value of [`repeated_bytes`](Placeholders::repeated_bytes), so that all actions of a transaction
+    /// share one limit on repeated placeholder use.
     pub fn with_repeated_bytes(self, repeated_bytes: usize) -> Placeholders<'a> {
         Placeholders { repeated_bytes: Cell::new(repeated_bytes), ..self }
     }

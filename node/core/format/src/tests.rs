@@ -54,7 +54,7 @@ fn encode_uses_oldest_version_that_can_represent_the_record() {
 }
 
 #[test]
-fn nested_record_is_versioned_independently() {
+fn nested_record_can_change_its_format_version_while_the_outer_record_keeps_its_own() {
     for is_closed in [false, true] {
         let town = Town { street: street(is_closed), people: 300 };
         let bytes = encode(&town, 9);

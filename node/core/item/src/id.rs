@@ -28,8 +28,8 @@ id!(
     TableId
 );
 id!(
-    /// Identifies a partition: a token range of one table, replicated by one Raft group. `PartitionId::CATALOG` is the
-    /// catalog's group.
+    /// Identifies a partition: a range of partition key hashes of one table, replicated by one Raft group.
+    /// `PartitionId::CATALOG` is the Raft group that holds the cluster's metadata.
     PartitionId
 );
 id!(
@@ -45,8 +45,8 @@ pub struct RegionId(pub u32);
 
 impl RegionId {
     /// Derives the region ID from the top bits of the random cluster ID, so regions need not coordinate. The highest
-    /// bit is set so that a region ID never equals a replica number. Item versions hold a region ID in global tables,
-    /// and a replica number in other tables.
+    /// bit is set so that a region ID never equals a replica number. This matters because both use the same field of an
+    /// item version: region IDs in global tables, and replica numbers in other tables.
     pub fn of_cluster(cluster_id: u128) -> RegionId {
         RegionId((cluster_id >> 96) as u32 | 1 << 31)
     }

@@ -1,4 +1,4 @@
-//! Primary keys: their types, their order-preserving byte encoding, and the token that they hash to.
+//! Primary keys: their types, their order-preserving byte encoding, and the partition key hash (token).
 
 mod layout;
 mod ordered;
@@ -130,19 +130,19 @@ impl Key {
 pub struct Token(pub u64);
 
 impl Token {
-    /// The lowest token.
+    /// The lowest partition key hash.
     pub const MIN: Token = Token(0);
-    /// The highest token.
+    /// The highest partition key hash.
     pub const MAX: Token = Token(u64::MAX);
 
-    /// Returns the token of a partition key value.
+    /// Returns the hash of a partition key value.
     pub fn of(hash: &KeyPart) -> Token {
         let mut encoded = Vec::with_capacity(hash.encoded_capacity());
         hash.encode_into(&mut encoded);
         Token::of_encoded(&encoded)
     }
 
-    /// Returns the token of an index's partition key, which may consist of several attributes.
+    /// Returns the hash of an index's partition key, which may consist of several attributes.
     pub fn of_all(hash: &[KeyPart]) -> Token {
         let mut encoded = Vec::with_capacity(hash.iter().map(KeyPart::encoded_capacity).sum());
         hash.iter().for_each(|part| part.encode_into(&mut encoded));
@@ -158,24 +158,24 @@ impl Token {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeyError {
     /// The bytes end in the middle of the key.
-    #[error("the key is truncated")]
+    #[error("a stored row key is corrupt: it ends too early")]
     Truncated,
-    /// A string part is not valid UTF-8.
-    #[error("a string in the key is not UTF-8")]
+    /// A string value in the key is not valid UTF-8.
+    #[error("a stored row key is corrupt: it has a string that is not valid UTF-8")]
     NotUtf8,
     /// A zero byte is followed by neither the escape marker nor the end marker.
-    #[error("a string or binary in the key has an invalid escape sequence")]
+    #[error("a stored row key is corrupt: a string or binary value in it has an invalid escape sequence")]
     BadEscape,
-    /// A number part is not a canonical encoding.
-    #[error("a number in the key is not in normal form")]
+    /// A number in the key is not canonically encoded.
+    #[error("a stored row key is corrupt: it has an incorrectly encoded number")]
     BadNumber,
-    /// Bytes remain after the last part.
-    #[error("the key has trailing bytes after its last part")]
+    /// Bytes remain after the last key attribute.
+    #[error("a stored row key is corrupt: it has extra bytes after its last attribute")]
     TrailingBytes,
-    /// The stored token is not the hash of the partition key.
-    #[error("the key's token does not match its partition key")]
+    /// The hash stored in the row key does not match the partition key.
+    #[error("a stored row key is corrupt: the hash in it does not match its partition key")]
     WrongToken,
-    /// The key has too few parts to contain a partition key.
-    #[error("the key has no partition key")]
+    /// The row key has too few attribute values to contain a partition key.
+    #[error("a stored row key is corrupt: its partition key is missing")]
     NoParts,
 }

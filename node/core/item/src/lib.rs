@@ -1,4 +1,4 @@
-//! DynamoDB items and their building blocks: values, numbers, keys, rows, sizes, tokens and timestamps.
+//! DynamoDB items and their building blocks: values, numbers, keys, rows, sizes, partition key hashes and timestamps.
 //!
 //! This crate uses no I/O, clock or async code, and does not depend on tables or expressions.
 

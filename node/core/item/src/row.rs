@@ -1,8 +1,9 @@
 //! Rows: the stored form of an item under its row key.
 //!
 //! A row consists of a version byte, a header (when and where the item was last written), the item's size as DynamoDB
-//! counts it, and the encoded item. The size is stored so that queries need not recompute it. Replies and overlays of
-//! unapplied writes hold encoded items without a header, and there the format version of the enclosing record applies.
+//! counts it, and the encoded item. The size is stored so that queries need not recompute it. Replies and writes that
+//! are not applied yet hold encoded items without a header, and there the format version of the enclosing record
+//! applies.
 //!
 //! Equal items have equal encodings. The decoders are safe on untrusted input: they accept only the bytes that the
 //! encoders produce, and their recursion and allocation are bounded by the input length.

@@ -76,9 +76,11 @@ mutants! {
     RefuseWithoutLease = "refuse-without-lease",
     /// Injected bug: a reply is sent before the log entries that it depends on are applied.
     ReplyBeforeApplied = "reply-before-applied",
-    /// Injected bug: a log entry takes effect in a different term than the one in which it was evaluated.
+    /// Injected bug: a Raft entry takes effect although it was committed in a different term than the one in which the
+    /// leader computed its writes.
     SkipTermGuard = "skip-term-guard",
-    /// Injected bug: a log entry takes effect although it was evaluated on top of a different preceding entry.
+    /// Injected bug: a Raft entry takes effect although the entry before it is not the one that the leader expected
+    /// when it computed the writes.
     SkipPredecessorCheck = "skip-predecessor-check",
     /// Injected bug: command IDs are not recorded, so retries are not deduplicated.
     SkipDeduplication = "skip-deduplication",
@@ -98,9 +100,9 @@ mutants! {
     ApplyDeliveryTwice = "apply-delivery-twice",
     /// Injected bug: a failed batch of changes is skipped, and the global index still accepts the next batch.
     ApplyDeliveryAfterGap = "apply-delivery-after-gap",
-    /// Injected bug: an index backfill covers only the second half of the token range.
+    /// Injected bug: an index backfill covers only the second half of the range of partition key hashes.
     SkipRangeInBackfill = "skip-range-in-backfill",
-    /// Injected bug: a change feed's cursor advances before the index has received the changes.
+    /// Injected bug: changes are marked as delivered to a global index before the index has received them.
     AdvanceCursorEarly = "advance-cursor-early",
     /// Injected bug: change records are deleted before every consumer has read them.
     TrimUnread = "trim-unread",
@@ -134,7 +136,7 @@ mutants! {
     ConstantMissingVersion = "constant-missing-version",
     /// Injected bug: a throttled write still takes effect.
     ThrottleTooLate = "throttle-too-late",
-    /// Injected bug: capacity that was granted to another node can still be consumed locally.
+    /// Injected bug: throughput capacity that a node has granted to another node can still be consumed locally.
     GrantAndKeepCapacity = "grant-and-keep-capacity",
     /// Injected bug: the client request tokens of transactions are not recorded.
     ForgetRequestTokens = "forget-request-tokens",
@@ -146,9 +148,9 @@ mutants! {
     ChangeRecordOutsideBatch = "change-record-outside-batch",
     /// Injected bug: a child shard is listed while its parent is still open.
     ChildBeforeParentClosed = "child-before-parent-closed",
-    /// Injected bug: a resumed trigger skips the next record.
+    /// Injected bug: an event source mapping skips one stream record when it resumes.
     ResumeTriggerLate = "resume-trigger-late",
-    /// Injected bug: a trigger's checkpoint advances before the function has responded.
+    /// Injected bug: an event source mapping's checkpoint advances before the function has responded.
     CheckpointTriggerEarly = "checkpoint-trigger-early",
     /// Injected bug: an item that the TTL scan found expired is deleted even if it has changed since.
     TtlUnconditional = "ttl-unconditional",
@@ -162,7 +164,7 @@ mutants! {
     MergeByArrival = "merge-by-arrival",
     /// Injected bug: a write from another region is timestamped with its arrival time.
     TimestampOnArrival = "timestamp-on-arrival",
-    /// Injected bug: a region timestamps writes with its own clock, however far that is ahead of other regions.
+    /// Injected bug: a region timestamps writes with its own clock, even if that clock is far ahead of other regions.
     TimestampFromOwnClock = "timestamp-from-own-clock",
     /// Injected bug: deleting an item from a global table leaves no tombstone.
     SkipTombstones = "skip-tombstones",
@@ -170,7 +172,7 @@ mutants! {
     DropTombstonesEarly = "drop-tombstones-early",
     /// Injected bug: writes that another region did not accept count as replicated.
     CountUnsentAsSent = "count-unsent-as-sent",
-    /// Injected bug: a node is removed immediately, without regard to its Raft groups.
+    /// Injected bug: a node is removed immediately, without first moving its replicas to other nodes.
     RemoveWithoutDraining = "remove-without-draining",
     /// Injected bug: a Raft group keeps the voters of removed nodes unless other nodes replace them.
     KeepRemovedVoters = "keep-removed-voters",
@@ -180,7 +182,7 @@ mutants! {
     NoVoteWhileInstalling = "no-vote-while-installing",
     /// Injected bug: a replica serves eventually consistent reads once it knows a leader, before it has caught up.
     ReadBeforeCaughtUp = "read-before-caught-up",
-    /// Injected bug: a read continues over the rows of a replica that is being deleted.
+    /// Injected bug: a read keeps using the rows of a replica that is being deleted.
     ReadDroppedRows = "read-dropped-rows",
     /// Injected bug: a removed replica is reopened if an outdated catalog still lists it.
     ReopenRemoved = "reopen-removed",
@@ -192,14 +194,15 @@ mutants! {
     TransferDuringMembershipChange = "transfer-during-membership-change",
     /// Injected bug: a quiescent replica stays quiescent when leadership is transferred to it.
     SuccessorStaysQuiescent = "successor-stays-quiescent",
-    /// Injected bug: a leader carries out a membership change plan that the catalog has since changed.
+    /// Injected bug: a leader carries out a Raft membership change although the catalog now requests a different one.
     FollowStalePlan = "follow-stale-plan",
-    /// Injected bug: the catalog accepts a Raft membership report from before the membership change plan was reversed.
+    /// Injected bug: after a Raft membership change was reversed, the catalog still accepts a member list that the
+    /// group's leader reported before the reversal.
     AcceptStaleReport = "accept-stale-report",
     /// Injected bug: a leader reports its group's membership without confirming that it is still the leader.
     ReportWhenDeposed = "report-when-deposed",
-    /// Injected bug: a replication message from another region is rejected as a whole if its own first items have
-    /// filled the partition's queue.
+    /// Injected bug: if the first items of a replication message from another region fill the partition's queue, the
+    /// whole message is rejected.
     MergeAllOrNothing = "merge-all-or-nothing",
     /// Injected bug: a Raft group switches to a set of voters of which the majority has just failed.
     ChangeToDeadVoters = "change-to-dead-voters",
@@ -207,36 +210,45 @@ mutants! {
     WaitForOwnCatalog = "wait-for-own-catalog",
     /// Injected bug: a node rejects reads of an index that its outdated copy of the catalog does not list yet.
     RefuseFromStaleCatalog = "refuse-from-stale-catalog",
-    /// Injected bug: a command's start timestamp comes from the clock, even if the partition's timestamps are ahead.
+    /// Injected bug: a command's start timestamp always comes from the sender's clock, even if the partition's
+    /// timestamps are ahead of that clock.
     StartTsFromClockOnly = "start-ts-from-clock-only",
     /// Injected bug: transaction recovery always picks the oldest transactions, even if their partition is down.
     RecoverOldestOnly = "recover-oldest-only",
-    /// Injected bug: after a backup barrier, a partition still writes with timestamps at or before the barrier.
+    /// Injected bug: after a backup has fixed its point in time (barrier), a partition still writes with timestamps at
+    /// or before that time.
     BarrierWithoutAdvancingClock = "barrier-without-advancing-clock",
     /// Injected bug: the archive's resolved timestamp advances past transactions that are still unfinished.
     ResolvedTsIgnoresIntents = "resolved-ts-ignores-intents",
-    /// Injected bug: a restore replays changes only up to the backup barrier, although the base snapshot is newer.
+    /// Injected bug: a restore replays changes only up to the point at which copying the base snapshot began, although
+    /// the snapshot contains newer writes.
     ReplayOnlyToBarrier = "replay-only-to-barrier",
     /// Injected bug: a restore stops at the first change past its target time, and misses transactions logged later.
     StopReplayAtFirstLaterChange = "stop-replay-at-first-later-change",
     /// Injected bug: a file whose upload failed counts as stored.
     CountFailedUpload = "count-failed-upload",
-    /// Injected bug: a transaction commits just after its last prepare timestamp, ignoring a later backup barrier.
+    /// Injected bug: a transaction's commit timestamp is set just above its last prepare timestamp. It can then fall
+    /// before the point in time of a backup that started after the prepare.
     CommitAtPrepare = "commit-at-prepare",
-    /// Injected bug: a table still accepts a restore's items after the restore was marked complete.
+    /// Injected bug: a restore can still write items to its table after it was marked complete.
     FillAfterSeal = "fill-after-seal",
-    /// Injected bug: a backup chain ends before the target time of a restore that is reading it.
+    /// Injected bug: a backup chain (a base snapshot plus later changes) stops recording before the target time of a
+    /// restore that is reading it.
     EndChainBeforeRestore = "end-chain-before-restore",
-    /// Injected bug: a node that continues an already finished restore marks the backup chain as damaged, because the
-    /// backup has since been deleted.
+    /// Injected bug: a node resumes a restore that has already finished, finds that the backup has since been deleted,
+    /// and marks the backup data as damaged.
     BreakChainForDeletedBackup = "break-chain-for-deleted-backup",
-    /// Injected bug: a new global table replica becomes ACTIVE once the first partition has sent its items.
+    /// Injected bug: a new global table replica becomes ACTIVE once the source table's first partition has sent its
+    /// items, without waiting for the others.
     ActivateAfterFirstPartition = "activate-after-first-partition",
-    /// Injected bug: a global table replica is removed once other regions have just its first partition's writes.
+    /// Injected bug: a global table replica is removed once its first partition's writes have reached the other
+    /// regions, without waiting for its other partitions.
     LeaveAfterFirstPartition = "leave-after-first-partition",
-    /// Injected bug: a restore or export starts once the first partition has archived its changes.
+    /// Injected bug: a restore or export starts once the table's first partition has archived its changes, without
+    /// waiting for the others.
     RestoreAfterFirstPartition = "restore-after-first-partition",
-    /// Injected bug: a restored table becomes ACTIVE once its global indexes have just the first partition's items.
+    /// Injected bug: a restored table becomes ACTIVE once its first partition's items have reached the global indexes,
+    /// without waiting for its other partitions.
     SealAfterFirstPartition = "seal-after-first-partition",
     /// Injected bug: a restore or export that was interrupted in the middle of a file resumes at the next file.
     ResumeAtNextFile = "resume-at-next-file",
@@ -244,12 +256,13 @@ mutants! {
     ResumeExportAtPartition = "resume-export-at-partition",
     /// Injected bug: an import that was interrupted in the middle of a file skips one record.
     ResumeImportLate = "resume-import-late",
-    /// Injected bug: a table copy to another region skips the rest of the last partition key of each page.
+    /// Injected bug: when a table is copied to another region, each page resumes at the next partition key, skipping
+    /// the remaining items of the current one.
     ResumeCopyAtNextToken = "resume-copy-at-next-token",
     /// Injected bug: items that another region rejects because of a transaction are not sent again.
     DropBusyItems = "drop-busy-items",
-    /// Injected bug: a region reports the replicated items that it rejects by their index in one partition's command,
-    /// instead of their index in the sender's message.
+    /// Injected bug: when a region rejects some replicated items, it reports their positions within one partition's
+    /// batch instead of within the sender's whole message.
     MisnumberBusyItems = "misnumber-busy-items",
     /// Injected bug: the items of a restore or import that an overloaded partition rejects count as written.
     DropRefusedFill = "drop-refused-fill",

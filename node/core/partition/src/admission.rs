@@ -1,4 +1,5 @@
-//! Executes the capacity check of a read over several partitions, and the reads that have passed it.
+//! Admission control for reads that span several partitions: checks the throughput limit, and executes the reads that
+//! have passed this check.
 
 use crate::{
     command::{Answer, Read},

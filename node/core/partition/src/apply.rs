@@ -27,10 +27,10 @@ use std::sync::Arc;
 /// Whether applying a Raft entry changed the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The entry's effects were applied.
+    /// The Raft entry's changes were applied.
     HadEffect,
-    /// The entry was skipped, because it was evaluated in another term or on top of another entry. Its commands must be
-    /// evaluated again.
+    /// The Raft entry was skipped, because the leader computed its changes in another term or after a different
+    /// preceding entry. Its commands must be evaluated again.
     NoEffect,
 }
 
@@ -81,7 +81,8 @@ pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> ApplyRe
     ApplyResult { writes, outcome: Outcome::HadEffect }
 }
 
-/// Runs `change` on the per-feature state (`Parts`), with the context that it needs to write rows.
+/// Runs `change` on the state of the partition's subsystems, such as streams and transactions (`Parts`), with the
+/// context that it needs to write rows.
 fn change_parts(
     state: &mut PartitionState,
     timestamp: Timestamp,
@@ -92,7 +93,7 @@ fn change_parts(
     change(parts, &mut ApplyContext { partition: *partition, progress, now_ms: timestamp.physical_ms(), writes });
 }
 
-/// Applies the effects of one command. Returns whether the item or byte counters changed.
+/// Applies the changes that the leader computed for one command. Returns whether the item or byte counters changed.
 fn apply_effects(
     effects: Effects,
     (entry, timestamp): (EntryNumber, Timestamp),
@@ -119,7 +120,7 @@ fn apply_effects(
     counted
 }
 
-/// Applies the effects on one item. Returns whether the item or byte counters changed.
+/// Applies the changes that the leader computed for one item. Returns whether the item or byte counters changed.
 fn apply_item(
     item: ItemEffects,
     (entry, timestamp): (EntryNumber, Timestamp),
@@ -147,12 +148,12 @@ fn apply_item(
         }
     }
     if let Some(change) = change {
-        // Assign the sequence number here rather than in evaluation, so that an in-flight entry need not know how many
-        // change records precede it.
+        // Assign the change record's sequence number at apply time, so that the leader can propose a Raft entry without
+        // knowing how many change records precede it.
         let sequence = state.progress.last_change.next();
         state.progress.last_change = sequence;
-        // Take the change record's creation time from the Raft entry: entry timestamps always increase, but the
-        // timestamps of a transaction's change records may not.
+        // Use the Raft entry's timestamp as the creation time, because it always increases. The timestamp in a
+        // transaction's change record can be earlier than that of the previous record.
         let record = encode_record(&ChangeRecord { sequence, created_ms: timestamp.physical_ms(), ..change });
         if let Some((before, bytes)) = state.log_size.write(sequence, state.progress.change_bytes) {
             let row = stator_format::encode(&WrittenBytes(bytes), 10);

@@ -69,15 +69,15 @@ impl Write for ArchiveBarrier {
 }
 
 impl EvalReader<'_> {
-    /// Returns whether a write needs a change record for the backup archive. Stays true until the command that ends the
-    /// last backup chain is applied, so a record may be written that is never read.
+    /// Returns whether a write needs a change record for the backup archive. Stays true until the command that stops
+    /// the last of the table's backups is applied, so a record may be written that is never read.
     pub(crate) fn is_archived(&self) -> bool {
         !self.state().parts.archive.chains.is_empty() || self.in_flight().archive.keeps.is_some()
     }
 
-    /// Marks a command's change records as backdated if their item versions use the other regions' time, and that time
-    /// lags behind `now`. Otherwise the backup archive would date the changes before backup barriers that it has
-    /// already completed.
+    /// Marks a command's change records as backdated, which makes backups use the time at which they were applied. This
+    /// is needed if item versions take their time from the other regions' clocks, and those clocks lag behind `now`.
+    /// Otherwise the changes could fall before a point in time that a backup has already captured.
     pub(crate) fn mark_backdated(&self, effects: &mut Effects, now: Timestamp) {
         let is_ahead = |agreed_ms: u64| now.wall_ms.saturating_sub(agreed_ms) > CLOCK_SKEW_MS_MAX;
         if self.regions_ms.is_some_and(is_ahead) {
@@ -88,9 +88,11 @@ impl EvalReader<'_> {
 }
 
 impl Effects {
-    /// Marks the change record of a replicated write or an anti-entropy repair as backdated, so that the backup archive
-    /// dates it by its apply time. The item's version cannot be used: it may be this region's own, and the other region
-    /// may have left the global table before the archive reads the record.
+    /// Marks the change record of a replicated write or an anti-entropy repair as backdated. The backup archive then
+    /// uses the time at which the change was applied, instead of its timestamp.
+    ///
+    /// The archive cannot recognize such a record by the region in the item's version. That region may be the local
+    /// one, or may have left the global table before the archive reads the record.
     pub(crate) fn backdated(mut self) -> Effects {
         self.change.iter_mut().for_each(|record| record.origin = ChangeRecord::BACKDATED);
         self

@@ -40,8 +40,8 @@ impl Read for Load {
 }
 
 impl ReadState {
-    /// Reads an item from rows that may be newer than this state, like [`ReadState::get_live`]. Returns `None` for a
-    /// page load.
+    /// Reads an item for a cache from rows that may be newer than this state, like [`ReadState::get_live`]. Returns
+    /// `None` if `load` asks for a page of items.
     pub fn load_live(&self, load: &Load, rows: &dyn ReadRow) -> Option<Answer> {
         let Load::Item(get) = load else { return None };
         Some(self.get_live(get, rows).map(|answer| answer.map(|reply| loaded(self, reply))))

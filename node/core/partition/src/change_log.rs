@@ -21,8 +21,8 @@ pub struct ChangeLog<'a> {
 }
 
 impl ChangeLog<'_> {
-    /// Returns the size in bytes of the records from the first retained one on, including gaps. May overestimate by
-    /// about 1 MiB.
+    /// Returns the total size in bytes of all change records since the oldest retained one. Records that were deleted
+    /// from the middle of the log still count. May overestimate by about 1 MiB.
     pub fn kept_bytes(&self) -> u64 {
         self.size.kept_bytes(self.written_bytes)
     }
@@ -37,8 +37,8 @@ impl ChangeLog<'_> {
         self.size.bytes_between(first, last, self.written_bytes)
     }
 
-    /// Estimates the size in bytes of the records after `record`, up to the log's `last` record. The result is not an
-    /// upper bound, but it is 0 at the end of the log, and stays close for sizes below 1 MiB.
+    /// Estimates the size in bytes of the records after `record`, up to the log's `last` record. The estimate may be
+    /// too low. It is 0 at the end of the log, and close to the true size if that is below 1 MiB.
     pub fn estimate_after(&self, record: SequenceNumber, last: SequenceNumber) -> u64 {
         self.size.estimate_after(record, (last, self.written_bytes))
     }

@@ -71,7 +71,7 @@ pub fn check(state: &PartitionState, rows: &dyn ReadRows) -> Result<CheckReport,
             check_expiries(state, table, totals.expiries, rows, &mut report)?;
             check_counts(state, &totals, &mut report);
         }
-        // A partition has no rows before its first table description, or after it is closed.
+        // A partition must have no rows before it has received its table's definition, or after the table is deleted.
         _ => check_empty(state, rows, &mut report)?,
     }
     check_changes(state, rows, &mut report)?;
@@ -219,8 +219,8 @@ fn end_collection(totals: &mut RowTotals, rows: &dyn ReadRows, report: &mut Chec
     Ok(())
 }
 
-/// Checks for surplus local index entries and item collection sizes. Comparing counts suffices, because every required
-/// row has already been looked up.
+/// Checks that there are no surplus rows for local index entries or for item collection sizes. Comparing row counts is
+/// enough, because every required row has already been looked up.
 fn check_indexes(
     state: &PartitionState,
     table: &TableDescription,

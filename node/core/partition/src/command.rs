@@ -1,4 +1,4 @@
-//! Dispatches each command to its implementation, which is in its feature's module.
+//! Dispatches each command to the module that implements it, such as `transactions` or `streams`.
 
 #[cfg(test)]
 mod tests;
@@ -15,8 +15,8 @@ use stator_rows::{ReadError, ReadRows};
 /// A command that may change the partition. It carries an id and goes through the Raft log, and only the leader accepts
 /// it.
 pub(crate) trait Write {
-    /// Returns the keys of the `Items` rows that evaluation will read under this table description, so that they can be
-    /// prefetched.
+    /// Returns the keys of the rows in the `Items` column family that the command will read when it is evaluated
+    /// against this table description, so that they can be prefetched.
     fn rows_needed(&self, _table: &TableDescription) -> Vec<Vec<u8>> {
         Vec::new()
     }
@@ -29,7 +29,7 @@ pub type Answer = Result<Result<Reply, Refusal>, ReadError>;
 
 /// A command that does not change the partition.
 pub(crate) trait Read {
-    /// Copies into the read state any data that a strongly consistent read must see, but that is not stored in a row
+    /// Copies into the `ReadState` any data that a strongly consistent read must see, but that is not stored in a row
     /// yet.
     fn prepare(&self, _state: &PartitionState, _read: &mut ReadState) {}
 
@@ -50,9 +50,9 @@ macro_rules! by_kind {
 macro_rules! dispatch {
     ($($(#[$doc:meta])* $kind:ident $name:ident($command:ty as $held:ty),)+) => {
         impl PartitionState {
-            /// Returns the keys of the `Items` rows that evaluation of `command` will read, so that they can be
-            /// prefetched. Empty for a read, which is not evaluated, and for a `Finish`, whose intents determine the
-            /// rows.
+            /// Returns the keys of the rows in the `Items` column family that the leader will read to evaluate
+            /// `command`, so that they can be prefetched. Empty for a read command, and for a `Finish`, whose rows
+            /// depend on the transaction's intents.
             ///
             /// Guarantees: evaluation under the same table description reads no other row.
             pub fn rows_needed(&self, command: &Command) -> Vec<Vec<u8>> {

@@ -1,4 +1,5 @@
-//! Reports the progress of a partition's consumers, for the monitor that detects stalled work. Reads no rows.
+//! Reports the progress of a partition's change log consumers, such as global indexes and other regions, for the
+//! monitor that detects stalled work. Reads no rows.
 
 use crate::state::PartitionState;
 use bytes::Bytes;
@@ -29,7 +30,8 @@ pub fn index(state: &PartitionState, index: TableId) -> Option<Cursor> {
     Some(Cursor { processed: feed.cursor, copied_to: copied_to(&feed.backfill) })
 }
 
-/// Returns another region's saved position, or `None` if the partition does not replicate to that region.
+/// Returns how far the partition has replicated its data to another region, or `None` if it does not replicate to that
+/// region.
 pub fn region(state: &PartitionState, region: RegionId) -> Option<Cursor> {
     let sent = state.parts.regions.sent_to(region)?;
     Some(Cursor { processed: sent.cursor, copied_to: copied_to(&sent.copied) })
@@ -49,8 +51,8 @@ pub fn stream_end(state: &PartitionState, stream: StreamLabel) -> Option<Sequenc
 /// Returns the last record that an event source mapping has processed, or `None` if it has reached the end of a closed
 /// stream.
 ///
-/// While the stream is open in this partition, a position is returned even if the mapping has saved none or has
-/// recorded the stream as ended. This way, a mapping that reads nothing is detected as stalled.
+/// While the stream is open in this partition, the result is never `None`, even if the mapping has saved no checkpoint
+/// or considers the stream ended. This way, a mapping that reads nothing is detected as stalled.
 pub fn mapping(state: &PartitionState, mapping: MappingId, stream: StreamLabel) -> Option<SequenceNumber> {
     let shards = state.parts.streams.get(stream).map(|lineage| lineage.shards()).unwrap_or_default();
     let is_open = shards.iter().any(|shard| shard.closed.is_none());

@@ -1,4 +1,5 @@
-//! Executes the commands that set the table description, close the partition, and advance the low-water mark.
+//! Executes the commands that set the table description, close the partition of a deleted table, and advance the
+//! low-water mark (the time before which commands are rejected as too old).
 
 use crate::{
     command::{Answer, Read, Write},

@@ -1,4 +1,4 @@
-//! The fully evaluated effects of commands, and the Raft entry in which the leader replicates them.
+//! The changes (effects) that the leader computes for each command, and the Raft entry in which it replicates them.
 
 #[cfg(test)]
 mod tests;
@@ -31,27 +31,27 @@ pub struct Effects {
     pub rows: Vec<RowWrite>,
     /// Changes to the item and byte counters.
     pub counts: Vec<CountChange>,
-    /// The record to append to the change log, if the write has consumers.
+    /// The record to append to the change log, if the log has a consumer such as a stream or global index.
     pub change: Option<ChangeRecord>,
     /// The command's id and reply, stored so that a retry has no second effect.
     pub dedup_record: Option<DedupRecord>,
     /// A change to the partition as a whole.
     pub state: Option<StateChange>,
-    /// Changes to the per-feature state, such as transactions and streams.
+    /// Changes to the state of the partition's subsystems, such as transactions and streams.
     pub parts: Vec<PartChange>,
-    /// The effects on each item of a multi-item command, such as a transaction. They are applied in order, before the
+    /// The changes to each item of a multi-item command, such as a transaction. They are applied in order, before the
     /// other fields.
     pub items: Vec<ItemEffects>,
 }
 
-/// The effects of a multi-item command, such as a transaction, on one item.
+/// The changes that a multi-item command, such as a transaction, makes to one item.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ItemEffects {
     /// Rows to put or delete.
     pub rows: Vec<RowWrite>,
     /// Changes to the item and byte counters.
     pub counts: Vec<CountChange>,
-    /// The record to append to the change log, if the write has consumers.
+    /// The record to append to the change log, if the log has a consumer such as a stream or global index.
     pub change: Option<ChangeRecord>,
     /// Whether the first row writes an item that a transaction has prepared. The Raft entry then carries only the row's
     /// header, because every replica already stores the item in the transaction's intent.
@@ -70,12 +70,13 @@ impl From<Effects> for ItemEffects {
 }
 
 impl ItemEffects {
-    /// Returns the approximate size of the effects in bytes, in memory and in a Raft entry.
+    /// Returns the approximate size of these changes in bytes, in memory and in a Raft entry.
     pub fn bytes(&self) -> usize {
         EFFECTS_HEADER_BYTES + written_bytes(&self.rows, self.change.as_ref())
     }
 
-    /// Truncates a prepared item's row to its header, because the intent already stores the item.
+    /// If a transaction has prepared this write, truncates the item's row so that only the row header remains. The item
+    /// can be omitted because the transaction's intent already stores it.
     fn strip_prepared_items(&mut self) {
         if self.is_prepared
             && let Some(row) = self.rows.first_mut().and_then(|row| row.value.as_mut())
@@ -100,7 +101,7 @@ impl Effects {
         self.items.iter_mut().for_each(ItemEffects::strip_prepared_items);
     }
 
-    /// Returns the approximate size of the effects in bytes, in memory and in a Raft entry.
+    /// Returns the approximate size of these changes in bytes, in memory and in a Raft entry.
     pub fn bytes(&self) -> usize {
         let written = written_bytes(&self.rows, self.change.as_ref());
         let outcome_bytes = self.dedup_record.as_ref().map_or(0, |dedup_record| dedup_record.outcome.len());
@@ -110,7 +111,7 @@ impl Effects {
     }
 }
 
-/// Estimated size in bytes of a command's effects without rows and items: ids, timestamps, counters and lengths.
+/// Estimated size in bytes of an `Effects` value without its rows and items: ids, timestamps, counters and lengths.
 const EFFECTS_HEADER_BYTES: usize = 256;
 
 /// The id and outcome of an executed command, stored to deduplicate retries.
@@ -118,7 +119,7 @@ const EFFECTS_HEADER_BYTES: usize = 256;
 pub struct DedupRecord {
     /// The command's id, which is the same in every attempt.
     pub id: CommandId,
-    /// The command's start timestamp. The record may be dropped once the low-water mark passes it.
+    /// The command's start timestamp. This record may be dropped once commands that old are rejected.
     pub start_ts: Timestamp,
     /// The command's reply or refusal, [encoded](stator_commands::codec::encode_outcome()).
     pub outcome: Bytes,
@@ -131,31 +132,31 @@ pub enum StateChange {
     Describe(#[serde(with = "stator_format::versioned")] Box<TableDescription>),
     /// Closes the partition, because its table is deleted.
     Close,
-    /// Advances the low-water mark for commands' start timestamps, in milliseconds since the Unix epoch.
+    /// Advances the low-water mark: commands that started before it are rejected. In milliseconds since the Unix epoch.
     AdvanceLowWaterMark {
-        /// The new low-water mark.
+        /// The new low-water mark: commands that started before this time are rejected.
         start_ms: u64,
     },
     /// Deletes the change records in the middle of the log that no consumer needs.
     TrimGaps,
 }
 
-/// One Raft entry, with the effects of all commands that were waiting when it was built.
+/// One Raft entry, with the changes of all commands that were waiting when it was built.
 ///
-/// The entry has no effect unless its log term is `term` and the last entry that had an effect is `after`. Within a
-/// term, one proposal can be rejected and the next accepted, and effects that were evaluated on top of the rejected one
-/// must be discarded.
+/// The entry is skipped unless its log term is `term` and the last entry that was not skipped is `after`. This is
+/// needed because Raft can reject one proposal and accept the next within a term, and changes that were computed on top
+/// of the rejected one must be discarded.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Entry {
     /// The Raft term in which the leader evaluated the entry.
     pub term: u64,
     /// This entry's number. Always greater than `after`.
     pub number: EntryNumber,
-    /// The preceding entry, on top of which this entry was evaluated.
+    /// The preceding entry. This entry's changes were computed from the state after it.
     pub after: EntryNumber,
-    /// Timestamp of the evaluation. A partition's timestamps always increase.
+    /// The time at which the leader computed the entry's changes. A partition's timestamps always increase.
     pub timestamp: Timestamp,
-    /// The effects of each command, in evaluation order.
+    /// The changes of each command, in the order in which the leader evaluated the commands.
     pub effects: Vec<Effects>,
 }
 

@@ -1,10 +1,10 @@
-//! Evaluates write commands into effects and replies. Runs on the leader, one command at a time.
+//! Evaluates write commands: computes their changes (effects) and replies. Runs on the leader, one command at a time.
 //!
 //! Guarantees:
-//! - A command sees the results of all commands evaluated before it (the applied rows under the overlay).
+//! - A command sees the results of all commands evaluated before it, whether they are applied or not.
 //! - Evaluation itself changes no state.
-//! - A command whose id is remembered has no second effect.
-//! - [`EvalResult::based_on`] is the newest in-flight entry that the reply depends on.
+//! - A retry changes nothing while the command's id is stored for deduplication.
+//! - [`EvalResult::based_on`] is the newest unapplied Raft entry that the reply depends on.
 
 mod reader;
 #[cfg(test)]
@@ -26,7 +26,7 @@ use stator_rows::{ReadError, ReadRow};
 /// Whether an earlier attempt of the command may have reached the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Attempt {
-    /// No earlier attempt can have an effect.
+    /// No earlier attempt of this command can take effect.
     First,
     /// A retry. Its outcome is recorded even if it changes nothing. Otherwise a delayed first attempt could take effect
     /// after the caller was notified that the command had no effect.
@@ -47,12 +47,12 @@ pub struct Call<'a> {
 }
 
 /// The state, rows and limits against which a command is evaluated. The state and rows may be out of date, but only if
-/// the overlay of in-flight changes still holds every change that was applied since they were read.
+/// `overlay` still holds every change that was applied since they were read.
 #[derive(Clone, Copy)]
 pub struct Base<'a> {
     /// The partition's applied state.
     pub state: &'a PartitionState,
-    /// The effects that are evaluated but not yet applied.
+    /// The changes that the leader has computed but not yet applied.
     pub overlay: &'a Overlay,
     /// The partition's applied rows.
     pub rows: &'a dyn ReadRow,
@@ -81,17 +81,17 @@ pub struct EvalResult {
     /// The changes to replicate. If `None`, the reply counts as a strongly consistent read, so the leader must hold a
     /// valid lease.
     pub effects: Option<Effects>,
-    /// The timestamp for the effects, later than all earlier timestamps of the partition. Discarded if there are no
-    /// effects.
+    /// The timestamp for the command's changes, later than all earlier timestamps of the partition. Discarded if the
+    /// command changes nothing.
     pub timestamp: Timestamp,
     /// The reply or refusal for the caller.
     pub reply: Result<Reply, Refusal>,
-    /// The newest in-flight entry that the reply depends on. The reply must wait until this entry is applied or, if the
-    /// command has effects, until its own entry is.
+    /// The newest unapplied Raft entry that the reply depends on. The reply must wait until that entry is applied. If
+    /// the command changes anything, the reply waits for the command's own entry instead.
     pub based_on: Option<EntryNumber>,
 }
 
-/// Evaluates a [write command](Command::is_write) into effects and a reply, without changing any state.
+/// Computes the changes and the reply of a [write command](Command::is_write), without applying the changes.
 pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<EvalResult, ReadError> {
     let mut reader = EvalReader::new(base, now.regions_ms);
     let timestamp = reader.last_timestamp().next(now.wall_ms, now.node);
@@ -112,7 +112,7 @@ pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<EvalResult
     Ok(EvalResult { effects, timestamp, reply, based_on: reader.based_on() })
 }
 
-/// A command's effects, the timestamp of those effects, and its reply.
+/// A command's changes, the timestamp of those changes, and its reply.
 pub(crate) type Outcome = (Option<Effects>, Timestamp, Result<Reply, Refusal>);
 
 /// The context in which one command is evaluated: the attempt, the current time and the assigned timestamp.
@@ -124,13 +124,13 @@ pub(crate) struct EvalContext<'a> {
 
 impl EvalContext<'_> {
     fn evaluate(&self, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        // Only client writes can be too old. Internal commands are idempotent, so it does not matter if their ids are
-        // forgotten.
+        // Reject only client writes as too old to deduplicate. Internal commands are idempotent, so they need no
+        // deduplication.
         if self.call.start_ts.wall_ms < reader.low_water_mark_ms() && self.call.command.is_client_write() {
             return Ok(self.refused(Refusal::TooOld));
         }
-        // Use a retryable refusal: the deletion of this region's table replica may be cancelled, and a delayed attempt
-        // of this write can then still be applied.
+        // The table is being deleted in this region. Use a retryable error, because the deletion may be cancelled, and
+        // a delayed attempt of this write can then still be applied.
         if self.call.command.is_client_write() && reader.is_fenced() {
             return Ok(self.refused(Refusal::Unavailable("the table is being deleted in this region".to_owned())));
         }
@@ -141,7 +141,8 @@ impl EvalContext<'_> {
         (None, self.timestamp, Err(refusal))
     }
 
-    /// Builds the outcome of a command that makes at most one change to per-feature state and replies `Done`.
+    /// Builds the outcome of a command that replies `Done` and makes at most one change to the state of a subsystem,
+    /// such as streams.
     pub fn done(&self, change: Result<Option<PartChange>, Refusal>) -> Outcome {
         match change {
             Ok(change) => {
@@ -152,7 +153,7 @@ impl EvalContext<'_> {
         }
     }
 
-    /// Adds a deduplication record to the effects if one is needed to keep a retry of this command from taking effect.
+    /// Adds a deduplication record to the command's changes, if one is needed to keep a retry from taking effect.
     fn add_dedup_record(&self, effects: Option<Effects>, reply: &Result<Reply, Refusal>) -> Option<Effects> {
         let decided = reply.as_ref().err().is_none_or(|refusal| refusal.kind() == RefusalKind::Final);
         let repeated = self.call.attempt == Attempt::Repeated && decided;

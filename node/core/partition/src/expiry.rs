@@ -22,7 +22,7 @@ use stator_item::{IndexNumber, key, row};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, expiry::expiry_second, visit_until};
 use std::ops::ControlFlow;
 
-/// Size in bytes of row keys at which a page of the TTL backfill ends.
+/// A page of the TTL backfill ends once its row keys reach this total size in bytes.
 const INDEX_BYTES_MAX: usize = 256 * 1024;
 /// Maximum stored bytes of items that one page of the TTL backfill scans.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;

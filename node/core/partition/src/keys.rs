@@ -49,12 +49,13 @@ pub fn owner_key(partition: PartitionId) -> Bytes {
     state_key(partition, tag::OWNER, &[])
 }
 
-/// Returns the key range of the partition's state in the `State` family. It excludes the replica's own rows.
+/// Returns the key range of the partition's replicated state in the `State` column family. It excludes replica-local
+/// rows, such as the applied Raft position.
 pub fn state_bounds(partition: PartitionId) -> Bounds {
     (state_key(partition, tag::PROGRESS, &[]).to_vec(), prefix_end(&partition.0.to_be_bytes()))
 }
 
-/// Returns the key range of the partition's change records in the `Changes` family.
+/// Returns the key range of the partition's change records in the `Changes` column family.
 pub fn changes_bounds(partition: PartitionId) -> Bounds {
     let prefix = partition.0.to_be_bytes().to_vec();
     let end = prefix_end(&prefix);
@@ -74,8 +75,8 @@ pub(crate) fn change_sequence(key: &[u8]) -> Option<SequenceNumber> {
     Some(SequenceNumber(u64::from_be_bytes(sequence.try_into().ok()?)))
 }
 
-/// Returns the key of the row with all deduplication records of one log entry. One row per command would be more
-/// expensive for a replica than all its other state.
+/// Returns the key of the row with all deduplication records of one Raft entry. They share a row, because one row per
+/// command would cost a replica more than all its other state.
 pub(crate) fn dedup_key(partition: PartitionId, entry: EntryNumber) -> Bytes {
     state_key(partition, tag::DEDUP, &entry.0.to_be_bytes())
 }

@@ -1,18 +1,19 @@
-//! The pure state machine of a partition: it turns commands into effects and replies, without Raft, disk, network or
-//! clock.
+//! The pure state machine of a partition: it turns commands into changes (effects) and replies, without Raft, disk,
+//! network or clock.
 //!
-//! The leader [evaluates](evaluate::evaluate()) each command in order against the applied rows and the [`overlay`],
-//! and [packs](pack) the effects into log entries. Every replica [applies](apply::apply()) each committed entry, which
-//! yields the row writes. Reads are served from committed rows.
+//! The leader [evaluates](evaluate::evaluate()) each command in order against the applied rows and the [`overlay`] of
+//! unapplied changes, and [packs](pack) the effects into log entries. Every replica [applies](apply::apply()) each
+//! committed entry, which yields the row writes. Reads are served from committed rows.
 //!
-//! Each feature has a folder with the execution of its commands, its share of the state, and the logic to split that
-//! state. The module [`parts`] lists all features, and the remaining code is common to them. The commands and replies
-//! are defined in `stator-commands`, and the layout of item and index rows in `stator-rows`.
+//! Each subsystem, such as transactions or streams, has a folder with the execution of its commands, its share of the
+//! state, and the logic to split that state. The module [`parts`] lists all subsystems, and the remaining code is
+//! common to them. The commands and replies are defined in `stator-commands`, and the layout of item and index rows in
+//! `stator-rows`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]
 
-// Core modules that all features share.
+// Core modules that all subsystems of a partition share.
 pub mod apply;
 mod change_log;
 pub mod check;
@@ -32,7 +33,7 @@ mod test_helpers;
 #[cfg(test)]
 mod testing;
 
-// Features.
+// One module per subsystem, such as transactions or streams.
 mod admission;
 pub mod archive;
 mod caches;

@@ -1,6 +1,6 @@
-//! The overlay holds the effects that a partition's leader has evaluated but not yet applied.
+//! The overlay holds the changes (effects) that a partition's leader has computed for commands but not yet applied.
 //!
-//! Guarantees: a read through the overlay sees exactly the effects that this leader has evaluated. Each lookup also
+//! Guarantees: a read through the overlay sees exactly the changes that this leader has computed. Each lookup also
 //! returns the log entry that contains the value, because the reply must wait for that entry. The overlay is never
 //! persisted, and is reset in each new term and after a refused or lost proposal. Only evaluation adds to it, and only
 //! applying removes from it. The replica checks [`is_full`](Overlay::is_full) before evaluating, which bounds the size
@@ -23,7 +23,7 @@ use std::{
     sync::Arc,
 };
 
-/// Size of in-flight effects, in bytes, at which evaluation pauses until some are applied.
+/// Size in bytes of unapplied changes at which the leader stops evaluating commands until some are applied.
 pub const OVERLAY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A value that is not applied yet, and the log entry that contains it.
@@ -33,7 +33,8 @@ struct InFlight<T> {
     entry: EntryNumber,
 }
 
-/// The keys and bytes that one log entry added to the overlay, for removal once the entry is applied.
+/// The keys and bytes that one Raft entry added to the leader's unapplied changes, for removal once the entry is
+/// applied.
 #[derive(Debug)]
 struct EntryContents {
     entry: EntryNumber,
@@ -42,13 +43,13 @@ struct EntryContents {
     bytes: usize,
 }
 
-/// The effects that the leader has evaluated but not yet applied.
+/// The changes that the leader has computed for commands but not yet applied.
 #[derive(Debug)]
 pub struct Overlay {
     term: u64,
     applied_entry: EntryNumber,
     last_entry: EntryNumber,
-    /// The highest entry number assigned in this term, including by overlays that were discarded.
+    /// The highest number assigned to a Raft entry in this term, including entries that were discarded.
     last_number: EntryNumber,
     last_timestamp: Timestamp,
     rows: BTreeMap<Bytes, InFlight<Option<Bytes>>>,
@@ -62,11 +63,11 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// Creates an empty overlay on top of the applied `state`. The leader must already have applied an entry of its own
-    /// term.
+    /// Creates an empty set of unapplied changes (an overlay) on top of the applied `state`. The leader must already
+    /// have applied an entry of its own term.
     ///
-    /// Pass the previous overlay's `last_number` if it belonged to the same term, and otherwise any number up to the
-    /// state's last entry.
+    /// If the previous overlay belonged to the same term, pass its `last_number`. Otherwise pass any entry number that
+    /// is not greater than `state.last_entry()`.
     pub fn new(term: u64, state: &PartitionState, last_number: EntryNumber) -> Overlay {
         Overlay {
             term,
@@ -85,46 +86,48 @@ impl Overlay {
         }
     }
 
-    /// Returns the Raft term in which the effects were evaluated.
+    /// Returns the Raft term in which the leader computed these changes.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Returns the last entry released from the overlay, or else the entry on which the overlay was created.
+    /// Returns the last Raft entry that is known to be applied: the last one passed to `release`, or else the last one
+    /// applied before `new`.
     pub fn applied_entry(&self) -> EntryNumber {
         self.applied_entry
     }
 
-    /// Returns the last entry added to the overlay, or else the entry on which the overlay was created.
+    /// Returns the last Raft entry whose changes were added, or else the last one applied before `new`.
     pub fn last_entry(&self) -> EntryNumber {
         self.last_entry
     }
 
-    /// Returns the highest entry number assigned in this term.
+    /// Returns the highest number assigned to a Raft entry in this term.
     pub fn last_number(&self) -> EntryNumber {
         self.last_number
     }
 
-    /// Returns the approximate size of the in-flight effects, in bytes.
+    /// Returns the approximate size of the unapplied changes, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns whether evaluation must pause because the overlay has reached [`OVERLAY_BYTES_MAX`].
+    /// Returns whether the leader must stop evaluating commands, because its unapplied changes have reached
+    /// [`OVERLAY_BYTES_MAX`].
     pub fn is_full(&self) -> bool {
         self.bytes >= OVERLAY_BYTES_MAX
     }
 
-    /// Returns whether no effects are in flight.
+    /// Returns whether every write that the leader has evaluated is already applied.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Adds the effects of one command, which was evaluated at `timestamp` and will be part of log entry `entry`.
+    /// Adds the changes of one command, which was evaluated at `timestamp` and will be part of Raft entry `entry`.
     ///
     /// # Panics
-    /// Panics if the timestamp does not increase or the entry number is reused, which means that the caller is packing
-    /// for a different overlay.
+    /// Panics if the timestamp does not increase or the entry number is reused, which means that the caller built the
+    /// entry for a different `Overlay`.
     pub fn add(&mut self, entry: EntryNumber, effects: &Effects, timestamp: Timestamp) {
         assert!(timestamp > self.last_timestamp, "partition timestamps must increase");
         assert!(
@@ -187,8 +190,8 @@ impl Overlay {
         self.parts.release(entry);
     }
 
-    /// Returns the latest in-flight value of a row (an inner `None` is a delete) and its log entry. Returns `None` if
-    /// no in-flight effect touches the row.
+    /// Returns the latest unapplied value of a row (an inner `None` is a delete) and its Raft entry. Returns `None` if
+    /// no unapplied write touches the row.
     pub(crate) fn row(&self, key: &[u8]) -> Option<(Option<Bytes>, EntryNumber)> {
         self.rows.get(key).map(|row| (row.value.clone(), row.entry))
     }

@@ -1,5 +1,6 @@
-//! The list of the state that each feature keeps in a partition, apart from item rows. Evaluation, log entries, apply,
-//! loading and change log trimming treat all features uniformly through this module.
+//! Lists the subsystems of a partition (transactions, streams, TTL and others) and the state that each keeps apart from
+//! item rows. Evaluation, log entries, apply, loading and change log trimming treat all subsystems uniformly through
+//! this module.
 
 #[cfg(test)]
 mod tests;
@@ -26,20 +27,21 @@ use stator_format::Record;
 use stator_item::{Bounds, IndexNumber, PartitionId, Token};
 use stator_rows::{FamilyKind, ReadError, RowWrites};
 
-/// The state of one feature in a partition. It changes only when log entries are applied, and is identical on every
-/// replica.
+/// The state of one subsystem of a partition, such as transactions or streams. It changes only when log entries are
+/// applied, and is identical on every replica.
 ///
-/// Guarantee: loading the rows that a feature has written restores the same state.
+/// Guarantee: loading the rows that a subsystem has written restores the same state.
 pub trait Part: Default + Clone + PartialEq {
-    /// The key tags of the feature's rows in the `State` family.
+    /// The tag bytes that identify this subsystem's row keys in the `State` column family.
     const TAGS: &'static [u8];
-    /// Whether the feature reads every change record after the last one that it has [consumed](Part::consumed_up_to).
+    /// Whether this subsystem follows the change log to its end, and so needs every record after the last one that it
+    /// has [consumed](Part::consumed_up_to).
     const HAS_CURSOR: bool = true;
-    /// A change to the feature's state, as stored in a log entry.
+    /// A change to this subsystem's state, as stored in a Raft entry.
     type Change: Record;
-    /// Tracks the unapplied changes that evaluation needs to see.
+    /// Tracks this subsystem's unapplied changes, which the leader must see when it evaluates later commands.
     type InFlight: InFlight<Self::Change>;
-    /// The view of the feature's state that reads need. It must be cheap to create.
+    /// The view of this subsystem's state that reads need. It must be cheap to create.
     type Read: Clone;
 
     /// Loads one stored state row, given its tag, the rest of its key and its value.
@@ -58,17 +60,17 @@ pub trait Part: Default + Clone + PartialEq {
     /// description, when no items can exist yet.
     fn apply_description(&mut self, _table: &TableDescription, _is_first: bool, _at: &mut ApplyContext<'_>) {}
 
-    /// Clears the feature's state because the table and its rows are being deleted.
+    /// Clears this subsystem's state because the table and its rows are being deleted.
     fn close(&mut self, at: &mut ApplyContext<'_>);
 
     /// Called when the low-water mark advances. Commands with a start timestamp before the given millisecond are
     /// rejected from then on.
     fn advance_low_water_mark(&mut self, _start_ms: u64, _at: &mut ApplyContext<'_>) {}
 
-    /// Called after all effects of a log entry have been applied.
+    /// Called after all changes of a Raft entry have been applied.
     fn end_entry(&mut self, _entry: EntryNumber, _at: &mut ApplyContext<'_>) {}
 
-    /// Returns the last change record that the feature no longer needs, or `None` if it does not use the change log.
+    /// Returns the last change record that this subsystem no longer needs, or `None` if it does not use the change log.
     fn consumed_up_to(&self) -> Option<SequenceNumber> {
         None
     }
@@ -79,18 +81,19 @@ pub trait Part: Default + Clone + PartialEq {
         false
     }
 
-    /// Refuses item writes while the change log retains too many bytes for this feature.
+    /// Refuses item writes while the change log retains too many bytes that this subsystem still needs.
     fn check_change_log_quota(&self, _log: &ChangeLog<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// Returns the time in milliseconds to which the low-water mark should advance, if the feature holds too many or
-    /// too old records.
+    /// If this subsystem holds too many or too old records, returns a new low-water mark in milliseconds. Commands that
+    /// started before that time are then rejected, so their records can be dropped.
     fn low_water_mark_due(&self, _now_ms: u64) -> Option<u64> {
         None
     }
 
-    /// Returns the index number under which the feature stores rows in the `Items` family, if any.
+    /// If this subsystem stores rows of its own next to the items, as TTL does, returns the index number in their row
+    /// keys.
     fn item_indexes(&self) -> Option<IndexNumber> {
         None
     }
@@ -101,17 +104,18 @@ pub trait Part: Default + Clone + PartialEq {
         None
     }
 
-    /// Refuses to close the partition while other partitions or consumers still depend on this feature's state.
+    /// Refuses to close the partition of a deleted table while other partitions or change log consumers still depend on
+    /// this subsystem's state.
     fn check_close(_reader: &mut EvalReader<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// Returns the feature's state for the left and right child of a partition split. The children's change logs start
-    /// empty and continue the parent's, which is retained until all consumers have read it.
+    /// Returns this subsystem's state for the left and right child of a partition split. The children's change logs
+    /// start empty and continue the parent's, which is retained until all consumers have read it.
     fn split(&self, at: &Split) -> (Self, Self);
 }
 
-/// Tracks the changes of one feature that have been evaluated but not yet applied.
+/// Tracks the changes to one subsystem, such as transactions, that the leader has computed but not yet applied.
 pub trait InFlight<Change>: Default {
     /// Records a change that is part of the given log entry.
     fn add(&mut self, _entry: EntryNumber, _change: &Change) {}
@@ -120,15 +124,15 @@ pub trait InFlight<Change>: Default {
     fn release(&mut self, _applied: EntryNumber) {}
 }
 
-/// The implementation for features whose unapplied changes do not affect evaluation.
+/// The no-op implementation, for subsystems whose unapplied changes do not affect later commands.
 impl<Change> InFlight<Change> for () {}
 
 /// The parameters of a partition split.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Split {
-    /// The first token of the right child partition.
+    /// The first partition key hash of the right child partition.
     pub token: Token,
-    /// The progress of the parent partition at the time of the split.
+    /// The parent partition's key range and log positions at the time of the split.
     pub progress: Progress,
     /// The ids of the left and right child partitions.
     pub partitions: (PartitionId, PartitionId),
@@ -137,13 +141,13 @@ pub struct Split {
     pub now_ms: u64,
 }
 
-/// The context in which a feature applies a change: the partition's progress and the batch of row writes.
+/// The context for applying a change to a subsystem's state: the partition's log positions and the batch of row writes.
 pub struct ApplyContext<'a> {
     /// The partition to which the change is applied.
     pub partition: PartitionId,
-    /// The partition's token range and its positions in the Raft log and the change log.
+    /// The partition's range of key hashes and its positions in the Raft log and the change log.
     pub progress: &'a Progress,
-    /// When the entry was evaluated, in milliseconds since 1970.
+    /// When the leader built the Raft entry that is being applied, in milliseconds since 1970.
     pub now_ms: u64,
     /// The batch that collects the resulting row writes.
     pub writes: &'a mut RowWrites,
@@ -173,7 +177,7 @@ impl ApplyContext<'_> {
         self.writes.delete_range(FamilyKind::State, (start, end));
     }
 
-    /// Deletes a range of rows in the `Items` family.
+    /// Deletes a range of rows in the `Items` column family.
     pub fn delete_items(&mut self, bounds: Bounds) {
         self.writes.delete_range(FamilyKind::Items, bounds);
     }
@@ -191,32 +195,32 @@ pub(crate) fn number(rest: &[u8]) -> Result<u64, ReadError> {
 
 macro_rules! parts {
     ($($(#[doc = $doc:literal])+ $name:ident: $part:ident,)+) => {
-        /// The state of all features in a partition.
+        /// The state of all subsystems of a partition, such as transactions and streams.
         #[derive(Clone, PartialEq, Debug, Default)]
         pub struct Parts {
             $($(#[doc = $doc])+ pub $name: $part,)+
         }
 
-        /// The views of all features' state that are used to serve reads.
+        /// The state that reads need from each subsystem, such as transactions and streams.
         #[derive(Clone, Debug)]
         pub struct ReadParts {
             $($(#[doc = $doc])+ pub $name: <$part as Part>::Read,)+
         }
 
-        /// The unapplied changes of all features.
+        /// The unapplied changes of each subsystem, such as transactions and streams.
         #[derive(Debug, Default)]
         pub struct PartsInFlight {
             $($(#[doc = $doc])+ pub $name: <$part as Part>::InFlight,)+
         }
 
-        /// A change to the state of one feature.
+        /// A change to the state of one subsystem, such as transactions or streams.
         #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
         pub enum PartChange {
             $($(#[doc = $doc])+ $part(#[serde(with = "stator_format::versioned")] <$part as Part>::Change),)+
         }
 
         impl Parts {
-            /// Passes a stored state row to the feature that owns `tag`. Returns `false` if no feature owns it.
+            /// Passes a stored state row to the subsystem that owns the key tag `tag`. Returns `false` if none owns it.
             pub fn load_row(&mut self, tag: u8, rest: &[u8], value: &[u8]) -> Result<bool, ReadError> {
                 $(if <$part as Part>::TAGS.contains(&tag) {
                     return self.$name.load_row(tag, rest, value).map(|()| true);
@@ -224,61 +228,61 @@ macro_rules! parts {
                 Ok(false)
             }
 
-            /// Notifies all features that their stored rows have been loaded.
+            /// Notifies all subsystems that their stored rows have been loaded.
             pub fn loaded(&mut self) {
                 $(self.$name.loaded();)+
             }
 
-            /// Returns the views of all features that are used to serve reads.
+            /// Returns the state that reads need from each subsystem.
             pub fn for_reads(&self) -> ReadParts {
                 ReadParts { $($name: self.$name.for_reads(),)+ }
             }
 
-            /// Applies a committed change to the feature that it belongs to.
+            /// Applies a committed change to the subsystem that it belongs to.
             pub fn apply(&mut self, change: PartChange, at: &mut ApplyContext<'_>) {
                 match change {
                     $(PartChange::$part(change) => self.$name.apply(change, at),)+
                 }
             }
 
-            /// Passes a table description that is being applied to all features.
+            /// Passes a table description that is being applied to all subsystems.
             pub fn apply_description(&mut self, table: &TableDescription, is_first: bool, at: &mut ApplyContext<'_>) {
                 $(self.$name.apply_description(table, is_first, at);)+
             }
 
-            /// Clears the state of all features because the table is being deleted.
+            /// Clears the state of all subsystems because the table is being deleted.
             pub fn close(&mut self, at: &mut ApplyContext<'_>) {
                 $(self.$name.close(at);)+
             }
 
-            /// Notifies all features that the low-water mark has advanced.
+            /// Notifies all subsystems that commands that started before the given time (the low-water mark) are now
+            /// rejected.
             pub fn advance_low_water_mark(&mut self, start_ms: u64, at: &mut ApplyContext<'_>) {
                 $(self.$name.advance_low_water_mark(start_ms, at);)+
             }
 
-            /// Notifies all features that a log entry has been fully applied.
+            /// Notifies all subsystems that a Raft entry has been fully applied.
             pub fn end_entry(&mut self, entry: EntryNumber, at: &mut ApplyContext<'_>) {
                 $(self.$name.end_entry(entry, at);)+
             }
 
-            /// Returns the last change record that all features have consumed, or `None` if no feature uses the change
-            /// log.
+            /// Returns the last change record that no subsystem needs any more, or `None` if none uses the change log.
             pub fn consumed_up_to(&self) -> Option<SequenceNumber> {
                 [$(self.$name.consumed_up_to()),+].into_iter().flatten().min()
             }
 
-            /// Returns the last change record consumed by all features that read the log to its end. Streams are not
-            /// among them.
+            /// Returns the last change record that every consumer with a cursor has processed. Such consumers, for
+            /// example global indexes, read the change log up to its end. Streams have no cursor and are ignored.
             pub fn consumed_by_cursors(&self) -> Option<SequenceNumber> {
                 [$(self.$name.consumed_up_to().filter(|_| <$part as Part>::HAS_CURSOR)),+].into_iter().flatten().min()
             }
 
-            /// Returns whether any feature's consumer still has to process changes up to `last_change`.
+            /// Returns whether any consumer of the change log still has to process changes up to `last_change`.
             pub fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
                 $(self.$name.has_pending_work(last_change))||+
             }
 
-            /// Refuses item writes while the change log retains too many bytes for any feature.
+            /// Refuses item writes while the change log retains too many bytes for any of its consumers.
             pub fn check_change_log_quota(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
                 $(self.$name.check_change_log_quota(log)?;)+
                 Ok(())
@@ -289,24 +293,27 @@ macro_rules! parts {
                 [$(self.$name.prepared_item(row_key)),+].into_iter().flatten().next()
             }
 
-            /// Refuses to close the partition if any feature still has unfinished work.
+            /// Refuses to close the partition of a deleted table while any subsystem, such as transactions, has
+            /// unfinished work.
             pub fn check_close(reader: &mut EvalReader<'_>) -> Result<(), Refusal> {
                 $(<$part as Part>::check_close(reader)?;)+
                 Ok(())
             }
 
-            /// Returns the latest time in milliseconds to which any feature wants the low-water mark advanced.
+            /// Returns the latest low-water mark, in milliseconds, that any subsystem requests in order to drop old
+            /// records. Commands that started before it are then rejected.
             pub fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
                 [$(self.$name.low_water_mark_due(now_ms)),+].into_iter().flatten().max()
             }
 
-            /// Returns the index numbers under which features store rows in the `Items` family.
+            /// Returns the index numbers in the row keys of the auxiliary rows that are stored next to the items, such
+            /// as the TTL index.
             pub fn item_indexes(&self) -> impl Iterator<Item = IndexNumber> {
                 [$(self.$name.item_indexes()),+].into_iter().flatten()
             }
 
-            /// Returns the feature state of both children of a split. Only tests call this, because partition splits
-            /// are not implemented yet.
+            /// Returns the subsystems' state for both children of a partition split. Only tests call this, because
+            /// splits are not implemented yet.
             pub fn split(&self, at: &Split) -> (Parts, Parts) {
                 $(let $name = self.$name.split(at);)+
                 (Parts { $($name: $name.0,)+ }, Parts { $($name: $name.1,)+ })
@@ -329,13 +336,13 @@ macro_rules! parts {
     };
 }
 
-// Log entries identify a feature by its position in this list, so add new features at the end.
+// Raft entries identify a subsystem by its position in this list, so add new ones at the end.
 parts! {
     /// Transaction intents, decisions and request tokens.
     transactions: Transactions,
     /// In a table partition: how far its changes have been delivered to each global index.
     feeds: Feeds,
-    /// In a global index partition: how far it has received the changes of each source partition.
+    /// In a global index partition: how far it has received the changes of each table partition.
     received: SourcePositions,
     /// The shards of the table's streams.
     streams: Streams,

@@ -60,8 +60,8 @@ pub(crate) fn with_tombstones(mut rows: Vec<Vec<u8>>, state: &PartitionState) ->
     rows
 }
 
-/// Returns the initial progress of a table copy. A copy tracks progress like an index backfill, and covers the items
-/// first and then the tombstones.
+/// Returns the initial progress of copying the table to another region. The copy tracks progress like an index
+/// backfill, and covers the items first and then the tombstones.
 pub(crate) fn nothing_copied() -> Backfill {
     Backfill::UpTo(Bytes::new())
 }
@@ -88,8 +88,9 @@ impl EvalReader<'_> {
         if version > superseded { version } else { superseded.next(0, node) }
     }
 
-    /// Returns the wall time for the version of a write at `now`. If the local clock is too far ahead, this is the time
-    /// the regions agree on, but at least the partition's lower bound for new versions.
+    /// Returns the wall time to use in the version of a write at `now`. Normally this is the local time. If the local
+    /// clock is too far ahead of the time that the regions agree on, the agreed time is used instead. It is raised to
+    /// the partition's lower bound for new versions if necessary.
     fn version_ms(&self, now: Timestamp) -> u64 {
         let is_ahead = |agreed_ms: &u64| now.wall_ms.saturating_sub(*agreed_ms) > CLOCK_SKEW_MS_MAX;
         let Some(agreed_ms) = self.regions_ms.filter(|ms| is_ahead(ms) && !is(Mutant::TimestampFromOwnClock)) else {

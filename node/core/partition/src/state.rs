@@ -3,9 +3,9 @@
 //! Guarantees: loading the state rows that `apply` writes gives the same state, and all replicas have the same state at
 //! the same applied entry.
 //!
-//! Bounds: remembered command ids are limited by count, size and age
+//! Bounds: the command ids kept for deduplication are limited by count, size and age
 //! ([`low_water_mark_due`](PartitionState::low_water_mark_due)). Everything else is limited by the table description or
-//! by its feature's [part](crate::parts) of the state.
+//! by the [subsystem](crate::parts) that owns it.
 
 mod deletes;
 mod remembered;
@@ -40,12 +40,12 @@ pub struct Progress {
     pub table: TableId,
     /// The range of partition key hashes that the partition owns.
     pub tokens: TokenRange,
-    /// The partition's epoch. Only a log entry changes it, so after a change of replicas the catalog's epoch may be
-    /// higher.
+    /// The version of the partition's routing information. Only a Raft entry changes this value. The catalog's epoch
+    /// for the partition may therefore be higher after a membership change.
     pub epoch: u64,
     /// Whether the partition was closed because its table was deleted.
     pub closed: bool,
-    /// The number of the last applied entry that took effect.
+    /// The number of the last applied Raft entry, not counting entries that were skipped as outdated.
     pub last_entry: EntryNumber,
     /// The highest timestamp of all applied entries.
     pub last_timestamp: Timestamp,
@@ -57,7 +57,7 @@ pub struct Progress {
     pub last_change: SequenceNumber,
     /// The total size in bytes of all change records ever written.
     pub change_bytes: u64,
-    /// The last entry that deleted an item.
+    /// The last Raft entry that deleted an item.
     pub last_delete: EntryNumber,
 }
 
@@ -89,7 +89,7 @@ pub struct PartitionState {
     /// dropped.
     pub(crate) last_gap_end: SequenceNumber,
     last_deletes: LastDeletes,
-    /// The state of each feature, such as transactions and streams.
+    /// The state of each subsystem, such as transactions and streams.
     pub(crate) parts: Parts,
 }
 
@@ -104,7 +104,8 @@ pub struct ReadState {
     /// The sequence number from which the change log has no gaps.
     pub(crate) contiguous_from: SequenceNumber,
     pub(crate) parts: ReadParts,
-    /// The latest start time of any remembered command id, in milliseconds. Set only for reads that request it.
+    /// The latest start time of any command whose id is kept for deduplication, in milliseconds. Set only for reads
+    /// that request it.
     pub(crate) latest_start_ms: Option<u64>,
 }
 
@@ -185,7 +186,7 @@ impl PartitionState {
         self.progress.closed
     }
 
-    /// Returns the number of the last applied entry that took effect.
+    /// Returns the number of the last applied Raft entry, not counting entries that were skipped as outdated.
     pub fn last_entry(&self) -> EntryNumber {
         self.progress.last_entry
     }
@@ -227,8 +228,8 @@ impl PartitionState {
         [IndexNumber::ITEMS].into_iter().chain(local).map(count).collect()
     }
 
-    /// Returns the time in milliseconds to which the low-water mark should advance because remembered command ids or
-    /// abort records are too many or too old. Returns `None` if the mark can stay.
+    /// If too many or too old deduplication or abort records are stored, returns a new low-water mark in milliseconds.
+    /// Commands that started before it are then rejected, so their records can be dropped.
     pub fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
         let due = self.remembered.low_water_mark_due(now_ms).max(self.parts.low_water_mark_due(now_ms));
         due.filter(|low_water_mark_ms| *low_water_mark_ms > self.progress.low_water_mark_ms)
@@ -272,7 +273,7 @@ impl PartitionState {
         state
     }
 
-    /// Returns the encoded outcome of the command with this id, if it is still remembered.
+    /// Returns the encoded outcome of the command with this id, if it is still stored for deduplication.
     pub(crate) fn outcome(&self, start_ts: Timestamp, id: CommandId) -> Option<&Bytes> {
         self.remembered.get(start_ts, id)
     }

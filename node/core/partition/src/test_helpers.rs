@@ -1,4 +1,4 @@
-//! Helpers shared by the feature tests: they run commands with typed replies and set up special partitions.
+//! Helpers shared by this crate's tests: they run commands with typed replies and set up special partitions.
 
 use crate::{
     Outcome,
@@ -145,8 +145,8 @@ pub(crate) fn long_key(number: usize) -> String {
     format!("a={number:x>2000}")
 }
 
-/// Returns the per-feature state of the two new partitions (ids 8 and 9) if this partition were split at `token` in the
-/// next millisecond.
+/// Returns the state of the subsystems (such as transactions and streams) in the two new partitions, ids 8 and 9, if
+/// this partition were split at the key hash `token` in the next millisecond.
 pub(crate) fn halves(leader: &Leader, token: Token) -> [Parts; 2] {
     let state = &leader.replica.state;
     let (progress, partitions) = (state.progress.clone(), (PartitionId(8), PartitionId(9)));

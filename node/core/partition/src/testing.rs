@@ -227,8 +227,8 @@ impl Leader {
         self.pack.take(&self.overlay)
     }
 
-    /// Applies a log entry as committed. If the entry takes effect, its changes are removed from the leader's overlay
-    /// of unapplied changes.
+    /// Applies a Raft entry as committed. If the entry takes effect, its changes are removed from the leader's set of
+    /// unapplied changes.
     pub fn commit(&mut self, entry: &Entry) -> Outcome {
         let outcome = self.replica.apply(entry, entry.term);
         if outcome == Outcome::HadEffect {

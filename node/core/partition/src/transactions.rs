@@ -54,7 +54,7 @@ pub struct Intent {
     pub change: IntendedChange,
     /// The request token of the transaction, if it has one.
     pub request: Option<RequestToken>,
-    /// The origin of the write, for its change record.
+    /// Who made the write. Stored in the change record that the write produces.
     pub by: ChangedBy,
 }
 
@@ -67,8 +67,9 @@ impl Intent {
     }
 }
 
-/// Approximate size in bytes of an intent's ids, key and length fields. The key's values (at most 2 KB and 1 KB) are
-/// counted separately, with the row key.
+/// Approximate fixed overhead of an intent in bytes: its ids, its key structure and its length fields. It excludes the
+/// values of the partition key (at most 2 KB) and the sort key (at most 1 KB), which are counted as part of the row
+/// key.
 const INTENT_HEADER_BYTES: usize = 128;
 
 /// The current value and version of an item that has an intent. Neither can change until the intent is removed.
@@ -107,7 +108,8 @@ pub enum TransactionChange {
         row_key: Bytes,
         /// The intent to add.
         intent: Box<Intent>,
-        /// The item's current value, which the evaluating leader caches. Not serialized into log entries.
+        /// The item's current value, which the leader caches to avoid a second read at commit. Not serialized into log
+        /// entries.
         #[serde(skip)]
         replaced: Option<ReplacedItem>,
     },

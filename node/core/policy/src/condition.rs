@@ -133,7 +133,8 @@ impl Condition {
         }
         let read = |value: &String| PolicyValue::read(comparison, value).ok_or_else(|| invalid(value));
         let expected = values.iter().map(read).collect::<Result<_, _>>()?;
-        // An absent key equals no value, so a negated operator holds for it.
+        // A condition key that is absent from the request matches no value, so negated operators such as
+        // `StringNotEquals` are true.
         let test = Test::Compare { expected, is_negated, holds_if_absent: plain.is_some() || is_negated };
         Ok(Condition { key, test })
     }

@@ -26,7 +26,7 @@ impl Principals {
         let members = Members::read(json, "A principal", &["AWS", "CanonicalUser", "Federated", "Service"])?;
         let mut named = Vec::new();
         for kind in ["CanonicalUser", "Federated", "Service"] {
-            // No caller is ever a principal of these kinds, so only check the syntax.
+            // These principal types never match a caller of this cluster, so only check their syntax.
             members.get(kind).map(|json| texts(json, kind)).transpose()?;
         }
         for name in members.get("AWS").map(|json| texts(json, "AWS")).transpose()?.unwrap_or_default() {

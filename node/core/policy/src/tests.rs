@@ -74,8 +74,8 @@ fn actions_and_resources_are_matched_as_wildcard_patterns() {
     }
 }
 
-/// Regression test: the first four patterns used to match nothing. The expected results agree with IAM's policy
-/// simulator.
+/// Regression test: the first four `Resource` patterns used to match no ARN. The expected results agree with IAM's
+/// policy simulator.
 #[test]
 fn resource_wildcards_match_across_colons() {
     const STREAM: &str = "arn:aws:dynamodb:eu-central-1:000000000000:table/music/stream/2026-10-09T00:00:00.000";
@@ -177,7 +177,7 @@ fn absent_condition_key_satisfies_only_negated_operators_ifexists_and_null_check
 }
 
 #[test]
-fn allow_statement_has_no_effect_and_may_use_unsupported_features() {
+fn allow_statement_is_ignored_even_if_it_uses_unsupported_policy_features() {
     let allow = r#"{"Sid": "a", "Effect": "Allow", "Principal": "*", "Action": "dynamodb:*",
         "Resource": ["*", "arn:aws:dynamodb:*:*:table/${aws:username}"],
         "Condition": {"StringLike": {"aws:SourceVpc": "*"}}}"#;

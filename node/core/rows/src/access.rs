@@ -1,4 +1,5 @@
-//! Storage-independent interfaces for the rows that evaluation reads and that apply writes.
+//! Storage-independent interfaces for reading rows while a command is evaluated, and for writing rows when it is
+//! applied.
 
 use crate::expiry;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ pub enum FamilyKind {
     Items,
     /// Change records, ordered by partition and sequence number.
     Changes,
-    /// Partition metadata and feature state.
+    /// Partition metadata, and the state of partition features such as transactions and triggers.
     State,
 }
 
@@ -43,7 +44,7 @@ pub enum ReadError {
     },
     /// A row is larger than the evaluation's `row_bytes_max`. The caller may evaluate the
     /// command again with a higher limit.
-    #[error("a row exceeds the size limit of this evaluation")]
+    #[error("a stored row is larger than the read size limit for this attempt of the command")]
     AboveLimit,
 }
 
@@ -60,7 +61,7 @@ impl From<RowError> for ReadError {
     }
 }
 
-/// Point lookups of committed rows in the `Items` family.
+/// Point lookups of committed rows in the `Items` column family.
 pub trait ReadRow {
     /// Returns the value of the row with `key`, or `None` if there is no such row.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
@@ -141,7 +142,7 @@ pub enum RowChange {
     DeleteRange {
         /// The column family of the rows.
         family: FamilyKind,
-        /// The inclusive start key and exclusive end key. An end of `None` means the end of the family.
+        /// The inclusive start key and exclusive end key. An end of `None` means the end of the column family.
         bounds: Bounds,
     },
 }

@@ -1,10 +1,10 @@
 //! The expiry index, which orders items by their time to live (TTL), and the search for expired items.
 //!
-//! An index row has the key `table | EXPIRIES | slice (8 bytes) | second of expiry (8) | token (8) | key`, with
-//! big-endian integers, and is written in the same batch as its item. Rows are ordered by time within a slice of the
-//! token space. There are few slices, so finding expired items takes a few dozen seeks. Each slice starts at a token of
-//! its partition, so a partition's index rows form one key range, like its other rows. A split at the start of a slice
-//! moves no row.
+//! The space of partition key hashes (tokens) is divided into ranges called slices, and index rows are ordered by time
+//! within each slice. An index row has the key `table | EXPIRIES | slice (8 bytes) | second of expiry (8) | token (8) |
+//! key`, with big-endian integers, and is written in the same batch as its item. There are few slices, so finding
+//! expired items takes a few dozen seeks. Each slice starts at a token of its partition, so a partition's index rows
+//! form one key range, like its other rows. A split at the start of a slice moves no row.
 //!
 //! Guarantees:
 //! - An item has an index row exactly if its TTL attribute is a number whose second is 1 or later. An item that the
@@ -23,11 +23,12 @@ use bytes::Bytes;
 use stator_catalog::{TableDescription, TokenRange};
 use stator_item::{Bounds, IndexNumber, RowError, TableId, Token, Value, key, row};
 
-/// Base-2 logarithm of the number of slices into which the expiry index divides the whole token space. A table's
-/// partitions share these slices.
+/// Base-2 logarithm of the number of ranges (slices) into which the expiry index divides all partition key hashes. The
+/// ranges span the whole table, not each partition.
 const SLICES_LOG2: u32 = 6;
 
-/// Byte offsets of the slice, the expiry second and the token in an expiry row's key.
+/// Byte offsets of the fields of an expiry index key: the start of the hash range (slice), the expiry second, and the
+/// partition key hash (token).
 const SLICE_AT: usize = 8 + 2;
 const SECOND_AT: usize = SLICE_AT + 8;
 const TOKEN_AT: usize = SECOND_AT + 8;
@@ -42,13 +43,14 @@ pub fn expiry_second(attribute: &str, encoded_item: &[u8]) -> Result<Option<u64>
     Ok(number.to_i64_ceil().and_then(|second| u64::try_from(second).ok()).filter(|second| *second > 0))
 }
 
-/// Returns the first token of the expiry index slice that contains `token`, in a partition that starts at `first`.
+/// Returns the start of the expiry index's hash range (slice) that contains the partition key hash `token`, in a
+/// partition whose hashes start at `first`.
 pub fn slice(token: Token, first: Token) -> Token {
     let within = u64::MAX >> SLICES_LOG2;
     Token(token.0 & !within).max(first)
 }
 
-/// Returns the first token of each expiry index slice in a partition's token range.
+/// Returns the first key hash of each range (slice) into which the expiry index divides a partition.
 pub fn slices(tokens: TokenRange) -> impl Iterator<Item = Token> {
     let next = move |slice: &Token| {
         let next = (slice.0 | u64::MAX >> SLICES_LOG2).checked_add(1).map(Token);
@@ -65,7 +67,7 @@ fn row_key(item: &[u8], first: Token, second: u64) -> Result<Bytes, ReadError> {
     Ok(out.into())
 }
 
-/// Returns the key prefix of the rows in one slice of the expiry index that expire in `second`.
+/// Returns the key prefix of the expiry index rows that are in the key hash range `slice` and expire in `second`.
 pub fn prefix(table: TableId, slice: Token, second: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(TOKEN_AT + 32);
     out.extend_from_slice(&table.0.to_be_bytes());

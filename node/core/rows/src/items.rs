@@ -14,14 +14,15 @@ const CACHED_ATTRIBUTES_MAX: usize = 2048;
 /// and sets that the update decoded.
 const CACHED_UPDATE_BYTES_MAX: usize = 8 << 10;
 
-/// Index number of the rows that hold each item collection's size, in tables with local indexes. They are ordered by
-/// token like all other rows, so a split does not move them.
+/// Reserved index number in the keys of the rows that hold each item collection's size, in tables with local indexes.
+/// These rows are ordered by partition key hash like all others, so a partition split does not move them.
 pub const COLLECTION_SIZES: IndexNumber = IndexNumber(u16::MAX);
 
-/// Index number of the rows that order items by expiry time, in tables with time to live.
+/// Reserved index number in the keys of the rows that order items by expiry time, in tables with time to live.
 pub const EXPIRIES: IndexNumber = IndexNumber(u16::MAX - 1);
 
-/// Index number of the tombstone rows, which record the version at which an item of a global table was deleted.
+/// Reserved index number in the keys of tombstone rows, which record the version at which an item of a global table was
+/// deleted.
 pub const TOMBSTONES: IndexNumber = IndexNumber(u16::MAX - 2);
 
 /// Maximum number of local secondary indexes (AWS's limit). They are created with their table and numbered from 1.
@@ -123,8 +124,8 @@ impl Image {
     }
 }
 
-/// Returns the key ranges in the `Items` family that hold a partition's rows: items, local index entries, collection
-/// sizes and the rows of features.
+/// Returns the key ranges in the `Items` column family that hold a partition's rows: items, local index entries, item
+/// collection sizes, and auxiliary rows such as the expiry index and tombstones.
 pub fn items_bounds(
     table: TableId,
     tokens: TokenRange,
@@ -137,7 +138,7 @@ pub fn items_bounds(
     indexes.map(|index| key::token_bounds(table, index, tokens.first, tokens.last)).collect()
 }
 
-/// Returns every key range in the `Items` family that could hold rows of a partition, without needing the table
+/// Returns every key range in the `Items` column family that could hold rows of a partition, without needing the table
 /// description.
 pub fn every_items_bounds(table: TableId, tokens: TokenRange) -> Vec<Bounds> {
     items_bounds(table, tokens, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), [EXPIRIES, TOMBSTONES].into_iter())

@@ -151,8 +151,8 @@ impl Term for OthersSquare {
     }
 }
 
-/// Sums the term over all dimensions in `f32`, which is more than twice as fast. Falls back to `f64`, which holds any
-/// product of two `f32` values, if the sum is not a normal `f32`.
+/// Sums the distance function's per-dimension terms in `f32`, which is more than twice as fast as `f64`. If the sum is
+/// not a normal `f32`, recomputes it in `f64`, which holds any product of two `f32` values.
 fn sum<T: Term>(ours: &[f32], theirs: &[u8]) -> f64 {
     let quick = sum_in::<f32, T>(ours, theirs);
     if quick.is_normal() { f64::from(quick) } else { sum_in::<f64, T>(ours, theirs) }
@@ -237,7 +237,7 @@ mod tests {
         assert!(of_entry(&schema(1), &entry).is_err() && of_entry(&schema(3), &entry).is_err());
     }
 
-    /// The squares of these lengths overflow or underflow a 32-bit float.
+    /// The squared lengths of these vectors overflow or underflow a 32-bit float.
     #[test]
     fn distances_are_correct_for_very_long_and_very_short_vectors() {
         for length in [3e38_f32, 1e-30] {

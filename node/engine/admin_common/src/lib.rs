@@ -43,8 +43,8 @@ pub fn change_error_status(error: &ChangeError) -> Status {
     }
 }
 
-/// Returns the status for a timed-out request. It names the unreachable nodes if a majority is lost, and uses the text
-/// `otherwise` if not.
+/// Returns the gRPC status for a timed-out request. Its message names the unreachable nodes if a Raft majority is lost,
+/// and is the argument `otherwise` if not.
 pub fn unavailable(node: &Node, otherwise: String) -> Status {
     Status::unavailable(NoMajority::seen_by(node).map_or(otherwise, |missing| missing.to_string()))
 }

@@ -14,8 +14,8 @@ use std::{
 
 /// Event name of a seal: a log line that holds the node's signature over the hash of the previous line.
 pub(crate) const SEAL: &str = "Seal";
-/// Number of files that the log's size limit is divided into. The resulting file size is clamped, because every file
-/// costs one signature and the last file is read in full at startup.
+/// Number of files that the audit log's size limit is divided into. The resulting file size is clamped, because every
+/// file costs one signature and the last file is read in full at startup.
 const TARGET_FILE_COUNT: u64 = 16;
 const FILE_BYTES_MIN: u64 = 4 << 10;
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -99,7 +99,7 @@ impl Chain {
         // Never delete the newest file, because the hash chain continues from it after a crash.
         all.pop_last();
         let sizes: Vec<u64> = all.values().map(|path| fs::metadata(path).map_or(0, |file| file.len())).collect();
-        // Reserve twice the file size for the new file, because a file overshoots its limit by a few lines.
+        // Reserve twice the maximum file size for the new file, because a file can exceed that maximum by a few lines.
         let mut bytes = sizes.iter().sum::<u64>() + self.file_bytes + 2 * self.file_bytes_max();
         for (path, size) in all.values().zip(sizes) {
             if bytes > self.bytes_max {

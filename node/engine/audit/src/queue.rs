@@ -121,7 +121,7 @@ impl Audit {
         queue.is_failing || queue.bytes >= BACKLOG_THRESHOLD_BYTES
     }
 
-    /// Writes the queued events and seals the log. Blocks for at most five seconds.
+    /// Writes the queued events and signs the audit log. Blocks for at most five seconds.
     pub fn close(&self) {
         self.record(Event::internal("StopLogging", Value::Null));
         let mut queue = self.queue.lock();

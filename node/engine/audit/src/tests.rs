@@ -41,7 +41,7 @@ fn read(path: &PathBuf) -> String {
 }
 
 #[test]
-fn hash_chain_stays_valid_across_rotation_and_crash_within_size_limit() {
+fn audit_log_still_passes_verification_after_file_rotation_and_a_crash() {
     let folder = tempfile::tempdir().expect("create a temp directory");
     let verified = || verify(folder.path(), &key().public()).expect("whole");
     let all = run(folder.path(), 200);
@@ -72,7 +72,7 @@ fn verify_detects_tampered_log() {
         fs::write(&all[1], changed).expect("written");
         assert!(verify_error(&key().public()).contains(words), "{words}");
     }
-    // Forge an event and recompute the hashes, which needs no key. Only the signature reveals this.
+    // Forge an event and recompute the hash chain, which needs no key. Only the log's signature reveals the forgery.
     let forged = read(&all[0]).replacen("DeleteKey", "ListKeys", 1);
     all.iter().for_each(|path| fs::remove_file(path).expect("removed"));
     let mut chain = Chain::open(folder.path(), BYTES_MAX).expect("opened");

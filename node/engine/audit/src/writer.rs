@@ -101,9 +101,14 @@ impl Writer {
         let seal = json!({ "publicKey": public_key, "signature": self.key.sign(&hash) });
         chain.append(&self.json(Event::internal(SEAL, seal)))?;
         chain.sync()?;
-        // Record the seal in the node's regular log too, which is stored elsewhere. That reveals an audit log that was
-        // truncated, or rewritten with the node's key.
-        tracing::info!(sequence, previous_hash = hash, public_key, "the audit log is sealed");
+        // Write the audit log's signature to the node's regular log too, which is stored elsewhere. This copy reveals
+        // an audit log that was truncated, or rewritten with the node's key.
+        tracing::info!(
+            sequence,
+            previous_hash = hash,
+            public_key,
+            "signed the audit log up to this point, so that later tampering can be detected"
+        );
         Ok(())
     }
 

@@ -79,7 +79,7 @@ impl Node {
         Some(self.catalog())
     }
 
-    /// Returns whether this node leads the partition that holds `token`.
+    /// Returns whether this node leads the partition that holds the partition key hash `token`.
     pub fn leads(&self, table: TableId, token: Token) -> bool {
         let catalog = self.catalog();
         let partition = catalog.routing().partition(table, token);
@@ -150,7 +150,7 @@ impl Node {
         self.client.environment.timeout(left, wait).await.unwrap_or(false)
     }
 
-    /// Returns the deadline that expires after the duration `within`.
+    /// Returns a deadline that is the duration `within` from now.
     pub fn deadline(&self, within: Duration) -> Deadline {
         Deadline(self.client.environment.clock.elapsed() + within)
     }

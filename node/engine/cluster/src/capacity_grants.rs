@@ -16,11 +16,11 @@ use stator_item::NodeId;
 use stator_replica::CapacityRequest;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Pause between two rounds of capacity requests.
+/// Pause between two rounds of asking other nodes for unused table capacity.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout of one capacity request. Capacity granted in a late response is lost.
+/// Timeout of one request for another node's unused table capacity. Capacity granted in a late response is lost.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of pools for which one round requests capacity.
+/// Maximum number of per-table capacity pools that one round of requests to other nodes tries to refill.
 const POOLS_MAX: usize = 64;
 
 pub(crate) struct CapacityRequester {
@@ -28,7 +28,7 @@ pub(crate) struct CapacityRequester {
 }
 
 impl CapacityRequester {
-    /// Requests capacity from other nodes whenever a request is throttled, until the node stops.
+    /// Asks other nodes for unused table capacity whenever a client request is throttled, until the node stops.
     pub async fn run(self) {
         let meters = &self.router.host.deps.meters;
         let mut refused = meters.refused();

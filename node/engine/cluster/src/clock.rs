@@ -14,16 +14,16 @@ use std::{
     time::Duration,
 };
 
-/// The machine's clock is used while it is within this distance of the cluster time, which heartbeats measure only
-/// roughly.
+/// The machine's clock is used while it is within this distance of the cluster time (the median of the nodes' clocks),
+/// which heartbeats measure only roughly.
 const TOLERANCE_MS: u64 = 500;
-/// A machine clock that differs from the cluster time by at least this much is reported as wrong.
+/// A machine clock that differs by at least this much from the median of the nodes' clocks is reported as wrong.
 const WRONG_CLOCK_THRESHOLD_MS: u64 = 5_000;
 const UNKNOWN: i64 = i64::MIN;
 
 pub(crate) struct ClusterClock {
     pub machine: Arc<dyn Clock>,
-    /// The cluster time minus the monotonic time, in milliseconds.
+    /// The cluster time (the median of the nodes' clocks) minus this node's monotonic time, in milliseconds.
     offset_ms: AtomicI64,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct ClusterClock {
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
     pub machine_ms: u64,
-    /// The cluster time, if the node knows it.
+    /// The cluster time (the median of the nodes' clocks), if the node knows it.
     pub cluster_ms: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn cluster_time_keeps_advancing_and_overrides_skewed_machine_clock() {
+    async fn cluster_time_is_used_instead_of_the_machine_clock_if_they_differ_by_over_500_ms() {
         let machine = TestClock::new();
         let (right, clock) = (machine.fork(), ClusterClock::new(machine.clone()));
         clock.set_from_readings(&[clock.read()]);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn median_of_two_clocks_is_the_one_nearer_the_cluster_time_known_locally_or_to_a_peer() {
+    async fn cluster_time_follows_the_clock_nearer_to_its_last_value_if_there_are_only_two_clocks() {
         let clock = ClusterClock::new(TestClock::new());
         let agreed = |readings: [(u64, Option<u64>); 2]| {
             clock.set_from_readings(

@@ -58,8 +58,8 @@ pub async fn reset_identity(node: &Node, identity: NewIdentity) -> Result<Arc<Ca
         node.change(Change::RemoveNode { id }, node.deadline(STEP_TIMEOUT)).await?;
     }
     let (original, partition_client) = (node.catalog(), node.partition_client());
-    // Release the original cluster's backup chains. The clone forgets those backups, so its partitions would otherwise
-    // retain change records for them forever.
+    // Stop archiving for the original cluster's backups. The clone forgets those backups, so its partitions would
+    // otherwise retain change records for them forever.
     let release = KeepChains { last: original.archive.last_chain, chains: BTreeSet::new() };
     for table in original.tables().filter(|table| original.archive.chains_of(table.id).next().is_some()) {
         for partition in original.routing().partitions(table.id) {

@@ -12,7 +12,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const CONTRIBUTORS_MAX: usize = 100;
 
 struct TableCounters {
-    /// Used for the key attributes of the table and its indexes, which never change.
+    /// The table's description. Only the key attributes of the table and its indexes are read from it, and those never
+    /// change.
     table: Arc<TableDescription>,
     insights: Mutex<Insights>,
 }
@@ -53,8 +54,8 @@ impl Contributors {
     ) {
         let counted = self.counted.read();
         let Some(access_outcome) = AccessOutcome::of(outcome).filter(|_| !counted.is_empty()) else { return };
-        // Read the clock only now, because every command passes through here and most tables have Contributor Insights
-        // disabled.
+        // Read the clock only once Contributor Insights is known to be enabled, because every command passes through
+        // here and most tables have it disabled.
         let elapsed = clock.elapsed();
         if let Some(TableCounters { insights, .. }) = counted.get(&table_id) {
             let mut insights = insights.lock();

@@ -21,11 +21,12 @@ pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result
     let mut decommission = Decommission { node: id, alive: answers.into_keys().collect() };
     let is_old = catalog.format() < OPERATIONS_FORMAT;
     if is_old {
-        // Older releases stop a removed node immediately, so it cannot count towards a majority.
+        // Do not count the node being removed towards a majority, because older releases stop it immediately.
         decommission.alive.remove(&id);
     }
     let skips_checks = stator_mutants::is(Mutant::RemoveWithoutDraining);
-    // Check locally as well, because a catalog without a majority could not respond with the reason.
+    // Check locally that the node may be removed, because a catalog Raft group without a majority could not respond
+    // with the reason for a rejection.
     if catalog.joined_nodes().any(|other| other.id == id) && !skips_checks {
         decommission.check(&catalog)?;
         if decommission.alive.contains(&id) {

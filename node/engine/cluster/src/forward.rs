@@ -18,7 +18,8 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Replies up to this size reserve no memory. Their total is bounded by the limit on concurrent calls per link.
+/// Replies up to this size do not count against the memory budget. Their total is bounded by the limit on concurrent
+/// calls per link.
 const SMALL_REPLY_BYTES_MAX: usize = 4 << 10;
 /// Receiving a reply of at least this size shows that a link is busy rather than stalled.
 const LARGE_REPLY_BYTES_MIN: usize = 64 << 10;
@@ -123,7 +124,7 @@ impl Forwarder {
         })
     }
 
-    /// Returns once `period` has passed without a large reply from the node, counted from now at the earliest.
+    /// Waits until `period` has passed without a large reply from `node`. The period starts no earlier than this call.
     async fn no_large_reply_for(&self, node: NodeId, period: Duration) {
         let mut wait = period;
         while !wait.is_zero() {
@@ -186,8 +187,9 @@ impl Handler for ForwardHandler {
 struct Overdraft(Mutex<Weak<TransactionId>>);
 
 impl Overdraft {
-    /// Admits a `Prepare` beyond the memory budget. Returns `None` for other commands, or if another transaction holds
-    /// the overdraft. A transaction holds the overdraft until all values returned for it are dropped.
+    /// Admits a transaction's `Prepare` command although the memory budget is exceeded. Returns `None` for other
+    /// commands, or if another transaction already has this exemption. A transaction keeps the exemption until all
+    /// guards returned for it are dropped.
     fn admit(&self, command: &Command) -> Option<Arc<TransactionId>> {
         let Command::Prepare(prepare) = command else { return None };
         let mut current = self.0.lock();
@@ -221,8 +223,8 @@ impl ReplyMemory {
         let permit = match self.free.clone().try_acquire_many_owned(bytes) {
             Ok(permit) => permit,
             Err(_) => {
-                // Drop the reply while waiting for memory and read again afterwards, because a waiting reply would also
-                // use memory.
+                // Drop the reply while waiting for the memory budget and repeat the read afterwards, because keeping
+                // the reply would itself use memory.
                 drop(reply);
                 let environment = &host.deps.environment;
                 let left = request.deadline.saturating_sub(environment.clock.elapsed());

@@ -17,11 +17,12 @@ use std::{collections::BTreeMap, time::Duration};
 pub const STREAM_QUOTA_WARN_PERCENT: u64 = 80;
 /// The first cluster format in which all nodes understand [`Message::Health`].
 const HEALTH_FORMAT: u32 = 5;
-/// Timeout of a health report request. It is longer than the time that a node waits for its archive probe.
+/// Timeout of a health report request. It is longer than the time that the responding node may spend testing access to
+/// the backup archive.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A callback that builds this node's health report, or returns `None` during shutdown. Its argument selects whether to
-/// probe the archive.
+/// test access to the backup archive.
 pub type HealthCheck = Box<dyn Fn(bool) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 /// Registers `check` as the source of this node's health report. A second call has no effect.

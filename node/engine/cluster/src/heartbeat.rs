@@ -1,5 +1,5 @@
-//! Tracks the liveness, impairments and clocks of other nodes. Each node sends heartbeats to all others, with one
-//! message per node rather than per Raft group.
+//! Tracks the liveness, faults (such as a full disk) and clocks of other nodes. Each node sends heartbeats to all
+//! others, with one message per node rather than per Raft group.
 
 use crate::{
     catalog::{ACCELERATOR_FORMAT, Answer, CatalogClient, Message, OPERATIONS_FORMAT, decode, encode},
@@ -24,8 +24,8 @@ const CLOCK_SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 /// A heartbeat with a longer round trip measures the peer's clock too imprecisely to be used for the cluster time.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
-/// How long after a node's removal the local Raft groups are repeatedly notified that it is dead. The removed node
-/// stops itself once it learns of the removal.
+/// For this long after a node is removed from the cluster, the local Raft groups are repeatedly notified that the node
+/// is dead. The removed node stops itself once it learns of the removal.
 const REMOVED_NOTIFY_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
@@ -134,8 +134,8 @@ impl Heartbeats {
         }
     }
 
-    /// Excludes a pause of this process from the other nodes' heartbeat timeouts, because this node could not receive
-    /// responses while it was starved or suspended.
+    /// Extends the heartbeat timeouts of the other nodes by `pause`, a time during which this process was starved or
+    /// suspended. It could not receive their responses during that time.
     fn discount_pause(&self, pause: Duration) {
         if !pause.is_zero() {
             self.seen.lock().values_mut().filter(|seen| !seen.is_reported_dead).for_each(|seen| seen.at += pause);
@@ -241,8 +241,8 @@ impl Heartbeats {
             self.host.deps.groups.node_is_dead(node);
             self.clear_reported_state(node);
         }
-        // Repeat the notification for removed nodes, because a removed node may still lead groups for a while and
-        // quiesce them.
+        // Keep reporting removed nodes as dead, because a removed node may still lead Raft groups for a while and
+        // quiesce them again.
         let mut removed = self.removed.lock();
         removed.retain(|_, at| now.saturating_sub(*at) < REMOVED_NOTIFY_PERIOD);
         removed.keys().for_each(|node| self.host.deps.groups.node_is_dead(*node));

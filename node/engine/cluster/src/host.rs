@@ -141,7 +141,11 @@ impl Host {
                     return;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "cannot reconcile this node's replicas with the catalog");
+                    tracing::error!(
+                        %error,
+                        "cannot open or close the replicas on this node to match the cluster's assignments; will \
+                         retry"
+                    );
                     self.deps.environment.sleep(RETRY_DELAY).await;
                 }
             }
@@ -172,8 +176,8 @@ impl Host {
                         continue;
                     }
                     StoredState::Nothing | StoredState::OtherReplica if self.last_removal.is_after(catalog) => continue,
-                    // The stored state belongs to the replica that is being replaced. It was kept until now because it
-                    // might have been the last copy.
+                    // The stored state belongs to an earlier replica of this partition, which the new replica replaces.
+                    // That state was kept until now because it might have been the last copy.
                     StoredState::OtherReplica => self.remove_rows(partition, catalog).await?,
                     StoredState::Own | StoredState::Nothing => {}
                 }

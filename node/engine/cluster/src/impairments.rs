@@ -29,7 +29,7 @@ impl Impairment {
     }
 }
 
-/// The impairments of this node and of all nodes that respond to its heartbeats.
+/// The faults, such as a full disk, of this node and of all nodes that respond to its heartbeats.
 #[derive(Default)]
 pub struct Impairments(RwLock<BTreeMap<NodeId, BTreeSet<Impairment>>>);
 
@@ -38,7 +38,8 @@ impl Impairments {
         self.0.read().get(&node).cloned().unwrap_or_default()
     }
 
-    /// Records the impairments that a node reported. `None` means that the node has stopped responding.
+    /// Records the faults (such as a full disk) that a node reported. `None` means that the node has stopped
+    /// responding.
     pub(crate) fn record(&self, node: NodeId, impairments: Option<BTreeSet<Impairment>>) {
         match impairments {
             Some(impairments) => self.0.write().insert(node, impairments),
@@ -46,16 +47,19 @@ impl Impairments {
         };
     }
 
-    /// Sets or clears one impairment of a node. Returns whether the state changed.
+    /// Sets or clears one fault (such as a full disk) of a node. Returns whether the state changed.
     pub(crate) fn set(&self, node: NodeId, impairment: Impairment, is_impaired: bool) -> bool {
         let mut nodes = self.0.write();
         let impairments = nodes.entry(node).or_default();
         if is_impaired { impairments.insert(impairment) } else { impairments.remove(&impairment) }
     }
 
-    /// Returns the node whose full disk blocks writes that arrive at the node `own` for a Raft group. This is `own`
-    /// itself if it is a member and its disk is full. Otherwise it is a voter with a full disk, if no majority of
-    /// voters has free space. So one full disk out of three does not block writes that arrive at the other nodes.
+    /// Returns the node whose full disk blocks writes to a Raft group, if any. `own` is the node that received the
+    /// request.
+    ///
+    /// If `own` is a member of the group and its disk is full, returns `own`. Otherwise returns a voter with a full
+    /// disk, unless a majority of the voters has free space. So one full disk out of three does not block writes that
+    /// the other nodes receive.
     pub(crate) fn full_disk(&self, own: NodeId, members: &[Member]) -> Option<NodeId> {
         let nodes = self.0.read();
         let is_full = |node: &NodeId| nodes.get(node).map(|impairments| impairments.contains(&Impairment::DiskFull));
@@ -74,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn write_is_blocked_if_receiving_member_has_a_full_disk_or_no_majority_has_space() {
+    fn node_blocks_a_write_if_its_own_replica_or_too_many_voters_have_a_full_disk() {
         // Each character is the disk of voter 1, 2, ...: free space (r), full (F) or unresponsive (-). Node 8 is a
         // learner, and node 9 is not a member.
         for (voters, learner, own, full) in [

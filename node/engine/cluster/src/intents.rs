@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 impl Router {
     /// Returns the new item if the intent's transaction is committed. Otherwise reads the item again, and returns the
-    /// old item if the intent is still there. The second read is needed because the transaction may have been
-    /// committed, finished and forgotten before its decision was looked up.
+    /// old item if the intent is still there. The second read is needed because the transaction may have committed,
+    /// applied its writes and dropped its commit record before the lookup.
     pub(crate) async fn resolve(
         &self,
         (table, token, get): (TableId, Token, Arc<Command>),
@@ -34,8 +34,8 @@ impl Router {
                 .await
             {
                 Ok(Reply::Decided(Decision::Committed(_))) => return Ok(Reply::Get(intent.new)),
-                // A missing table means "not committed", because a table is deleted only after all transactions whose
-                // commit records it stores are fully applied.
+                // If the table that stores the transaction's decision is gone, treat the transaction as not committed.
+                // A table is deleted only after all transactions whose commit records it stores are fully applied.
                 Ok(Reply::Decided(Decision::Aborted) | Reply::Undecided) | Err(Refusal::NoSuchTable) => {}
                 Ok(_) => {
                     return Err(Refusal::Unavailable(

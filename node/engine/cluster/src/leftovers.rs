@@ -36,15 +36,15 @@ pub(crate) async fn remove_leftovers(host: std::sync::Arc<Host>) {
     }
 }
 
-/// Deletes all leftover rows and logs. Lists the stored replicas before it reads the catalog, so that the catalog
-/// includes every replica opened in the meantime.
+/// Deletes the rows and Raft logs of all replicas that no longer belong on this node. Lists the stored replicas before
+/// it reads the catalog, so that the catalog includes every replica opened in the meantime.
 async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
-    // Hold the lock, because a partition that was moved away may return at any time and its new replica must not lose
-    // rows.
+    // Block the opening of replicas during the cleanup, because a partition that was moved away may return at any time
+    // and its new replica must not lose rows.
     let _guard = host.reconcile_lock.lock().await;
     let (partitions, replicas) = (stored_partitions(&*host.deps.rows)?, host.log.replicas());
     let catalog = host.client.copy.catalog();
-    // Partitions never split, so no other partition has rows in the token ranges deleted here.
+    // Partitions never split, so no other partition has rows in the key hash ranges deleted here.
     for partition in partitions.into_iter().filter(|partition| !is_member(&catalog, *partition, host.node)) {
         if host.replica(partition).is_none()
             && let Some(description) = stored_description(&*host.deps.rows, partition)?

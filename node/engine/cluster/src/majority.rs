@@ -34,8 +34,8 @@ impl NoMajority {
     }
 }
 
-/// Returns the planned members of a Raft group if the local replica shows that the membership change has started, so
-/// that the group needs their majority too.
+/// Returns the planned members of a Raft group if the local replica shows that the membership change has started. From
+/// then on, the group also needs a majority of the planned members.
 fn started_plan<'a>(node: &Node, catalog: &'a Catalog, partition: PartitionId) -> Option<&'a [Member]> {
     let planned = &catalog.plan(partition)?.members;
     let present = node.host.group(partition)?.members();

@@ -11,7 +11,7 @@ use stator_item::NodeId;
 use stator_mutants::Mutant;
 use std::{collections::BTreeSet, time::Duration};
 
-/// Timeout of one leadership transfer when a node sheds its leaderships.
+/// Timeout of one leadership transfer when a node gives up leading its Raft groups.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for confirming a planned membership change with the catalog leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ async fn is_target(host: &Host, group: &Group, members: &[Member]) -> bool {
     is_newest && is_target_in_copy(host, group, members)
 }
 
-/// Returns when this node's copy of the catalog no longer has `members` as the group's target.
+/// Waits until this node's copy of the catalog no longer lists `members` as the Raft group's target membership.
 async fn target_changes(host: &Host, group: &Group, members: &[Member]) {
     let mut revisions = host.client.copy.subscribe();
     while is_target_in_copy(host, group, members) && revisions.changed().await.is_ok() {}
@@ -94,7 +94,8 @@ pub(crate) async fn transfer_leadership_to_any(group: Group, nodes: &BTreeSet<No
     let voters = group.members().voters.into_iter();
     let mut successors: Vec<_> =
         voters.filter(|(replica, node)| *replica != group.replica() && nodes.contains(node)).collect();
-    // Choose the first candidate by partition id, so that the groups do not all move to the same node.
+    // Use the partition id to choose which voter to try first, so that the leaders of all groups do not move to the
+    // same node.
     let first = group.partition().0 as usize % successors.len().max(1);
     successors.rotate_left(first);
     for (successor, _) in successors {

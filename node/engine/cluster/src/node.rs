@@ -43,8 +43,8 @@ pub struct NodeDeps {
     pub bootstrap_identity: Option<ClusterIdentity>,
     /// Nodes to contact while this node has no copy of the catalog. The network must already know their addresses.
     pub contacts: Vec<NodeId>,
-    /// The environment with the machine's own clock. Other components use [`Node::environment`], whose wall clock is
-    /// the cluster time.
+    /// The environment with the machine's own clock. Other components use [`Node::environment`], whose wall clock
+    /// follows the median of the nodes' clocks.
     pub environment: Environment,
     pub network: Arc<dyn Network>,
     /// The connections to the linked clusters (other regions).
@@ -74,8 +74,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node, and returns once the cluster has accepted the start. Replicas open afterwards. Acceptance blocks
-    /// for as long as the catalog has no majority, so the callback receives the node before that wait.
+    /// Starts a node, and returns once the cluster has registered the start in the catalog. Replicas open afterwards.
+    /// Registration blocks while the catalog's Raft group has no majority, so the callback receives the node before
+    /// that wait.
     pub async fn start(
         deps: NodeDeps,
         registry: &mut Registry,

@@ -21,7 +21,8 @@ pub const RECORD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Sends commands to the partitions that hold a table's data.
 ///
-/// The cluster's router implements this trait, and so does the accelerator, which puts a cache in front of the router.
+/// The cluster's router implements this trait, and so does the DAX accelerator, which puts a cache in front of the
+/// router.
 pub trait PartitionClient: Send + Sync + 'static {
     /// Looks up a table by name. Checks with the catalog leader before it returns `None`.
     fn table<'a>(
@@ -30,10 +31,10 @@ pub trait PartitionClient: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>>;
 
-    /// Sends a command to the partition that holds `token` and waits for the reply. Routing errors are retried with the
-    /// same command id until the deadline, so a write is never applied twice. After `DeadlinePassed`, the write may or
-    /// may not have been applied. After `NotLeader`, it was not applied, because no replica accepted it before the
-    /// deadline.
+    /// Sends a command to the partition that holds the partition key hash `token` and waits for the reply. Routing
+    /// errors are retried with the same command id until the deadline, so a write is never applied twice. After
+    /// `DeadlinePassed`, the write may or may not have been applied. After `NotLeader`, it was not applied, because no
+    /// replica accepted it before the deadline.
     fn submit(
         &self,
         table: TableId,
@@ -56,12 +57,13 @@ pub trait PartitionClient: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>>;
 
-    /// Returns the token range of the partition that holds `token`. A page that continues beyond this range needs
-    /// another command.
+    /// Returns the key hash range of the partition that holds the partition key hash `token`. A result page that
+    /// continues beyond this range needs another command.
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange>;
 
-    /// The node that probably does the capacity check (admission) for reads of the partition that holds `token`. `None`
-    /// if capacity is not enforced, or if some nodes do not know the commands of [`stator_partition::admission`] yet.
+    /// Returns the node that is expected to enforce the read capacity limit for the partition that holds the key hash
+    /// `token`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
+    /// [`stator_partition::admission`] yet.
     fn admitting_node(&self, _table: TableId, _token: Token) -> Option<NodeId> {
         None
     }
@@ -85,7 +87,8 @@ impl dyn PartitionClient + '_ {
         A::parse_outcome(self.submit(table, token, command.into(), consistency, deadline).await)
     }
 
-    /// Sends the same command to the leader of each partition of a table or index. Returns the outcomes in token order.
+    /// Sends the same command to the leader of each partition of a table or index. Returns the outcomes in the order of
+    /// the partitions' key hash ranges.
     pub async fn ask_all<A: Ask + Clone>(
         &self,
         (catalog, table): (&Catalog, TableId),

@@ -1,8 +1,9 @@
 //! Tracks unfinished background work, and detects work that has stalled (`docs/configuration.md`, "Stalled work").
 //!
-//! The monitor in `stator_jobs` lists the work for which this node is responsible, each item with a position. An item
-//! is stalled when its position has not changed for [`WorkKind::stall_limit`]. That time is measured on the node's
-//! monotonic clock, from when this node first saw the item.
+//! The monitor in `stator_jobs` lists the work items for which this node is responsible, each with a value (its
+//! position) that changes when the work advances. An item is stalled when its position has not changed for
+//! [`WorkKind::stall_limit`]. That time is measured on the node's monotonic clock, from when this node first saw the
+//! item.
 
 mod kind;
 #[cfg(test)]
@@ -20,8 +21,8 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of samples of a log's end position that are kept per work item. At the limit, every second sample is
-/// dropped.
+/// Maximum number of samples of a log's end position that are kept per work item, to estimate the age of its oldest
+/// unprocessed record. At the limit, every second sample is dropped.
 const LOG_SAMPLES_MAX: usize = 32;
 
 /// Identifies an item of work on one node.
@@ -30,7 +31,7 @@ pub struct WorkId {
     pub kind: WorkKind,
     /// `None` if the work does not belong to one partition.
     pub partition: Option<PartitionId>,
-    /// Distinguishes items of one kind, for example by the id of an index.
+    /// Distinguishes work items of the same kind, for example by the id of an index.
     pub unit: u128,
 }
 
@@ -53,18 +54,20 @@ impl WorkId {
 pub enum WorkState {
     /// A user has disabled the work.
     Paused,
-    /// The work waits for a scheduled retry or for other work. It stalls only if no node runs the work declared with
-    /// [`PendingWork::depends_on`], or if the time given to [`PendingWork::idle_for`] exceeds the limit.
+    /// The work is waiting for a scheduled retry or for other work. It counts as stalled in only two cases: no node
+    /// runs the work that it depends on ([`PendingWork::depends_on`]), or its idle time ([`PendingWork::idle_for`])
+    /// exceeds the stall limit.
     Waiting,
     Running,
     Stalled,
 }
 
-/// How the age of an item is determined.
+/// How the age of a background work item is determined.
 #[derive(Clone, Copy, Debug)]
 enum AgeSource {
     FirstSeen,
-    /// The age of the first record after `processed`, in a log that ends at `last`.
+    /// The work is a log that ends at `last` and is processed up to `processed`. Its age is that of the first
+    /// unprocessed record.
     Log {
         processed: u64,
         last: u64,
@@ -72,7 +75,7 @@ enum AgeSource {
     Known(Duration),
 }
 
-/// One observation of unfinished work.
+/// The state of one unfinished background work item at the time of a check.
 #[derive(Clone, Debug)]
 pub struct PendingWork {
     id: WorkId,
@@ -101,12 +104,13 @@ impl PendingWork {
         }
     }
 
-    /// Creates a placeholder for work whose state could not be read. The previous observation, if any, stays valid.
+    /// Creates a placeholder for a work item whose state could not be read. Its last known state, if any, stays in
+    /// effect.
     pub fn unreadable(id: WorkId) -> PendingWork {
         PendingWork { is_unreadable: true, ..PendingWork::new(id, String::new()) }
     }
 
-    /// Sets the work's progress marker (its position), which must change exactly when the work advances.
+    /// Sets a value that tracks the work's progress. The value must change exactly when the work advances.
     pub fn at(self, position: impl Hash) -> PendingWork {
         let mut hasher = DefaultHasher::new();
         position.hash(&mut hasher);
@@ -124,8 +128,9 @@ impl PendingWork {
         PendingWork { age: AgeSource::Known(age), ..self }
     }
 
-    /// Sets a minimum idle time, for work whose own state shows that it has not advanced, even if its progress marker
-    /// changes. This time counts towards a stall, so it must not come from the wall clock.
+    /// Reports that the work's own state shows no progress for at least `idle_min`. This applies even if the value that
+    /// tracks its progress changes. `idle_min` is used to detect stalled work, so it must not be measured with the wall
+    /// clock.
     pub fn idle_for(self, idle_min: Duration) -> PendingWork {
         PendingWork { idle_min, ..self }
     }
@@ -134,8 +139,8 @@ impl PendingWork {
         if is_waiting { PendingWork { state: WorkState::Waiting, ..self } } else { self }
     }
 
-    /// Declares the kinds of work that this item waits for. Waiting counts towards a stall while no node of the cluster
-    /// runs any of these kinds. With an empty list, it never counts.
+    /// Declares the kinds of background work that this work item waits for. Time spent waiting counts towards a stall
+    /// only while no node runs any of these kinds. With an empty list, waiting never counts.
     pub fn depends_on(self, dependencies: &'static [WorkKind]) -> PendingWork {
         PendingWork { dependencies, ..self }
     }
@@ -167,9 +172,10 @@ struct TrackedWork {
     first_seen: Duration,
     advanced_at: Duration,
     has_started: bool,
-    /// Whether [`Progress::advance`] was called since the last observation.
+    /// Whether [`Progress::advance`] was called since this work item was last checked.
     has_heartbeat: bool,
-    /// Sampled end positions of the log that are not processed yet, each with the time at which it was first seen.
+    /// Samples of the log's end position, each with the time at which it was first seen. A sample is kept until the
+    /// consumer reaches that position.
     log_samples: VecDeque<(u64, Duration)>,
 }
 
@@ -248,8 +254,7 @@ impl Progress {
             }
             tracked.insert(id, item);
         }
-        // Items that were tracked before but are no longer listed have finished, which counts as progress for their
-        // kind.
+        // A work item that is no longer listed has finished, which counts as progress for that kind of work.
         healthy_kinds.extend(before.keys().map(|id| id.kind));
         healthy_kinds.extend(waiting.into_iter().filter_map(|(kind, count)| kind.is_blocked_by(count).then_some(kind)));
         for (id, item) in tracked.iter_mut() {
@@ -260,14 +265,16 @@ impl Progress {
         *self.reports.lock() = merge(tracked.values().map(|item| item.report(now)));
     }
 
-    /// Records progress that does not change the item's progress marker. Does nothing if the item is not tracked yet.
+    /// Records that a work item has advanced, although the value that tracks its progress is unchanged. Does nothing if
+    /// the item is not tracked yet.
     pub fn advance(&self, id: WorkId) {
         if let Some(item) = self.tracked.lock().get_mut(&id) {
             item.has_heartbeat = true;
         }
     }
 
-    /// Returns whether any item waits for work that other nodes may run. If so, call [`Progress::set_idle_kinds`].
+    /// Returns whether any local work item depends on background work that may run on other nodes. If so, call
+    /// [`Progress::set_idle_kinds`].
     pub fn is_waiting_for_work(&self) -> bool {
         self.tracked.lock().values().any(|item| item.work.is_waiting_for_work())
     }

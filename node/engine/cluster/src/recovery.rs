@@ -64,8 +64,9 @@ pub(crate) struct Inventory {
 /// How up to date a surviving replica is. The replica with the greatest value is the best one to recover from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 struct SurvivingState {
-    /// Whether the replica holds a leader lease. A group may still be working during a membership change. Its leader
-    /// then has the newest log, even if a follower that was queried later reports a longer one.
+    /// Whether the replica holds a leader lease, which ranks it first. A Raft group that is changing its membership may
+    /// still be running. Its leader then has the newest log, even if a follower reports a longer log because it was
+    /// queried later.
     has_lease: bool,
     log_end: LogPosition,
     written_ms: u64,
@@ -102,10 +103,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Computes the recovery plan from the inventories of all live nodes, without changing anything.
+    /// Computes the recovery plan from the replicas that all live nodes report, without changing anything.
     pub async fn compute(node: &Node) -> Result<Plan, RecoveryError> {
-        // Collect inventories twice, because the catalog copy of a node that has just started may lack nodes that the
-        // catalog's log lists.
+        // Ask the nodes for their replicas twice. If this node has just started, its catalog copy may omit some nodes,
+        // which only the first round of responses reveals.
         let catalog = newest_catalog(&inventories(node, &node.catalog()).await?)?;
         let inventories = inventories(node, &catalog).await?;
         let catalog = newest_catalog(&inventories)?;
@@ -114,8 +115,8 @@ impl Plan {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
         let stuck = || catalog.partitions().filter(|partition| is_stuck(partition));
-        // Include the members of stuck groups, because a group may still wait for a node that was removed from the
-        // cluster.
+        // Include the members of Raft groups that have lost their majority, because such a group may still wait for a
+        // node that was removed from the cluster.
         let members =
             stuck().flat_map(|partition| configurations(&catalog, partition).flatten()).map(|member| member.node);
         let unresponsive =
@@ -164,8 +165,8 @@ impl Plan {
     }
 }
 
-/// Collects the inventories of all live nodes. Fails if a live node returns none, because that node must not be treated
-/// as lost.
+/// Asks all live nodes which replicas and catalog they hold. Fails if a live node does not report them, because that
+/// node must not be treated as lost.
 async fn inventories(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, Inventory>, RecoveryError> {
     let known = node.catalog();
     for other in catalog.joined_nodes().filter(|other| other.id != node.id() && known.node(other.id).is_none()) {

@@ -35,8 +35,8 @@ impl LastRemoval {
         *self.revision.lock()
     }
 
-    /// Returns whether the last removal is newer than `catalog`, which may then still list a replica that this node has
-    /// removed.
+    /// Returns whether `catalog` is older than the catalog revision at which this node last removed a replica. If so,
+    /// `catalog` may still list the removed replica.
     pub fn is_after(&self, catalog: &Catalog) -> bool {
         catalog.revision() < self.revision() && !stator_mutants::is(Mutant::ReopenRemoved)
     }

@@ -78,7 +78,8 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
     }
 }
 
-/// Asks the partition's event source mappings to pause, and returns whether they have finished their calls.
+/// Asks the partition's event source mappings to pause before a leadership transfer, and returns whether their function
+/// invocations have finished.
 fn may_transfer_leadership(host: &Host, partition: PartitionId) -> bool {
     let now = host.deps.environment.clock.elapsed();
     host.replica(partition).is_none_or(|replica| replica.transfer_gate.request(replica.leadership().term, now))

@@ -1,5 +1,5 @@
-//! The cluster's `PartitionClient`. It maps a token to its partition and the partition to its leader, then forwards and
-//! retries the command.
+//! The cluster's `PartitionClient`. It maps a partition key hash (token) to its partition and the partition to its
+//! leader, then forwards and retries the command.
 //!
 //! All attempts of a command have the same id, so the command is applied at most once.
 
@@ -30,7 +30,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Timeout for reaching the catalog leader when a stale catalog is an acceptable fallback.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout of a `CheckCapacity` command. It is short because the request may not need that partition at all.
+/// Timeout of a `CheckCapacity` command. It is short because the client's request may not need the checked partition at
+/// all.
 const CHECK_CAPACITY_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) struct Router {
@@ -91,7 +92,8 @@ impl Router {
         }
     }
 
-    /// Returns the partition that holds `token`. Checks with the catalog leader before it returns `NoSuchTable`.
+    /// Returns the partition that holds the partition key hash `token`. Checks with the catalog leader before it
+    /// returns `NoSuchTable`.
     async fn partition(
         &self,
         table: TableId,
@@ -120,7 +122,7 @@ impl Router {
             _ => deadline,
         };
         Attempts {
-            // Reads need no id, because partitions deduplicate only writes.
+            // Reads need no command id, because partitions deduplicate only writes.
             id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
             start_ts: start_ts.unwrap_or_else(|| self.new_start_ts()),
             may_renew_start_ts: start_ts.is_none(),
@@ -166,9 +168,9 @@ impl Router {
                         own.map(|(_, leader)| leader).filter(|leader| *leader != node),
                     );
                 }
-                // The caller would treat backpressure as "not applied", but an earlier attempt may have been applied,
-                // or may still be. So retry until the partition returns a definitive outcome, one that it stores for
-                // deduplication.
+                // Do not return a backpressure error: the caller would take it to mean "not applied", but an earlier
+                // attempt may have been applied, or may still be. Retry until the partition returns the command's final
+                // outcome.
                 _ if refusal.kind() == RefusalKind::Backpressure && attempts.latest == Attempt::Repeated => {}
                 Refusal::TooOld => {
                     // Box this rare path, so that it does not enlarge the future of every request.
@@ -188,14 +190,14 @@ impl Router {
         }
     }
 
-    /// Asks the leader that rejected a command as too old for a start timestamp that it accepts, and advances this
-    /// node's start timestamps to that value.
+    /// After a leader has rejected a command as too old, asks that leader for a start timestamp that it accepts. Later
+    /// commands from this node start at or after that timestamp.
     async fn sync_start_ts(&self, partition: &PartitionDescription, leader: NodeId, attempts: &Attempts) {
         if self.client.copy.catalog().format() < OPERATIONS_FORMAT || stator_mutants::is(Mutant::StartTsFromClockOnly) {
             return;
         }
         let request = Arc::new(ShowLatestStartTs.into());
-        // Errors are ignored, because the next `TooOld` refusal repeats this request.
+        // Ignore errors, because the next `TooOld` rejection asks the leader for a start timestamp again.
         if let Ok(start_ms) =
             ShowLatestStartTs::parse_outcome(self.attempt(partition, leader, &request, attempts).await)
         {
@@ -243,7 +245,8 @@ impl Router {
     fn choose(&self, partition: &PartitionDescription, attempts: &Attempts) -> NodeId {
         let own = self.host.replica(partition.id);
         if let Some(own) = &own {
-            // If capacity is enforced, all reads go to the leader, because the leader has to meter them.
+            // If the table's capacity limits are enforced, all reads go to the leader, because the leader counts the
+            // consumed capacity.
             let serves = attempts.consistency == Consistency::Eventual
                 && attempts.tries == 0
                 && !self.host.deps.meters.enforces();
@@ -319,7 +322,7 @@ impl Router {
         }
     }
 
-    /// Returns when the local replica, if there is one, learns of a new leader other than `node`. The caller can then
+    /// Waits until the local replica, if there is one, learns of a new leader other than `node`. The caller can then
     /// abandon its attempt on `node`, which may be isolated and never respond.
     async fn wait_for_other_leader(&self, partition: PartitionId, node: NodeId) {
         let own = self.host.replica(partition).filter(|_| !stator_mutants::is(Mutant::WaitForFormerLeader));
@@ -362,8 +365,8 @@ impl PartitionClient for Router {
             let known = served_table(&self.client.copy.catalog(), name);
             match known.as_ref().map(|table| table.status) {
                 Some(TableStatus::Active | TableStatus::Updating) => return Ok(known),
-                // The table may have been created or deleted since the local copy was updated. Reject a request only
-                // based on the latest catalog.
+                // The table may have been created or deleted since this node's catalog copy was updated, so fetch the
+                // latest catalog before rejecting the request.
                 Some(TableStatus::Creating | TableStatus::Deleting) | None => {
                     self.client.refresh(deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
                 }

@@ -1,5 +1,5 @@
-//! Reports the progress of snapshot transfers to the catalog leader, which reverses a membership change only if it
-//! stalls.
+//! Reports the progress of snapshot transfers to the catalog leader, so that it rolls back only stalled membership
+//! changes and not slow ones.
 
 use crate::{
     catalog::{Answer, Message},
@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The first cluster format with [`Message::SnapshotProgress`].
 const SNAPSHOT_PROGRESS_FORMAT: u32 = 5;
 
-/// Returns the bytes received in the current transfer by each replica that gets a snapshot from one of `senders` for a
-/// planned membership change. Unresponsive senders are omitted. The result is empty while the cluster format is
-/// below 5.
+/// Asks the nodes `senders` about the snapshots that they send for planned membership changes. Returns, for each
+/// receiving replica, the bytes received in the current transfer. Unresponsive senders are omitted. The result is empty
+/// while the cluster format is below 5.
 pub async fn snapshot_progress(node: &Node, senders: BTreeSet<NodeId>) -> BTreeMap<ReplicaId, u64> {
     let mut received = BTreeMap::new();
     if node.catalog().format() < SNAPSHOT_PROGRESS_FORMAT {

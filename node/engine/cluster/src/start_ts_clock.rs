@@ -11,7 +11,8 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct StartTsClock {
-    /// The latest start timestamp (ms since 1970) that a partition reported, and the monotonic time of that report.
+    /// The highest lower bound for start timestamps that a partition has reported (ms since 1970), and the monotonic
+    /// time of that report.
     reported: RwLock<Option<(u64, Duration)>>,
 }
 
@@ -19,7 +20,8 @@ impl StartTsClock {
     /// Returns the start timestamp for a new command, in milliseconds since 1970.
     pub fn now_ms(&self, clock: &dyn Clock) -> u64 {
         let reported = *self.reported.read();
-        // Advance the reported timestamp at half speed, so that the wall clock eventually catches up.
+        // A partition may have reported a start timestamp that is ahead of the wall clock. Advance that timestamp at
+        // half speed, so that the wall clock eventually catches up with it.
         let since = |at: Duration| clock.elapsed().saturating_sub(at).as_millis() as u64 / 2;
         reported.map_or(0, |(start_ms, at)| start_ms.saturating_add(since(at))).max(clock.wall_ms())
     }
@@ -38,11 +40,11 @@ mod tests {
     use crate::testing::{SECOND, TestClock, sleep};
 
     #[tokio::test(start_paused = true)]
-    async fn reported_start_timestamp_advances_at_half_speed_until_wall_clock_catches_up() {
+    async fn transaction_start_clock_runs_at_half_speed_while_it_is_ahead_of_the_wall_clock() {
         let (start_ts_clock, clock) = (StartTsClock::default(), TestClock::new());
         let origin_ms = clock.wall_ms();
-        // Each case: seconds to wait, the reported timestamp, and the expected next timestamp (both in ms since the
-        // test started).
+        // Each case: seconds to wait, the timestamp that a partition reports, and the expected next start timestamp.
+        // Timestamps are in ms since the test started.
         for (seconds, reported_ms, next_ms) in
             [(1, 0, 1_000), (0, 9_000, 9_000), (2, 9_500, 10_000), (2, 12_000, 12_000), (2, 0, 13_000), (20, 0, 27_000)]
         {

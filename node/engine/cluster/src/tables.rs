@@ -28,8 +28,8 @@ pub trait Tables: Send + Sync + 'static {
     /// Fetches the latest catalog from the catalog leader. Returns `None`, never a stale copy, if no leader responds.
     fn fresh(&self, deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>>;
 
-    /// Returns whether this node leads the partition that holds `token`. Used to choose a single node for background
-    /// work.
+    /// Returns whether this node leads the partition that holds the partition key hash `token`. Used to choose a single
+    /// node for background work.
     fn leads(&self, table: TableId, token: Token) -> bool;
 }
 

@@ -163,7 +163,7 @@ impl TestCluster {
         }
     }
 
-    /// Adds an accelerator-only node, which stores no data, to the catalog without starting it.
+    /// Adds a node that only serves DAX clients and stores no data to the catalog, without starting it.
     pub async fn admit_accelerator(&self, id: u64) {
         self.change(Change::Accelerator(AcceleratorChange::AddNode { node: self.info(id, 0), token: None })).await;
     }
@@ -200,7 +200,8 @@ impl TestCluster {
         self.kill(id);
     }
 
-    /// Fakes a node's heartbeat responses, with these impairments and a clock that is `ahead_ms` milliseconds ahead.
+    /// Fakes a node's heartbeat responses, with these faults (such as a full disk) and a clock that is `ahead_ms`
+    /// milliseconds ahead.
     pub fn fake_heartbeats(&self, id: u64, ahead_ms: i64, impairments: &'static [Impairment]) {
         let clock = self.network.clock.clone();
         self.network.answer(id, move |message| {

@@ -11,7 +11,8 @@ use stator_item::NodeId;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a disk still counts as stalled after a slow sync, so that leaderships do not return between two slow syncs.
+/// How long a disk still counts as stalled after a slow sync. This keeps Raft leadership from moving back to the node
+/// between two slow syncs.
 const STALL_COOLDOWN: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent leadership transfers.
 const CONCURRENT_TRANSFERS_MAX: usize = 32;
@@ -23,8 +24,8 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Runs the watchdog until the node stops. Each check has its own loop, because the others may block on a hung
-    /// disk.
+    /// Runs the watchdog until the node stops. Each check has its own loop, so that a check that blocks on a hung disk
+    /// does not delay the others.
     pub async fn run(self) {
         futures::join!(self.watch_syncs_and_clock(), self.watch_space(), self.shed_leaderships());
     }
@@ -60,7 +61,9 @@ impl Watchdog {
             return;
         }
         match impairment {
-            _ if !is_impaired => tracing::info!(reason = impairment.name(), "this node is no longer impaired"),
+            _ if !is_impaired => {
+                tracing::info!(reason = impairment.name(), "a disk or clock problem on this node has cleared")
+            }
             Impairment::ClockWrong => {
                 tracing::warn!(
                     "this machine's clock is wrong: correct it. Until then, the node uses the other nodes' time"

@@ -20,8 +20,8 @@ pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Res
         return Err(ConsensusError::Refused("only one of the initial voters can initialize a group".to_owned()));
     }
     let mut leadership = replica.leadership.subscribe();
-    // Only the voter with the lowest ID starts immediately, because several simultaneous candidates could split the
-    // vote.
+    // Only the voter with the lowest ID starts an election immediately, because several simultaneous candidates could
+    // split the vote.
     let mut is_first = nodes.keys().next() == Some(&replica.id.0);
     let timeout = Duration::from_millis(replica.node.settings.election_ms_min);
     let mut has_only_voted_since = None;
@@ -60,8 +60,8 @@ async fn write_first_entry(replica: &Arc<Replica>, nodes: &BTreeMap<u64, u64>) -
         .map_err(|error| ConsensusError::Refused(error.to_string()))?;
     let first = Entry { log_id: log_id(LogPosition { term: 0, index: 0 }), payload: EntryPayload::Membership(members) };
     let ((done, outcome), restarted) = (oneshot::channel(), replica.clone());
-    // Restart in a separate task, so that the caller's timeout cannot cancel it and leave the replica without a Raft
-    // core.
+    // Restart the openraft instance in a separate task, so that the caller's timeout cannot cancel the restart and
+    // leave the replica stopped.
     replica.node.spawn("raft first entry", async move {
         let result = restart_with(&restarted, first).await;
         _ = done.send(result.inspect_err(|error| restarted.fail(error.to_string())));

@@ -12,7 +12,7 @@ pub(crate) struct CatchUp {
     /// The commit index that the follower is working towards, and when the leader reported it. The goal is kept until
     /// it is applied, because a busy leader's latest commit index is always slightly ahead.
     goal: Option<(u64, Duration)>,
-    /// When the leader reported the most recent goal that the follower has since applied.
+    /// The time at which the leader reported the last `goal` that the follower has reached.
     reached: Option<Duration>,
     /// The latest commit index that the leader reported, and the time of that report.
     last_seen: Option<(u64, Duration)>,

@@ -23,11 +23,12 @@ use std::{collections::BTreeMap, time::Duration};
 #[derive(Default)]
 pub(crate) struct CheckQuorum(Mutex<ProbeResponses>);
 
-/// Records when the other voters last responded to a probe. All times are on the node's monotonic clock.
+/// Records when the other voters last responded to the leader's reachability probe. All times are on the node's
+/// monotonic clock.
 #[derive(Default)]
 struct ProbeResponses {
     term: u64,
-    /// When the replica became leader or its group woke up. No responses were expected before this time.
+    /// When the replica became leader or its group last left quiescence. No responses were expected before this time.
     since: Duration,
     /// Send time of the last answered probe, by voter ID.
     answered: BTreeMap<u64, Duration>,

@@ -27,7 +27,8 @@ struct Coalescer<S> {
     last: Option<(Duration, Duration)>,
 }
 
-/// Returns `requests` without the commit-only requests that the next request makes redundant.
+/// Filters a stream of append requests: drops each request that carries only a commit index if the next request makes
+/// it redundant.
 pub(crate) fn coalesce<S>(requests: S, environment: Arc<Environment>) -> impl Stream<Item = S::Item> + Send + 'static
 where
     S: Stream<Item: Append + Send> + Unpin + Send + 'static,
@@ -54,7 +55,8 @@ impl<S: Stream<Item: Append> + Unpin> Coalescer<S> {
         Some(request)
     }
 
-    /// Returns how long to wait for the next entry, or `None` if the commit position should be sent immediately.
+    /// Returns how long to wait for a log entry on which to piggyback the commit index, or `None` if the commit index
+    /// should be sent immediately.
     fn wait(&self) -> Option<Duration> {
         let (_, interval) = self.last?;
         (interval <= WAIT_MAX / 2).then(|| 2 * interval)
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_index_is_not_delayed_when_log_entries_are_rare() {
+    async fn leader_sends_the_commit_index_immediately_if_writes_are_infrequent() {
         let input = vec![commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)];
         assert_eq!(sent(input).await, [commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)]);
     }

@@ -23,10 +23,10 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct Confirmation {
-    /// When the last successful poll was sent, on the node's monotonic clock. A leader polls a majority, and a follower
-    /// polls its leader.
+    /// The send time of this replica's last successful check that it is still in contact with its Raft group, on the
+    /// node's monotonic clock. For this check, a leader asks a majority, and a follower asks its leader.
     polled_at: Mutex<Option<Duration>>,
-    /// Lock held during a poll, so that concurrent reads share one poll.
+    /// Lock held while the replica checks its contact with the group, so that concurrent reads share one check.
     polling: tokio::sync::Mutex<()>,
 }
 

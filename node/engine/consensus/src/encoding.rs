@@ -1,4 +1,5 @@
-//! Disk and wire encoding of log entries, votes and purge marks. The first byte is always the format version.
+//! Disk and wire encoding of log entries, votes, and the markers that replace purged entries. The first byte is always
+//! the format version.
 //!
 //! The entry header is encoded by hand so that payloads are never copied. Everything else is a [`Record`].
 
@@ -63,7 +64,8 @@ impl VoteRecord {
 pub(crate) enum PurgeMark {
     /// All entries up to this position have been applied to the state machine.
     Applied(LogPosition),
-    /// The form of `Installing` that cluster format 2 wrote. It has no position, so the replica cannot vote.
+    /// The older form of `Installing`, written by cluster format 2. It has no log position, so the replica cannot vote
+    /// during the snapshot installation.
     InstallingWithoutPosition,
     /// A snapshot is being installed, so the log and the state are unusable until a snapshot is complete. The replica
     /// votes as if its log ended at this position, which is at or after every entry that it has acknowledged.

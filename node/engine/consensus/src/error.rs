@@ -13,15 +13,15 @@ pub enum ProposeError {
     #[error("this replica is not the leader of its Raft group")]
     NotLeader { leader: Option<Member> },
     /// Leadership was lost while the proposal was in flight. The proposal may or may not be committed later.
-    #[error("leadership was lost before the outcome was known")]
+    #[error("this replica lost Raft leadership during a write; the write may or may not be committed")]
     Lost,
     /// Too many proposals are in flight, so nothing was proposed. Shed load or retry later.
-    #[error("too many proposals are in flight")]
+    #[error("too many writes are waiting for Raft to commit them: retry later")]
     Overloaded,
     /// The payload exceeds `entry_bytes_max`, so nothing was proposed.
     #[error("a proposal of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge { bytes: usize, bytes_max: usize },
-    /// The replica was closed or its Raft core failed. The other members may still commit the proposal.
+    /// The replica was closed or its openraft instance failed. The other members may still commit the proposal.
     #[error("the replica has stopped")]
     Stopped,
 }
@@ -41,7 +41,7 @@ pub enum ConsensusError {
     /// The call is not valid in the group's current state. The string gives the reason.
     #[error("{0}")]
     Refused(String),
-    /// The replica was closed or its Raft core failed.
+    /// The replica was closed or its openraft instance failed.
     #[error("the replica has stopped")]
     Stopped,
     #[error(transparent)]

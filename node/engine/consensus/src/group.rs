@@ -85,8 +85,9 @@ impl Group {
             return Err(ProposeError::Overloaded);
         };
         replica.quiescence.record_use(replica.node.now());
-        // Check for quiescence only after acquiring the permit. A quiescing group sets its flag first and then checks
-        // for acquired permits, so at least one side sees the other.
+        // Check for quiescence only after acquiring the proposal's semaphore permit. A quiescing group sets its flag
+        // first and then checks for acquired permits, so either this proposal sees the flag or the group sees the
+        // permit.
         if replica.quiescence.is_quiescent() {
             if !running.with_metrics(|metrics| members::leads_alone(replica.id, metrics)) {
                 return Err(ProposeError::NotLeader { leader: None });
@@ -142,15 +143,16 @@ impl Group {
     /// if the leader lease would expire earlier. The grant delays leadership transfers until it expires, and counts as
     /// activity that postpones quiescence.
     pub fn grant_cache_lease(&self, time: Duration) -> Option<Lease> {
-        // Record the cache lease before checking the leader lease. A leadership transfer gives up the leader lease
-        // first and then checks for cache leases, so at least one side sees the other.
+        // Record the new cache lease before checking the leader lease. A leadership transfer does the reverse: it gives
+        // up the leader lease and then checks for cache leases. So either this call sees the transfer, or the transfer
+        // sees the cache lease.
         self.0.record_cache_lease(time);
         self.keep_active();
         self.lease().filter(|lease| lease.left >= time)
     }
 
-    /// Returns the time until all cache leases granted by this replica have expired, including any from before a
-    /// restart.
+    /// Returns the time until all leases that this replica granted to caching nodes have expired, including any from
+    /// before a restart.
     pub fn cache_lease_remaining(&self) -> Duration {
         self.0.cache_lease_remaining()
     }
@@ -225,7 +227,7 @@ impl Group {
     }
 
     /// Returns whether this replica knows its leader. After a restart, or after the leader's node dies, this is `false`
-    /// until a leader search succeeds, and the replica's state may be stale.
+    /// until the replica has found a leader, and its state may be stale.
     pub fn knows_leader(&self) -> bool {
         !self.0.leader_search.is_needed()
     }
@@ -267,8 +269,8 @@ impl Group {
         self.0.outgoing.received_bytes()
     }
 
-    /// Starts a leader search immediately if this replica does not know its leader. Call this when a client needs the
-    /// group.
+    /// If this replica does not know its leader, immediately starts asking the other voters for it. Call this when a
+    /// client needs the group.
     pub fn search_for_leader(&self) {
         leader_search::search_now(&self.0);
     }
@@ -305,7 +307,8 @@ impl Group {
         replica.stop(Core::Closed).await;
         quiescence::forget(replica);
         let mut replicas = replica.node.replicas.lock();
-        // Remove only this instance, because the owner may already have reopened a replica with the same ID.
+        // Unregister only this instance of the replica, because the application may already have reopened a replica
+        // with the same ID.
         if replicas.get(&replica.id).is_some_and(|open| Arc::ptr_eq(open, replica)) {
             replicas.remove(&replica.id);
             replica.node.metrics.groups.dec();
@@ -342,7 +345,8 @@ fn finish_proposal(
             Err(ProposeError::NotLeader { leader: member(to.leader_id, to.leader_node) })
         }
         Ok(Err(_)) => Err(ProposeError::Lost),
-        // The Raft core dropped the responder but is still running, so the entry may or may not be committed.
+        // openraft is still running but dropped the proposal's response channel, so the entry may or may not be
+        // committed.
         Err(_) if replica.running().is_some_and(|running| running.with_metrics(is_alive)) => Err(ProposeError::Lost),
         Err(_) => Err(ProposeError::Stopped),
     }

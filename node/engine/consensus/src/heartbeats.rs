@@ -100,7 +100,7 @@ async fn deliver(node: &Node, to: NodeId, batch: Vec<Heartbeat>) {
         Ok(answers) => {
             for (heartbeat, answer) in batch.into_iter().zip(answers) {
                 let none = || NetworkError::Refused(to, "the replica did not answer".to_owned());
-                // A send error only means that the caller has stopped waiting.
+                // Sending the response fails only if the heartbeat's sender has stopped waiting for it.
                 _ = heartbeat.answer.send(if answer.is_empty() { Err(none()) } else { Ok(answer) });
             }
         }

@@ -35,10 +35,11 @@ use std::{
     time::Duration,
 };
 
-/// Interval between rounds. Each round starts some of the queued leader searches.
+/// Interval at which the node starts the next few queued searches, in which a replica asks the other voters who the
+/// leader is.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
-/// Leader searches started per round while few groups are active. With many active groups a round starts only one,
-/// because each search costs several messages or an election.
+/// Number of queued leader searches that start per interval while few Raft groups are active. With many active groups
+/// only one starts, because each search costs several messages or an election.
 const SEARCHES_PER_ROUND: usize = 5;
 /// Maximum number of concurrent leader searches. Elections are slow on a busy machine, and more of them at once would
 /// be slower still.
@@ -46,9 +47,10 @@ const SEARCHES_MAX: usize = 16;
 /// Maximum number of election attempts per leader search. The first attempts may fail, because other members may still
 /// be in the period in which they refuse to vote.
 const CAMPAIGNS_MAX: usize = 4;
-/// Amount added to a replica's rank after a failed search, which moves it back in the search queue.
+/// How far a replica moves back in the queue of leader searches after a failed search. This amount is added to its
+/// rank.
 const RETRY_RANK_PENALTY: u32 = 8;
-/// Highest rank in the search queue. Replicas with this rank search last.
+/// Largest rank (sort key) in the queue of leader searches. Replicas with this rank search last.
 const RANK_MAX: u32 = 1 << 16;
 /// Idle time after which a group may quiesce again, if it was woken only to bring one replica up to date.
 const BRIEF_WAKE_DURATION: Duration = Duration::from_secs(2);
@@ -70,7 +72,7 @@ impl LeaderSearch {
         self.needed.load(Ordering::SeqCst)
     }
 
-    /// Rate-limits leader checks: returns `true` at most once per `interval_ms` milliseconds.
+    /// Rate-limits checks that the leader still exists: returns `true` at most once per `interval_ms` milliseconds.
     fn may_check(&self, now: Duration, interval_ms: u64) -> bool {
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let is_due = |last| (now_ms >= last + interval_ms).then_some(now_ms);
@@ -78,7 +80,8 @@ impl LeaderSearch {
     }
 }
 
-/// The replicas of a node that are waiting to start a leader search, lowest rank first.
+/// This node's replicas that are waiting to search for their Raft group's leader. The replica with the lowest `rank`
+/// searches first.
 #[derive(Default)]
 pub(crate) struct SearchQueue {
     waiting: Mutex<BTreeSet<(u32, ReplicaId)>>,
@@ -96,7 +99,7 @@ impl SearchQueue {
     }
 }
 
-/// Marks the replica's leader as unknown and queues a leader search. The replica must not be ticking.
+/// Marks the replica's leader as unknown and queues a search for it. The replica's Raft ticks must be disabled.
 pub(crate) fn forget_leader(replica: &Replica) {
     if !replica.leader_search.needed.swap(true, Ordering::SeqCst) {
         replica.node.searches.push(rank(replica), replica.id);
@@ -121,7 +124,7 @@ fn rank(replica: &Replica) -> u32 {
     });
     match rank {
         Some(Some(rank)) => rank as u32,
-        // The previous leader, a learner, or a replica that has no members yet.
+        // This replica is the previous leader or a learner, or it does not know the group's members yet.
         _ => 0,
     }
 }
@@ -150,8 +153,8 @@ pub(crate) async fn run_all(node: Weak<Node>) {
     }
 }
 
-/// Handles a client's need for a replica that is not the leader. The replica searches immediately if it does not know
-/// its leader. A quiescent replica checks that its leader still exists.
+/// Called when a client needs a replica that is not the leader. If the replica does not know its leader, it searches
+/// for one immediately. A quiescent replica checks that its leader still exists.
 pub(crate) fn search_now(replica: &Arc<Replica>) {
     let (search, node) = (&replica.leader_search, &replica.node);
     if search.is_needed()
@@ -227,8 +230,8 @@ async fn find_leader(replica: &Arc<Replica>) {
         return;
     };
     if leads {
-        // The replica marked its leader as unknown when it received a vote request. It rejected the request and is
-        // still the leader.
+        // This replica is itself the leader. The search started because a vote request made it mark the leader as
+        // unknown, but it then rejected that request.
         return found_leader(replica);
     }
     match inquire(replica, vote, last).await {
@@ -273,14 +276,14 @@ pub(crate) async fn ask(
     decode(&answer).map_err(|error| NetworkError::Refused(node, error.to_string()))
 }
 
-/// Responds to another member's leader search.
+/// Responds to another member that asks who the leader is.
 ///
 /// A stale `Quiescent` response is harmless. A leader elected in the meantime keeps the group active until both this
 /// replica and the requester have received its entries, and so have learned of the new leader.
 pub(crate) fn answer(replica: &Replica, running: &Running, vote: VoteRecord, last: LogPosition) -> Response {
     let (leads, caught_up) = running.with_metrics(|metrics| {
         let is_up_to_date = VoteRecord::of(&metrics.vote) == vote && quiescence::is_caught_up(metrics, last);
-        // A leader sends no heartbeats during a leadership transfer. Report it as not leading, so that the requester
+        // Respond "not the leader" during a leadership transfer, in which no heartbeats are sent, so that the requester
         // can campaign if the transfer fails.
         (leadership(replica.id, metrics).leads && !replica.is_transferring(metrics.current_term), is_up_to_date)
     });
@@ -305,11 +308,12 @@ fn wake_briefly(replica: &Replica, running: &Running) {
     }
 }
 
-/// Applies the whole log and quiesces, after the search found a quiescent leader with an identical log. All local
-/// entries are then committed, so this simulates the heartbeat that would have reported that.
+/// Applies the whole log and quiesces, after this replica has found a quiescent leader with an identical log. All local
+/// entries are then committed, so this function simulates the heartbeat that would have reported the commit index.
 async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) {
     let Some(running) = replica.running() else {
-        // An unloaded replica applied all its entries before it dropped its Raft core.
+        // A replica without a running openraft instance has nothing to apply, because it applied all entries before it
+        // dropped that instance.
         return found_leader(replica);
     };
     let heartbeat = AppendEntriesRequest {
@@ -322,7 +326,8 @@ async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: Log
         return;
     }
     let applied = running.raft.wait(Some(replica.node.settings.message_timeout()));
-    // If this wait times out, the next search will find the entries applied.
+    // Ignore a timeout while waiting for the entries to be applied, because the next leader search will find them
+    // applied.
     if applied.metrics(|metrics| quiescence::is_caught_up(metrics, last), "the whole log is applied").await.is_ok()
         && quiescence::quiesce(replica, &running, vote, last) == Response::Active
     {

@@ -22,6 +22,7 @@ mod groups;
 mod heartbeats;
 mod leader_search;
 mod link;
+mod log_repair;
 mod log_store;
 mod maintenance;
 mod members;

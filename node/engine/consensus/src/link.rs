@@ -34,7 +34,7 @@ use std::{
 
 /// Factory for the links from one replica to the other members of its group.
 pub(crate) struct LinkFactory {
-    /// A weak reference, so that a Raft core that is shutting down does not keep its node alive.
+    /// A weak reference, so that an openraft instance that is shutting down does not keep its node alive.
     node: Weak<Node>,
     from: ReplicaId,
 }
@@ -128,8 +128,8 @@ impl Link {
         }
     }
 
-    /// Implements check-quorum. If no majority responds to this leader, sends only a probe instead of the append, and
-    /// returns an error.
+    /// Implements check-quorum. If no majority responds to this leader, sends only a reachability probe instead of the
+    /// append, and returns an error.
     async fn check_quorum(&self, node: &Node, vote: &RaftVote) -> RpcResult<()> {
         let Some(replica) = node.replica(self.from).filter(|replica| check_quorum::has_failed(replica)) else {
             return Ok(());

@@ -20,7 +20,7 @@ const FOLLOWER_LIVENESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for openraft to record the state machine's durable position.
 const REPORT_DURABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Followers stop ticking once a log write has waited this long for the disk.
+/// Raft ticks are paused on followers once a log write has waited this long for the disk.
 const TICKS_PAUSED_AFTER: Duration = Duration::from_secs(10);
 
 /// Purges the logs of all replicas periodically, until the node is dropped.
@@ -32,7 +32,11 @@ pub(crate) async fn purge_all(node: Weak<Node>) {
                 && is_unloaded_with_purgeable_entries(&replica)
                 && let Err(error) = replica.ensure_core().await
             {
-                tracing::warn!(replica = replica.id.0, %error, "failed to load an unloaded replica to purge its log");
+                tracing::warn!(
+                    replica = replica.id.0,
+                    %error,
+                    "failed to load an idle replica into memory to delete its old Raft log entries; will retry"
+                );
             }
             if let Some(running) = replica.running() {
                 purge(&replica, &running).await;
@@ -58,7 +62,8 @@ fn snapshot_purge_limit(replica: &Replica) -> u64 {
     replica.outgoing.needs_after(node.now()).filter(|_| is_kept).unwrap_or(u64::MAX)
 }
 
-/// Returns whether the replica is unloaded and has entries that could be purged.
+/// Returns whether the replica has dropped its openraft instance to save memory and has log entries that could be
+/// purged.
 fn is_unloaded_with_purgeable_entries(replica: &Replica) -> bool {
     let holds = |metrics: &RaftMetrics<Types>| metrics.purged < metrics.last_applied;
     replica.is_unloaded() && replica.with_metrics(holds).unwrap_or(false)

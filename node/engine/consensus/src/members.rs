@@ -31,8 +31,8 @@ const CAUGHT_UP_ENTRIES: u64 = 100;
 /// Polling interval for openraft state that has no change notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns the running Raft core for a leader-only operation. An unloaded replica has no core and is never the leader,
-/// so it returns `NotLeader`.
+/// Returns the running openraft instance for a leader-only operation. Fails with `NotLeader` if the instance was
+/// dropped to save memory, because leaders never drop theirs.
 pub(crate) fn running(replica: &Replica) -> Result<Running, ConsensusError> {
     replica.running().ok_or_else(|| match replica.with_metrics(leader_of) {
         Some(leader) => ConsensusError::NotLeader { leader },
@@ -201,7 +201,7 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
     }
     let term = running.with_metrics(|metrics| metrics.current_term);
     replica.record_transfer(term);
-    // No new cache leases are granted from here on. Wait for the existing ones to expire.
+    // From here on, this leader grants no new leases to caching nodes. Wait for the existing ones to expire.
     replica.node.environment.sleep(replica.cache_lease_remaining()).await;
     running.raft.trigger().transfer_leader(to.0).await.map_err(|fatal| fatal_error(&fatal))?;
     drop(guard);

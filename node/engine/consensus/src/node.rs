@@ -102,7 +102,7 @@ impl Node {
         answer
     }
 
-    /// Logs a fatal replica failure. Only the node's first failure is published to watchers.
+    /// Logs a fatal replica failure. Only the node's first failure is sent on the failure watch channel.
     pub(crate) fn report(&self, failure: Failure) {
         tracing::error!(replica = failure.replica.0, reason = failure.reason, "a replica failed");
         self.failure.send_if_modified(|first| {

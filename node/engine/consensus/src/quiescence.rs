@@ -71,8 +71,8 @@ impl Quiescence {
         self.quiescent.load(Ordering::SeqCst)
     }
 
-    /// Records that an unloaded replica has started a Raft core (openraft instance) to handle a message. The replica
-    /// then stays loaded for a while, even if it remains quiescent.
+    /// Records that the replica has restarted its openraft instance, which it had dropped to save memory, to handle a
+    /// message. The instance is then kept for a while, even if the replica remains quiescent.
     pub(crate) fn core_started(&self, now: Duration) {
         if let Some(quiesced) = &mut self.last.lock().quiesced {
             quiesced.core_unused_from = now;
@@ -106,7 +106,8 @@ pub(crate) fn start_quiescent(replica: &Replica) {
 pub(crate) fn wake(replica: &Replica, running: &Running) {
     replica.quiescence.record_use(replica.node.now());
     set(replica, false);
-    // Prefer the current Raft core, because the replica may have replaced the caller's core in the meantime.
+    // Prefer the replica's current openraft instance, because the one that the caller passed may have been replaced in
+    // the meantime.
     replica.running().as_ref().unwrap_or(running).raft.runtime_config().tick(true);
 }
 
@@ -245,21 +246,23 @@ pub(crate) async fn ask_to_quiesce(
 /// Maximum number of groups that are being quiesced concurrently.
 const QUIESCE_CONCURRENCY: usize = 64;
 
-/// Quiesces the idle groups that `replicas` lead, and unloads followers that no longer need their Raft core.
+/// Quiesces the idle groups that `replicas` lead, and drops the openraft instances of long-quiescent followers to save
+/// memory.
 pub(crate) async fn maintain(replicas: Vec<Arc<Replica>>) {
     stream::iter(replicas.clone()).map(quiesce_group).buffer_unordered(QUIESCE_CONCURRENCY).collect::<()>().await;
     for replica in replicas.iter().filter(|replica| may_unload(replica)) {
         replica.drop_core().await;
     }
-    // Restart the Raft core of a replica that was woken while being unloaded. Otherwise the replica would not tick, and
-    // would not notice a leader failure.
+    // Restart the openraft instance of a replica that was woken while it was dropping that instance. Otherwise the
+    // replica would not tick, and would not notice a leader failure.
     for replica in replicas.iter().filter(|replica| !replica.quiescence.is_quiescent() && replica.is_unloaded()) {
         // The error can be ignored here, because a Raft core that fails to start already stops the node.
         _ = replica.ensure_core().await;
     }
 }
 
-/// Returns whether the replica may drop its Raft core. A leader may not, because it would have to be elected again.
+/// Returns whether the replica may drop its openraft instance to save memory. A leader may not, because it would have
+/// to be elected again.
 fn may_unload(replica: &Replica) -> bool {
     let settings = &replica.node.settings;
     let Some(after) = settings.unload_after_ms.map(Duration::from_millis) else { return false };

@@ -60,7 +60,8 @@ async fn answer(node: &Node, from: NodeId, body: Bytes) -> Result<Response, Stri
         return snapshot::answer_installing(&replica, &request).await;
     }
     if let RequestBody::Inquire { last } = request.body {
-        // An unloaded replica is never the leader, so it can respond without starting a Raft core.
+        // A replica that has dropped its openraft instance is never the leader, so it can respond without starting a
+        // new instance.
         let running = replica.running();
         let answer = running.map(|running| leader_search::answer(&replica, &running, request.vote, last));
         return Ok(answer.unwrap_or(Response::NotLeading));
@@ -91,7 +92,7 @@ fn record_leader_contact(
 ) {
     let known_term = replica.leadership.borrow().term;
     // Use the leader's commit index only once it points to an entry of the leader's own term. Until then, a new leader
-    // does not know how much is committed.
+    // does not know which entries are committed.
     if let Some(committed) = committed.filter(|committed| committed.term == vote.term && vote.term >= known_term) {
         let applied = replica.applied_index();
         replica.catch_up.lock().record_commit_index(committed.index, applied, replica.node.now());
@@ -135,8 +136,8 @@ async fn answer_running(
             Ok(answer)
         }
         RequestBody::Vote { last, for_transfer } => {
-            // A restarted replica refuses to vote for a while, even for a leadership transfer. Before the restart, it
-            // may have acknowledged the lease of a leader other than the one that is transferring.
+            // A restarted replica refuses to vote for a while, even for a leadership transfer, because before the
+            // restart it may have acknowledged a different leader whose lease is still valid.
             refuse_early_votes(replica)?;
             let request = VoteRequest { vote, last_log_id: last.map(log_id), leadership_transfer: for_transfer };
             answer_vote(replica, running, request).await
@@ -178,16 +179,16 @@ async fn answer_vote(
     request: VoteRequest<crate::raft_types::Types>,
 ) -> Result<Response, String> {
     let answer = running.raft.vote(request).await.map(voted).map_err(|error| error.to_string())?;
-    // The vote may have deposed this replica's leader, and the candidate may still lose. The replica must
-    // therefore search for a leader itself.
+    // The vote request may have deposed the group's leader, and the candidate may still lose the election. This replica
+    // must therefore search for a leader itself.
     if replica.quiescence.is_quiescent() {
         leader_search::forget_leader(replica);
     }
     Ok(answer)
 }
 
-/// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats and never campaigns, so the
-/// target must tick in case a message is lost.
+/// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats and never starts an election.
+/// So the target's Raft timers must run, in case a message of the transfer is lost.
 fn wake_successor(replica: &Replica, running: &Running) {
     if !stator_mutants::is(Mutant::SuccessorStaysQuiescent) {
         quiescence::wake(replica, running);

@@ -1,18 +1,19 @@
 //! One replica: its Raft core (the openraft instance that runs it) and the state kept outside that core.
 //!
 //! A follower that has long been quiescent drops its core ([`Core::Unloaded`]), and the next message rebuilds the core
-//! from the log and state. The new core does not know when the leader was last in contact, but cannot vote too early
-//! and so break the leader's lease: `votes_from` is kept, and the leader's last message is at least two no-vote periods
-//! old, because every such message wakes the replica.
+//! from the log and state. After contact with its leader, a follower must not vote for a fixed period, which protects
+//! the leader's lease. The new core does not know the time of that contact, but still cannot vote too early:
+//! `votes_from` is kept, and the last contact is at least two such periods old, because every message from the leader
+//! wakes the replica.
 
 use crate::{
     CACHE_LEASE_DURATION, CLOCK_RATIO, ConsensusError, Failure, Leadership, LogPosition, StateMachine,
     catch_up::CatchUp,
     check_quorum::CheckQuorum,
     confirmation::Confirmation,
-    encoding::PurgeMark,
     leader_search::{self, LeaderSearch},
     link::LinkFactory,
+    log_repair::repair_log,
     log_store::LogStore,
     node::Node,
     quiescence::{self, Quiescence},
@@ -49,7 +50,7 @@ const NOTIFICATIONS_MAX: u64 = 1 << 22;
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) raft: Raft,
-    /// Distinguishes the successive Raft cores of one replica.
+    /// Distinguishes the successive openraft instances of one replica.
     number: u64,
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
 }
@@ -94,19 +95,22 @@ pub(crate) struct Replica {
     pub(crate) check_quorum: CheckQuorum,
     pub(crate) confirmation: Confirmation,
     pub(crate) leader_search: LeaderSearch,
-    /// Requests a purge of all applied entries, because openraft sends a follower a snapshot only after that.
+    /// Requests a purge of all applied entries, because openraft sends a follower a snapshot only after the entries
+    /// that it needs are purged.
     pub(crate) purge_all: AtomicBool,
     failed: Mutex<Option<Failure>>,
 }
 
-/// The state that keeps leader leases and cache leases safe.
+/// The state that prevents conflicting leader leases, and that tracks the leases granted to caching nodes.
 struct Leases {
     /// End of the no-vote period: the replica does not vote before this time on the node's monotonic clock.
     votes_from: Mutex<Duration>,
     /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
-    /// because a vote for the target may still be in flight and such votes ignore the no-vote period.
+    /// because a vote request from the target may still be in flight, and voters grant it even while the lease is
+    /// valid.
     transfer_term: AtomicU64,
-    /// When the last cache lease granted by this replica expires, in milliseconds on the node's monotonic clock.
+    /// When the last lease that this replica granted to a caching node expires, in milliseconds on the node's monotonic
+    /// clock.
     cache_lease_until_ms: AtomicU64,
 }
 
@@ -157,7 +161,7 @@ impl Replica {
         }
     }
 
-    /// Returns the running Raft core, starting one first if the replica is unloaded.
+    /// Returns the running openraft instance, starting one first if the previous one was dropped to save memory.
     pub(crate) async fn ensure_core(self: &Arc<Self>) -> Result<Running, ConsensusError> {
         if let Some(running) = self.running() {
             return Ok(running);
@@ -224,7 +228,8 @@ impl Replica {
         self.node.report(failure);
     }
 
-    /// Replaces the Raft core with `then` and waits until the old core has stopped.
+    /// Stops the running openraft instance, sets the replica's state to `then`, and waits until the instance has
+    /// stopped.
     pub(crate) async fn stop(&self, then: Core) {
         let before = self.replace(then);
         self.publish(Leadership::default());
@@ -236,13 +241,14 @@ impl Replica {
     async fn shut_down(&self, running: &Running) {
         let stopped = runtime::scope(self.node.environment.clone(), running.raft.shutdown()).await;
         if let Err(error) = stopped {
-            tracing::warn!(replica = self.id.0, %error, "the Raft core did not shut down cleanly");
+            tracing::warn!(replica = self.id.0, %error, "a replica's Raft task did not shut down cleanly");
         }
     }
 
     /// Unloads a quiescent follower: drops its Raft core but keeps the core's last metrics.
     pub(crate) async fn drop_core(&self) {
-        // If the lock is held, a message handler is starting or stopping the Raft core right now.
+        // If the lock is already held, a message handler is starting or stopping this replica's openraft instance right
+        // now.
         let Ok(_guard) = self.incoming.try_lock() else { return };
         let Some(running) = self.running() else { return };
         self.replace(Core::Unloaded(Box::new(running.with_metrics(Clone::clone))));
@@ -268,7 +274,8 @@ impl Replica {
         // A replica that never stored a vote or an entry has acknowledged no leader lease, so it may vote immediately.
         let is_fresh = summary.vote.is_none() && summary.last.is_none() && applied.is_none();
         let (running, is_sole) = self.create_core(is_fresh).await?;
-        // A sole voter leads again immediately, while cache leases from before its restart may still be valid.
+        // A sole voter becomes leader again immediately, while leases that it granted to caching nodes before its
+        // restart may still be valid.
         if is_sole && !stator_mutants::is(stator_mutants::Mutant::ForgetCacheLeases) {
             self.record_cache_lease(CACHE_LEASE_DURATION);
         }
@@ -293,7 +300,7 @@ impl Replica {
         let id = self.id;
         let created = async {
             let raft = Raft::new(id.0, config, links, self.log(), state).await?;
-            // The Raft core publishes its metrics before it responds to this call.
+            // openraft publishes its metrics before it responds to this call, so they are available afterwards.
             let is_sole = raft.with_raft_state(move |state| {
                 MembershipRecord::of(state.membership_state.effective()).is_sole_voter(id)
             });
@@ -357,11 +364,13 @@ impl Replica {
             enable_elect,
             enable_tick: false,
             enable_pre_vote: Some(true),
-            // Otherwise a leader that crashed before its fsync could write two entries with the same term and index.
+            // Do not resume leadership after a restart: a leader that crashed before its fsync could write two
+            // different entries with the same term and index.
             enable_leader_restore: Some(false),
             // A follower's log can shrink: it is discarded for a snapshot, which may then be interrupted.
             allow_log_reversion: Some(true),
-            // openraft's step-down election would ignore the lease. The caller transfers leadership instead.
+            // Do not let openraft make a removed leader step down, because the resulting election would ignore the
+            // leader lease. The caller transfers leadership instead.
             removed_leader_step_down: StepDownPolicy::Never,
             backoff: format!("{}ms", settings.heartbeat_ms),
             ..Config::default()
@@ -373,7 +382,8 @@ impl Replica {
     async fn watch_leadership(self: Arc<Self>, running: Running) {
         let mut server = running.raft.server_metrics();
         loop {
-            // Use the server metrics: openraft updates the full metrics later, without waking this task.
+            // Read openraft's `server_metrics`, because its full metrics are updated later and without waking this
+            // task.
             let now = {
                 let metrics = server.borrow_watched();
                 leadership_of(self.id, &metrics.vote, metrics.state, metrics.current_leader, &metrics.membership_config)
@@ -425,13 +435,14 @@ impl Replica {
         self.leases.transfer_term.fetch_max(term, Ordering::SeqCst);
     }
 
-    /// Records a cache lease that lasts for `time`. Must be called before the leader lease is checked.
+    /// Records a lease granted to a caching node for the duration `time`. Must be called before the leader lease is
+    /// checked.
     pub(crate) fn record_cache_lease(&self, time: Duration) {
         let until = self.node.now() + CLOCK_RATIO * time;
         self.leases.cache_lease_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
     }
 
-    /// Returns the time until all cache leases granted by this replica have expired.
+    /// Returns the time until all leases that this replica granted to caching nodes have expired.
     pub(crate) fn cache_lease_remaining(&self) -> Duration {
         Duration::from_millis(self.leases.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.node.now())
     }
@@ -469,28 +480,6 @@ pub(crate) fn fatal_error(error: &Fatal<Types>) -> ConsensusError {
             ConsensusError::Disk(DiskError::Failed { action: "run a replica", reason: error.to_string() })
         }
         Fatal::Panicked | Fatal::Stopped => ConsensusError::Stopped,
-    }
-}
-
-/// Resets the log to the applied position if a crash left the state ahead of the log. This can happen because entries
-/// are applied once a quorum has them, possibly before the local fsync. Fails if the state is behind the purged
-/// position, which cannot be repaired.
-fn repair_log(log: &LogStore, applied: Option<LogPosition>) -> Result<(), DiskError> {
-    let summary = log.summary()?;
-    let purged = match summary.purged {
-        Some((_, PurgeMark::Applied(position))) => Some(position),
-        _ => None,
-    };
-    if applied < purged {
-        let reason = format!("the state is at {applied:?}, but the log is already purged up to {purged:?}");
-        return Err(DiskError::Damaged(reason));
-    }
-    match applied {
-        Some(applied) if purged != Some(applied) && log.term_at(applied.index)? != Some(applied.term) => {
-            log.reset_to(applied);
-            Ok(())
-        }
-        _ => Ok(()),
     }
 }
 

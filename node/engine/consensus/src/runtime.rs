@@ -37,8 +37,8 @@ pub(crate) fn scope_sync<T>(environment: Arc<Environment>, function: impl FnOnce
     ENVIRONMENT.sync_scope(environment, function)
 }
 
-/// Reads the current node's monotonic clock. Outside of a scope it falls back to the system clock, which openraft then
-/// uses only to print metrics.
+/// Reads the current node's monotonic clock. If no task-local environment is set, falls back to the system clock, which
+/// openraft then uses only to print metrics.
 fn elapsed() -> Duration {
     ENVIRONMENT.try_with(|environment| environment.clock.elapsed()).unwrap_or_else(|_| SystemClock.elapsed())
 }
@@ -98,7 +98,7 @@ impl Instant for StatorInstant {
 pub(crate) enum TaskError {
     #[error("the task panicked")]
     Panicked,
-    #[error("the task was stopped")]
+    #[error("a Raft background task was stopped before it finished")]
     Stopped,
 }
 
@@ -175,11 +175,12 @@ impl AsyncRuntime for StatorRuntime {
         *end == TaskError::Panicked
     }
 
-    /// Returns a newly seeded generator on each call. That is sufficient, because openraft uses it only for election
-    /// timeouts and tick offsets.
+    /// Returns a newly seeded random number generator on each call. That is sufficient, because openraft uses it only
+    /// for election timeouts and tick offsets.
     fn thread_rng() -> Self::ThreadLocalRng {
         let seed = ENVIRONMENT.try_with(|environment| environment.random.next_u64()).unwrap_or_default();
-        // Using a scope is the only way to seed this generator without a direct dependency on `rand`.
+        // `DeterministicRng::scope` is the only way to seed openraft's random number generator without depending
+        // directly on the `rand` crate.
         DeterministicRng::<TokioRuntime>::scope(seed, async { DeterministicRng::<TokioRuntime>::thread_rng() })
             .now_or_never()
             .expect("the future has no await point, so it should be ready immediately")

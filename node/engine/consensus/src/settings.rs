@@ -9,14 +9,14 @@ pub struct Settings {
     /// Interval between heartbeats of an active leader, in milliseconds.
     pub heartbeat_ms: u64,
     /// Lower bound of the randomized election timeout, in milliseconds. A follower without leader contact campaigns
-    /// after the no-vote period plus this timeout.
+    /// after `election_ms_max` plus the randomized timeout.
     pub election_ms_min: u64,
     /// Upper bound of the election timeout, in milliseconds. This is also the no-vote period: for this long after
     /// contact with its leader, a follower votes for no other replica.
     pub election_ms_max: u64,
     /// Duration of the leader lease in milliseconds, measured from the send time of the last message that a quorum
-    /// acknowledged. It must be at most half the no-vote period, to tolerate clocks that differ in speed by a factor of
-    /// two.
+    /// acknowledged. It must be at most half of `election_ms_max`, the time for which followers refuse to vote, to
+    /// tolerate clocks that differ in speed by a factor of two.
     pub lease_ms: u64,
     /// Maximum payload size of one proposal, in bytes.
     pub entry_bytes_max: usize,
@@ -24,12 +24,12 @@ pub struct Settings {
     pub proposals_max: usize,
     /// Idle time after which a group quiesces, in milliseconds. `None` disables quiescence.
     pub quiesce_after_ms: Option<u64>,
-    /// Time of quiescence after which a follower drops its Raft core to free most of its memory, in milliseconds.
-    /// `None` disables unloading. Must be at least twice the no-vote period, because a new core does not know the time
-    /// of the last leader contact.
+    /// Time of quiescence after which a follower drops its openraft instance to free most of its memory, in
+    /// milliseconds. `None` disables this. Must be at least twice `election_ms_max`, because a new instance does not
+    /// know the time of the last leader contact.
     pub unload_after_ms: Option<u64>,
-    /// If a node has at least this many active (not quiescent) replicas, it starts searches for group leaders one at a
-    /// time.
+    /// Replicas that do not know their leader normally start searching for it in batches. Once the node has this many
+    /// active (not quiescent) replicas, they start one at a time.
     pub active_for_searches_max: usize,
     /// Size budget for the Raft log of all groups on this node, in bytes. Above it, even entries that slow followers
     /// still need are purged, and those followers get a snapshot.

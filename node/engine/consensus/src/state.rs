@@ -19,8 +19,8 @@ use std::{io, sync::Arc};
 /// Maximum number of entries passed to the application's state machine in one call.
 const APPLY_ENTRIES_MAX: usize = 256;
 
-/// Serializes calls to the application's state machine. This is needed because the task that sends a snapshot takes it
-/// concurrently with the task that applies entries.
+/// Serializes calls to the application's state machine. This is needed because one task may create a snapshot while
+/// another applies entries.
 pub(crate) struct LockedStateMachine {
     state: Arc<dyn StateMachine>,
     mutex: Mutex<()>,
@@ -44,8 +44,8 @@ impl LockedStateMachine {
 
 type Snapshot = SnapshotOf<Types, Arc<LockedStateMachine>>;
 
-/// The state machine that openraft drives. Its snapshots are only handles, because a leader builds snapshots repeatedly
-/// while a follower is unreachable. The state is pinned only when a follower accepts a snapshot.
+/// The state machine that openraft drives. Its snapshots are cheap placeholders, because openraft requests them
+/// repeatedly while a follower is unreachable. A real snapshot is taken only when a follower agrees to receive one.
 pub(crate) struct State {
     gate: Arc<LockedStateMachine>,
     applied: Option<RaftLogId>,
@@ -121,7 +121,7 @@ impl RaftStateMachine<Types> for State {
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<DurableSnapshotBuilder> {
-        // Without a durable position there is no snapshot yet, so the log cannot be purged yet either.
+        // Until the state machine has flushed an entry, there is no snapshot, so the log cannot be purged either.
         let durable: LogPosition = self.gate.state.durable().ok()??;
         Some(DurableSnapshotBuilder(Some(self.snapshot(log_id(durable)))))
     }

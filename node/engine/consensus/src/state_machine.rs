@@ -45,8 +45,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Returns the applied position that would survive a crash right now.
     fn durable(&self) -> Result<Option<LogPosition>, DiskError>;
 
-    /// Returns whether the group may quiesce, which requires that the state machine holds no pending work for any
-    /// consumer.
+    /// Returns whether the Raft group may quiesce. It may not while background jobs still have to process data in the
+    /// state machine.
     fn may_quiesce(&self) -> bool {
         true
     }
@@ -73,8 +73,9 @@ pub trait SnapshotSource: Send + Sync + 'static {
     }
 }
 
-/// Receives the chunks of a snapshot. A durable marker is written first. The replica serves no reads, even after a
-/// restart, until [`finish`](SnapshotSink::finish) has flushed everything and removed the marker.
+/// Receives the chunks of a snapshot. First, a durable marker flags the installation as incomplete. The replica serves
+/// no reads, even after a restart, until [`finish`](SnapshotSink::finish) has flushed everything and removed the
+/// marker.
 pub trait SnapshotSink: Send + 'static {
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError>;
 

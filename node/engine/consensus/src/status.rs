@@ -20,7 +20,7 @@ pub struct Leadership {
 pub const CLOCK_RATIO: u32 = 2;
 
 /// Duration of a cache lease, during which another node may serve cached reads on the leader's behalf. It is shorter
-/// than the time that the leader lease has left just before a heartbeat renews it.
+/// than the remaining time of the leader lease, even just before a heartbeat renews the leader lease.
 pub const CACHE_LEASE_DURATION: Duration = Duration::from_millis(200);
 
 /// The leader lease: the right to serve strongly consistent reads without contacting other members.

@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agreed_time_is_the_lower_median_and_is_unknown_if_under_half_of_the_nodes_report() {
+    fn cluster_time_is_the_lower_median_of_node_clocks_if_at_least_half_are_known() {
         for (clocks, nodes_count, agreed) in [
             (vec![5], 1, Some(5)),
             (vec![90, 5], 2, Some(5)),

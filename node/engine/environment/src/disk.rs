@@ -19,7 +19,7 @@ pub enum DiskError {
     #[error("no space is left on the disk while trying to {action}")]
     Full { action: &'static str },
     /// A memory-only read needed a row that is only on disk. This does not indicate a fault.
-    #[error("the row is not in memory")]
+    #[error("a memory-only read needs a row that is only on disk")]
     NotInMemory,
 }
 
@@ -109,8 +109,8 @@ pub trait Rows: Send + Sync + 'static {
     /// Returns the durable value of a row, which is the value that would survive a crash right now.
     fn get_durable(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
-    /// Returns a snapshot of the current rows, whose reads are limited to the storage tier `tier`. Snapshots are cheap,
-    /// but release them quickly, because they keep old row versions alive.
+    /// Returns a snapshot of the current rows. `tier` selects whether its reads may access the disk or only memory.
+    /// Snapshots are cheap, but release them quickly, because they keep old row versions alive.
     fn view_within(&self, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError>;
 
     fn view(&self) -> Result<Arc<dyn RowsView>, DiskError> {

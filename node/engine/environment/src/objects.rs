@@ -17,7 +17,7 @@ pub enum ObjectError {
     #[error("{0} already exists")]
     AlreadyExists(String),
     /// The object's ETag differs from the one that the reader specified.
-    #[error("{0} changed while it was being read")]
+    #[error("object {0} changed in the object store while it was being read")]
     Changed(String),
     #[error("{0}")]
     NoSuchBucket(String),

@@ -1,5 +1,6 @@
 //! Runs change log consumers, with one task for each pair of a local replica and a *unit*. A unit is a destination of
-//! changes, such as an index or an event source mapping.
+//! changes, such as an index or an event source mapping. A *session* is one uninterrupted run of delivering changes to
+//! a unit.
 //!
 //! Guarantees: a session runs only while its replica is the leader, and within one Raft term. A task ends when its unit
 //! is removed from the catalog or its replica is closed. A failed session is restarted with exponential backoff.
@@ -24,7 +25,7 @@ use stator_item::{ReplicaId, TableId};
 use stator_replica::Replica;
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
-/// Initial backoff after a failed session. It doubles up to [`RETRY_DELAY_MAX`].
+/// Initial backoff before a consumer's failed delivery of changes is restarted. It doubles up to [`RETRY_DELAY_MAX`].
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -42,8 +43,8 @@ pub trait Consumer: Send + Sync + 'static {
     /// Returns, for each table, the destinations of its changes, such as its indexes.
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<Self::Unit>>;
 
-    /// Delivers one partition's changes to the destination `unit` until the leadership term ends or a new session is
-    /// needed. After an error, the runner starts the next session with backoff.
+    /// Delivers one partition's changes to the destination `unit` until the leadership term ends or delivery must
+    /// restart. After an error, this method is called again with backoff.
     fn serve(
         self: &Arc<Self>,
         leader: &mut PartitionLeader,
@@ -56,7 +57,7 @@ struct ConsumerLabel {
     consumer: &'static str,
 }
 
-/// Runs the consumers of a node.
+/// Runs the change log consumers of a node.
 pub(crate) struct Runner {
     node: Arc<Node>,
     sessions_started: Family<ConsumerLabel, Counter>,
@@ -111,7 +112,8 @@ impl Runner {
             .collect()
     }
 
-    /// Runs consecutive delivery sessions for one destination and one partition whenever this node leads the partition.
+    /// Delivers one partition's changes to one destination whenever this node leads the partition, and restarts
+    /// delivery whenever it ends.
     async fn serve<C: Consumer>(self: Arc<Runner>, consumer: Arc<C>, replica: Arc<Replica>, unit: C::Unit) {
         let environment = self.node.environment();
         let unit_id = C::unit_id(unit);
@@ -121,11 +123,12 @@ impl Runner {
             let mut leader = PartitionLeader::wait(replica.clone(), (C::NAME, unit_id)).await;
             self.sessions_started.get_or_create(&ConsumerLabel { consumer: C::NAME }).inc();
             let started = environment.clock.elapsed();
-            // Box the session's future, so that the task uses little memory while another node is the leader.
+            // Box the future that delivers the changes, so that this task uses little memory while another node is the
+            // leader.
             if let Err(error) = Box::pin(consumer.serve(&mut leader, unit)).await {
                 let partition = replica.description().id;
                 tracing::debug!(consumer = C::NAME, %partition, unit_id, %error, "consumer session failed");
-                // Reset the backoff after a session that ran for a while.
+                // Reset the retry backoff if delivery ran for a while before it ended.
                 let has_worked = environment.clock.elapsed() >= started + RETRY_DELAY_MAX;
                 wait = if has_worked { RETRY_DELAY_MIN } else { (wait * 2).min(RETRY_DELAY_MAX) };
                 environment.sleep(wait).await;

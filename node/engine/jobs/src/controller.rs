@@ -16,7 +16,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Timeout for a command to all partitions of a table, or for a catalog change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A controller with long-running work items, such as restores or imports.
+/// A background job that runs on the catalog leader and processes long-running work items, such as restores or imports.
 pub trait Job: Send + Sync + 'static {
     const NAME: &'static str;
     /// Maximum number of work items that are processed concurrently.
@@ -44,7 +44,7 @@ pub trait Job: Send + Sync + 'static {
 /// Processes the job's work items until the node stops.
 pub(crate) async fn run<J: Job>(node: Arc<Node>, poll_interval: Duration, job: Arc<J>) {
     let environment = node.environment();
-    // The running tasks, each with the time at which its work item was last due.
+    // The running task of each work item, and the last time at which the job listed that item as due.
     let mut tasks: BTreeMap<J::Id, (ScopedTask, Duration)> = BTreeMap::new();
     watch_catalog(&node, poll_interval, || {
         let now = environment.clock.elapsed();

@@ -80,7 +80,8 @@ impl DeletedTables {
                 self.has_records.extend(answer.ok().map(|has_records| (table.id, has_records)));
             }
         }
-        // Assume that a table has records if its query failed. The sort is stable, so older tables stay first.
+        // If the query for a table's stream records failed, assume that it has some. The sort is stable, so tables
+        // deleted earlier stay first.
         tables.sort_by_key(|table| self.has_records.get(&table.id).copied().unwrap_or(true));
         tables.truncate(count);
         tables
@@ -90,7 +91,8 @@ impl DeletedTables {
         // Log before proposing the change, because a change that times out may still be applied.
         if self.has_records.get(&table.id) == Some(&false) {
             tracing::info!(table = %table.name, limit = self.limit,
-                "removing the empty streams of a deleted table early, because too many deleted tables have streams");
+                "too many deleted tables still have streams; removing one such table's empty streams before they \
+                 expire");
         } else {
             self.evicted.inc();
             tracing::warn!(table = %table.name, limit = self.limit,
@@ -103,8 +105,8 @@ impl DeletedTables {
     }
 }
 
-/// Returns the deleted tables whose streams no service uses, in order of deletion. A deleted table cannot get a new
-/// user.
+/// Returns the deleted tables whose streams no service uses, in order of deletion. No service can start using the
+/// streams of a deleted table.
 fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
     let in_use: BTreeSet<TableId> = catalog.streams_in_use().collect();
     let mut tables: Vec<&DeletedTable> =

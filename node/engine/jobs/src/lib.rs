@@ -29,7 +29,7 @@ use stator_catalog::placement::ClusterView;
 use stator_cluster::Node;
 use std::{sync::Arc, time::Duration};
 
-/// The settings of the controllers.
+/// The settings of the background jobs (controllers) that run on the catalog leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// How often the controllers check for pending work, such as replica placement and table changes.
@@ -74,17 +74,17 @@ impl Jobs {
         Jobs { node: node.clone(), poll_interval: settings.poll_interval, runner, work_sources }
     }
 
-    /// Runs a consumer on the partitions that this node leads.
+    /// Runs a change log consumer on the partitions that this node leads.
     pub fn run_consumer<C: Consumer>(&self, consumer: Arc<C>) {
         self.node.run(C::NAME, self.runner.clone().run(consumer));
     }
 
-    /// Runs a controller, which acts only while this node is the catalog leader.
+    /// Runs a background job that acts only while this node is the catalog leader.
     pub fn run_controller<J: Job>(&self, job: J) {
         self.node.run(J::NAME, controller::run(self.node.clone(), self.poll_interval, Arc::new(job)));
     }
 
-    /// Adds a service's unfinished work to the work that the monitor checks.
+    /// Registers a source of unfinished background work, so that the work is checked for stalls.
     pub fn monitor(&mut self, source: impl WorkSource) {
         self.work_sources.push(Box::new(source));
     }

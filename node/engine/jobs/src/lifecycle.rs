@@ -86,7 +86,7 @@ impl Lifecycle {
         }
     }
 
-    /// Starts a reconciliation round for the resource, unless one is already running.
+    /// Starts a task that completes the resource's pending changes, unless one is already running.
     fn start_round<F>(self: &Arc<Lifecycle>, resource: PendingResource, round: impl FnOnce(Arc<Lifecycle>) -> F)
     where
         F: Future<Output = Result<(), Refusal>> + Send + 'static,
@@ -154,7 +154,8 @@ impl Lifecycle {
                 IndexStatus::Backfilling if self.is_backfilled(table, index_id).await? => {
                     change_catalog(&self.node, Change::IndexBackfilled { table, index: index_id }).await?;
                 }
-                // The table is ACTIVE, so all its partitions have already stopped writing to this index.
+                // The table is ACTIVE again, so all its partitions have already stopped writing to the index that is
+                // being deleted.
                 IndexStatus::Deleting => {
                     broadcast(&self.node, index_id, &Close).await?;
                     change_catalog(&self.node, Change::IndexDeleted { table, index: index_id }).await?;

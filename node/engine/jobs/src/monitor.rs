@@ -23,15 +23,17 @@ pub const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Lists the unfinished background work of one service.
 pub trait WorkSource: Send + Sync + 'static {
-    /// Adds the work that the catalog leader drives. Called only on that node.
+    /// Adds the unfinished background work that the catalog leader runs. Called only on that node.
     ///
-    /// Work that depends on a backfill or a table copy is listed as waiting, because the partition leaders track those.
+    /// Work that depends on a backfill or a table copy is listed as waiting, because the partition leaders track the
+    /// progress of backfills and copies.
     fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>);
 
-    /// Adds the work of one partition that this node leads. The partition's state is locked during the call.
+    /// Adds the unfinished background work of one partition that this node leads. The partition's state is locked
+    /// during the call.
     fn in_partition(&self, _scan: &mut Scan) {}
 
-    /// Returns any other work for which this node is responsible.
+    /// Returns this node's unfinished background work that is tied neither to the catalog leader nor to a partition.
     fn on_node<'a>(&'a self, _node: &'a Node) -> BoxFuture<'a, Vec<PendingWork>> {
         Box::pin(std::future::ready(Vec::new()))
     }
@@ -48,7 +50,8 @@ pub struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Returns a work item of this partition. `unit` distinguishes the items of one kind.
+    /// Creates a background work item for this partition. `unit`, such as an index id, distinguishes work items of the
+    /// same kind.
     pub fn work(&self, kind: WorkKind, unit: u128, name: String) -> PendingWork {
         PendingWork::new(WorkId::in_partition(kind, self.state.partition(), unit), name)
     }
@@ -80,7 +83,7 @@ pub fn scan_partitions(node: &Node, catalog: &Catalog, check: impl Fn(&mut Scan)
     pending
 }
 
-/// The work that belongs to no service: replica moves and transactions.
+/// Lists the unfinished background work of the database engine itself: replica moves and transactions.
 pub(crate) struct EngineWork;
 
 impl WorkSource for EngineWork {

@@ -27,8 +27,8 @@ use std::{
 const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for recording the completion or reversal of a membership change in the catalog.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Minimum time between two reversals of a membership change that can neither complete nor be undone. Each reversal is
-/// a catalog change that all nodes must fetch.
+/// Minimum time between two reversals of a membership change that can be neither completed nor rolled back, and so
+/// alternates between the two. Each reversal is a catalog change that all nodes must fetch.
 const REVERSE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Placement {
@@ -38,7 +38,8 @@ pub(crate) struct Placement {
     in_flight: Arc<InFlight<PartitionId>>,
     /// The pending membership changes seen since this node became the catalog leader.
     watched: Mutex<BTreeMap<PartitionId, WatchedPlan>>,
-    /// The catalog revision and cluster view of the last check, if that check found no moves to make.
+    /// The catalog revision and the state of the cluster at the last rebalancing check, if that check found no replica
+    /// or leader to move.
     balanced: Mutex<Option<(u64, ClusterView)>>,
     moves_started: Counter,
     moves_failed: Counter,
@@ -50,8 +51,8 @@ struct WatchedPlan {
     progress: PlanProgress,
     /// The earliest time at which the membership change may be reversed, on this node's monotonic clock.
     reversible_at: Duration,
-    /// The epoch of the membership change plan at the last attempt to execute it. If the plan still has this epoch, the
-    /// attempt has not succeeded.
+    /// The epoch (version) of the planned membership change at the last attempt to execute it. If the epoch is
+    /// unchanged, that attempt has not succeeded.
     tried_epoch: Option<u64>,
 }
 
@@ -153,7 +154,11 @@ impl Placement {
         match self.node.change(Change::PlanMembers(plan), self.node.deadline(PLAN_TIMEOUT)).await {
             Ok(Outcome::Planned(plan)) => self.execute(partition, plan.epoch, plan.members),
             Ok(_) => {}
-            Err(error) => tracing::info!(%partition, %error, "could not save a planned replica change; will retry"),
+            Err(error) => tracing::info!(
+                %partition,
+                %error,
+                "could not save the plan to change a partition's replicas; will retry"
+            ),
         }
     }
 
@@ -171,16 +176,20 @@ impl Placement {
         }
     }
 
-    /// Reverses a membership change plan, provided that it has been attempted in its current direction. Returns `false`
-    /// if it cannot be reversed yet.
+    /// Reverses a planned membership change, so that the Raft group returns to its previous members. Returns `false` if
+    /// that is not allowed yet, because the change must be attempted first.
     ///
-    /// The plan stays in the catalog until the Raft group has its old members again. A newly added replica may already
-    /// be a voter, and without a plan its node would delete that replica.
+    /// The plan stays in the catalog until the Raft group has its old members again. If it were removed earlier, a node
+    /// would delete its newly added replica, which may already be a voter.
     fn reverse(self: &Arc<Placement>, partition: PartitionId, plan: &MembershipPlan) -> bool {
         let (placement, epoch, now) = (self.clone(), plan.epoch, self.node.environment().clock.elapsed());
         let work = async move {
             placement.record(Change::ReversePlan { partition, epoch }).await?;
-            tracing::info!(%partition, epoch, "reversed a stalled membership change");
+            tracing::info!(
+                %partition,
+                epoch,
+                "a change to a partition's replicas made no progress; returning to the previous set of replicas"
+            );
             Ok(())
         };
         let mut watched = self.watched.lock();
@@ -203,7 +212,7 @@ impl Placement {
         self.in_flight.spawn(&*self.node.environment().tasks, "move", partition, async move {
             if let Err(reason) = work.await {
                 failed.inc();
-                tracing::info!(%partition, %reason, "membership change failed; will retry");
+                tracing::info!(%partition, %reason, "failed to change the set of replicas of a partition; will retry");
             }
         })
     }

@@ -99,14 +99,14 @@ pub struct FolderBuckets {
 }
 
 impl FolderBuckets {
-    /// Serves the subfolders of `path` as buckets. The `archive` folder is hidden from every bucket, wherever it is
-    /// located.
+    /// Serves the subfolders of `path` as buckets. The backup archive's folder, `archive`, is hidden from every bucket,
+    /// wherever it is located.
     pub fn new(path: PathBuf, archive: Option<PathBuf>) -> FolderBuckets {
         FolderBuckets { path, archive, calls: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
     }
 
-    /// Returns the archive's path relative to `bucket`, an empty string if the bucket is inside the archive, or `None`
-    /// if the two do not overlap.
+    /// Returns the backup archive's path relative to `bucket`. Returns an empty string if the bucket is inside the
+    /// archive, and `None` if the two do not overlap.
     fn hidden_prefix(&self, bucket: &Path) -> Option<String> {
         let (archive, bucket) = (real_path(self.archive.as_ref()?), real_path(bucket));
         if bucket.starts_with(&archive) {

@@ -175,7 +175,7 @@ mod system {
     }
 
     #[tokio::test]
-    async fn concurrent_puts_and_deletes_succeed_and_exactly_one_create_wins() {
+    async fn concurrent_writers_do_not_interfere_and_only_one_can_create_the_same_object() {
         let (_directory, objects) = folder();
         let objects = Arc::new(objects);
         let writer = |number: usize| {

@@ -4,7 +4,7 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// The changes that one or more consumers have not processed yet.
+/// The change records of a partition that one or more consumers, such as indexes or triggers, have not processed yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Backlog {
     pub count: u64,
@@ -30,7 +30,7 @@ impl Backlog {
 #[derive(Debug, Default)]
 pub struct Backlogs {
     backlogs: Mutex<BTreeMap<(&'static str, u128), Backlog>>,
-    /// The latest error of each consumer unit (such as an index) whose changes cannot be delivered.
+    /// The latest delivery error for each destination (such as an index) to which changes cannot be delivered.
     errors: Mutex<BTreeMap<(&'static str, u128), String>>,
 }
 
@@ -48,14 +48,14 @@ impl Backlogs {
         *backlog = Backlog { count: reported.count, oldest_ms };
     }
 
-    /// Removes the backlog of a consumer that has stopped, because leadership moved or its unit (such as an index) was
-    /// deleted.
+    /// Removes the backlog of a consumer that has stopped, because leadership moved or its destination (such as an
+    /// index) was deleted.
     pub fn remove(&self, consumer: &'static str, unit: u128) {
         self.backlogs.lock().remove(&(consumer, unit));
         self.set_error(consumer, unit, None);
     }
 
-    /// Records why the changes of a consumer's unit cannot be delivered. `None` clears the error.
+    /// Records why a consumer cannot deliver changes to a destination, such as an index. `None` clears the error.
     pub fn set_error(&self, consumer: &'static str, unit: u128, error: Option<String>) {
         let mut errors = self.errors.lock();
         match error {
@@ -64,7 +64,7 @@ impl Backlogs {
         };
     }
 
-    /// Returns the errors of one consumer, by unit (such as an index).
+    /// Returns the delivery errors of one change log consumer, by destination (such as an index).
     pub fn errors(&self, consumer: &'static str) -> Vec<(u128, String)> {
         let errors = self.errors.lock();
         errors.range((consumer, 0)..=(consumer, u128::MAX)).map(|((_, unit), error)| (*unit, error.clone())).collect()
@@ -80,7 +80,7 @@ impl Backlogs {
         all
     }
 
-    /// Returns the backlogs of one consumer, by unit (such as an index).
+    /// Returns the backlogs of one change log consumer, by destination (such as an index).
     pub fn of(&self, consumer: &'static str) -> Vec<(u128, Backlog)> {
         let backlogs = self.backlogs.lock();
         backlogs.range((consumer, 0)..=(consumer, u128::MAX)).map(|((_, unit), backlog)| (*unit, *backlog)).collect()

@@ -22,8 +22,9 @@ pub struct EffectsMemory(Mutex<Usage>);
 #[derive(Default)]
 struct Usage {
     bytes: usize,
-    /// The transaction that last made a reservation while the budget was unused. Its other `Prepare` commands are
-    /// always admitted, because otherwise a transaction that is larger than the budget would be refused on every retry.
+    /// The most recent transaction that found the memory budget completely unused when it reserved memory. Its further
+    /// `Prepare` commands are always admitted. Otherwise a transaction that is larger than the budget would be refused
+    /// on every retry.
     first_transaction: Option<TransactionId>,
 }
 

@@ -26,8 +26,8 @@ impl ExpiryPass {
         ExpiryPass { due: DueItems::default(), window, no_expiry_before_s, scan_from_s }
     }
 
-    /// Returns the part of the time window that may contain items. The earlier part has only tombstones, which are slow
-    /// to scan.
+    /// Returns the range of expiry times that may still contain items. For earlier times, the expiry index holds only
+    /// tombstones, which are slow to scan.
     pub(crate) fn scan_window(&self) -> Window {
         Window { first_s: self.window.first_s.max(self.scan_from_s), ..self.window }
     }
@@ -37,8 +37,8 @@ impl ExpiryPass {
         self.due = due;
     }
 
-    /// Ends the TTL scan after `deleted` items were deleted. If no expired item remains, the next scan skips the
-    /// tombstones of the deleted items.
+    /// Ends the TTL scan, given the number of items that were `deleted`. If all expired items were deleted, the next
+    /// scan starts after their expiry times, so that it does not read their tombstones.
     pub fn end(mut self, deleted: u64) {
         if deleted == self.due.count {
             self.scan_from_s = self.scan_from_s.max(self.window.last_s + 1);
@@ -58,8 +58,8 @@ mod tests {
 
     const WINDOW: Window = Window { first_s: 0, last_s: 100 };
 
-    /// Returns the expiry time (Unix seconds) from which the next TTL scan starts, after a scan that found `count`
-    /// items with the earliest expiry `soonest_s`.
+    /// Simulates a TTL scan that finds `count` items, with `soonest_s` as the earliest expiry time. Returns the expiry
+    /// time (Unix seconds) from which the next scan starts.
     fn next_after(count: u64, soonest_s: u64, end: impl FnOnce(&AtomicU64, ExpiryPass)) -> u64 {
         let known = Arc::new(AtomicU64::new(40));
         let mut pass = ExpiryPass::start(WINDOW, known.clone());
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn next_ttl_scan_skips_only_the_items_that_the_previous_scan_deleted() {
+    fn next_ttl_scan_starts_at_the_earliest_expiry_time_that_may_still_have_an_item() {
         assert_eq!(next_after(3, 50, |_, pass| pass.end(3)), 101, "all expired items were deleted");
         assert_eq!(
             next_after(3, 50, |_, pass| pass.end(2)),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn ttl_scan_stays_within_its_time_window_and_keeps_the_earliest_expiry_time_if_aborted() {
+    fn aborted_ttl_scan_leaves_the_earliest_known_expiry_time_unchanged() {
         let (known, window) = (Arc::new(AtomicU64::new(40)), Window { first_s: 60, last_s: 100 });
         assert_eq!(ExpiryPass::start(window, known.clone()).scan_window(), window);
         assert_eq!(known.load(Ordering::Acquire), 40);

@@ -34,10 +34,10 @@ use std::{
 };
 use tokio::sync::{mpsc, watch};
 
-/// Maximum number of commands received from the mailbox at once.
+/// Maximum number of commands that the leader task takes from its command queue at once.
 const BATCH_COMMANDS_MAX: usize = 256;
-/// Maximum number of commands whose rows are being prefetched. At the limit, the leader stops receiving from the
-/// mailbox.
+/// Maximum number of commands whose rows are being prefetched. At the limit, the leader stops taking commands from its
+/// queue.
 const READ_AHEAD_MAX: usize = 256;
 /// Timeout for confirming leadership with a quorum when there is no lease.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,17 +45,19 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Leader {
     shared: Arc<Shared>,
     group: Group,
-    /// Set while this replica evaluates commands, so that the state machine records a notice for each applied entry.
+    /// Set while this replica evaluates commands as the leader, so that the state machine notifies the leader task of
+    /// each applied log entry.
     leads: Arc<AtomicBool>,
     mailbox: mpsc::Receiver<QueuedCommand>,
     leadership: watch::Receiver<Leadership>,
     evaluation: Option<Evaluation>,
-    /// The term, and the highest entry number assigned in it. Numbers are never reused: an abandoned entry may still be
-    /// committed, and must not be mistaken for a new entry with the same number.
+    /// The Raft term, and the highest number that this leader has given a log entry in that term. Numbers are never
+    /// reused: an entry that the leader gave up on may still be committed, and must not be mistaken for a new entry
+    /// with the same number.
     last_assigned: (u64, EntryNumber),
     /// Entries that are proposed and not yet applied, each with the time of its proposal.
     proposals: FuturesUnordered<BoxFuture<'static, (Duration, Result<(), ProposeError>)>>,
-    /// Commands for the next entry.
+    /// The commands collected for the next Raft log entry.
     batch: Batch<QueuedCommand>,
     /// The clock for expiring remembered command ids. It starts when the replica first leads, because by then the node
     /// has compared its clock with other nodes.
@@ -66,10 +68,11 @@ pub(crate) struct Leader {
     /// Commands that arrived while the group was quiescent, and the future that wakes the group. The leader cannot
     /// propose until the future completes.
     waking: Option<(Vec<QueuedCommand>, BoxFuture<'static, bool>)>,
-    /// Replies that wait for a quorum to confirm the leadership under which they were evaluated.
+    /// Replies that wait for a quorum to confirm that this replica was still the leader when it evaluated their
+    /// commands.
     unconfirmed: FuturesUnordered<BoxFuture<'static, (Box<PendingReply>, bool)>>,
-    /// When to next advance the low-water mark. Set only after a command or while request tokens exist, so that idle
-    /// partitions, of which there may be thousands, have no timers.
+    /// When to next drop expired command ids and request tokens. Set only after a command or while request tokens
+    /// exist, so that idle partitions, of which there may be thousands, have no timers.
     next_cleanup: Option<Duration>,
 }
 
@@ -111,7 +114,7 @@ impl Leader {
         }
     }
 
-    /// Runs the event loop until all senders of the mailbox are dropped.
+    /// Runs the leader's event loop until all senders of its command queue are dropped.
     pub async fn run(mut self) {
         let mut progress = self.shared.progress.subscribe();
         loop {
@@ -130,8 +133,8 @@ impl Leader {
                 Some((proposed, outcome)) = self.proposals.next() => Event::Proposal(proposed, outcome),
                 Some((answer, confirmed)) = self.unconfirmed.next() => Event::Confirmed(answer, confirmed),
                 woken = wait_for(&mut self.waking) => Event::Woken(woken),
-                // Only a leader that is waiting for the first entry of its term needs to watch the applied log
-                // position.
+                // Watch the applied log position only while this replica is a new leader that waits for the first entry
+                // of its term to be applied.
                 changed = progress.changed(), if self.evaluation.is_none() && self.leadership.borrow().leads =>
                     if changed.is_ok() { Event::Applied } else { Event::Closed },
                 Some(queued) = self.reading_ahead.next(), if accepts => {
@@ -172,8 +175,8 @@ impl Leader {
         }
     }
 
-    /// Starts or ends the evaluation, so that `evaluation` is `Some` exactly when this replica may evaluate commands.
-    /// Also flushes the batch if it is due.
+    /// Creates or drops the leader's evaluation state, so that `evaluation` is `Some` exactly when this replica may
+    /// evaluate commands. Also flushes the batch of commands if it is due.
     fn reconcile(&mut self, now: Duration) {
         let leadership = *self.leadership.borrow();
         if self.evaluation.as_ref().is_some_and(|evaluation| !leadership.leads || evaluation.term() != leadership.term)
@@ -182,8 +185,8 @@ impl Leader {
         }
         let has_applied_own_term =
             self.shared.progress.borrow().term == leadership.term || stator_mutants::is(Mutant::EvaluateBeforeOwnTerm);
-        // Log entries proposed before evaluation restarted could invalidate newly evaluated entries, so wait until all
-        // are applied or rejected.
+        // The leader may have discarded its pending writes while log entries that it had proposed were still in flight.
+        // Those entries could invalidate new writes, so wait until all of them are applied or rejected.
         if self.evaluation.is_none() && leadership.leads && has_applied_own_term && self.proposals.is_empty() {
             self.leads.store(true, Ordering::Release);
             self.age.get_or_insert_with(|| AgeClock::new(self.shared.environment.clock.clone()));
@@ -193,7 +196,8 @@ impl Leader {
                 self.last_assigned = (leadership.term, state.last_entry());
             }
             self.evaluation = Some(Evaluation::new(leadership.term, &state, self.last_assigned.1));
-            // Use the highest assigned entry number, because an abandoned entry may still be applied.
+            // Use the highest log entry number assigned so far, because an entry that the leader gave up on may still
+            // be applied.
             self.shared.watchers.start(leadership.term, self.last_assigned.1);
             self.shared.metering.lead(state.tokens(), now);
             self.shared.metrics.leaders.inc();
@@ -220,8 +224,8 @@ impl Leader {
         let Some(evaluation) = self.evaluation.take() else { return };
         self.leads.store(false, Ordering::Release);
         self.shared.watchers.end();
-        // Discard the accumulated burst capacity, because the next leader may be another replica, which does not know
-        // how much has accumulated.
+        // Discard the partition's saved burst capacity. The next leader may be another replica, which does not know how
+        // much was saved.
         self.shared.metering.leave(self.shared.environment.clock.elapsed());
         self.last_assigned.1 = evaluation.last_number();
         self.shared.metrics.leaders.dec();
@@ -253,8 +257,8 @@ impl Leader {
         }
     }
 
-    /// Returns whether to receive from the mailbox. A follower receives commands only to refuse them. A newly elected
-    /// leader leaves them queued until it can evaluate.
+    /// Returns whether to take commands from the queue. A follower takes commands only to refuse them. A newly elected
+    /// leader leaves them queued until it can evaluate them.
     fn accepts_commands(&self) -> bool {
         if self.waking.is_some() {
             return false;
@@ -284,7 +288,7 @@ impl Leader {
                 queued.answer(Err(Refusal::NotLeader { leader }));
                 continue;
             };
-            // Never defer the first command, so that every batch makes progress.
+            // Never defer the first command of a batch to the next batch, so that every batch makes progress.
             match evaluation.evaluate(&self.shared, queued, if index == 0 { Duration::MAX } else { slice_end }) {
                 EvaluationOutcome::Handled => {}
                 EvaluationOutcome::NeedsLease(answer) => self.confirm(answer),
@@ -299,8 +303,8 @@ impl Leader {
             }
         }
         self.propose();
-        // If no log entry is in flight, no completion will trigger the next batch, so the deferred commands need a
-        // timer.
+        // The next batch normally starts when an in-flight log entry completes. If no entry is in flight, set a timer
+        // for the commands that were deferred to the next batch.
         if !self.batch.is_empty() && self.evaluation.as_ref().is_some_and(Evaluation::is_idle) {
             self.batch.set_deadline(self.shared.environment.clock.elapsed());
         }
@@ -371,9 +375,9 @@ impl Leader {
         }
     }
 
-    /// Drops old command ids and request tokens to bound their number. Commands that started before the low-water mark
-    /// are refused, so the mark must not follow a clock that jumped far forward: that would block all writes until real
-    /// time caught up.
+    /// Drops old command ids and request tokens to bound their number. This advances the low-water mark: commands that
+    /// started before that time are refused. So the mark must not follow a clock that jumped far forward, which would
+    /// block all writes until real time caught up.
     fn advance_low_water_mark(&mut self) {
         let lowest_start_ms = self.evaluation.as_mut().and_then(Evaluation::take_lowest_start_ms);
         let now_ms = self.age.as_ref().map_or(0, AgeClock::now_ms).min(lowest_start_ms.unwrap_or(u64::MAX));
@@ -383,8 +387,8 @@ impl Leader {
             let expiry_ms = self.shared.request_tokens.expiry_time_ms(clock.wall_ms(), clock.elapsed());
             (state.low_water_mark_due(now_ms), state.requests_due(expiry_ms))
         };
-        // Wake a quiescent group only to expire request tokens, because other partitions need that memory. Old command
-        // ids can wait.
+        // Wake a quiescent Raft group only to expire request tokens, because their memory limit is shared with other
+        // partitions. Dropping old command ids can wait.
         if self.is_quiescent() {
             if requests_due.is_some() && self.waking.is_none() {
                 self.wake();
@@ -403,7 +407,8 @@ impl Leader {
     }
 }
 
-/// Waits until the group is awake, and returns whether waking succeeded. Never completes if no wake-up is in progress.
+/// Waits until the quiescent Raft group is awake, and returns whether waking succeeded. Never completes if no wake-up
+/// is in progress.
 async fn wait_for(waking: &mut Option<(Vec<QueuedCommand>, BoxFuture<'static, bool>)>) -> bool {
     match waking {
         Some((_, woken)) => woken.await,

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 pub(crate) struct QueuedCommand {
     pub request: Request,
     pub reply_to: oneshot::Sender<Result<Reply, Refusal>>,
-    /// Where evaluation may read rows from. Set to [`MaxReadTier::Disk`] after prefetching, in case the rows have been
-    /// evicted from the cache again.
+    /// Whether the command may read rows only from memory or also from disk. Set to [`MaxReadTier::Disk`] after
+    /// prefetching, in case the rows have been evicted from the cache again.
     pub read_tier: MaxReadTier,
 }
 

@@ -49,7 +49,8 @@ pub enum Throttling {
     Enforce,
 }
 
-/// A request to other nodes for spare capacity, because a capacity pool of a table or index is empty on this node.
+/// A request to other nodes for spare throughput capacity, because this node has used up its share for a table or
+/// index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CapacityRequest {
     pub rows: TableId,
@@ -136,8 +137,9 @@ impl Meters {
         self.refused.subscribe()
     }
 
-    /// Returns up to `at_most` capacity requests, for the pools that have throttled since the last call. The remaining
-    /// pools are returned once they throttle again.
+    /// Returns up to `at_most` requests that ask other nodes for spare capacity: one for each capacity pool that has
+    /// throttled a client since the last call. If there are more such pools, the rest are skipped until they throttle
+    /// again.
     pub fn take_requests(&self, at_most: usize) -> Vec<CapacityRequest> {
         let meters: Vec<_> = self.meters.read().iter().map(|(rows, meter)| (*rows, meter.clone())).collect();
         let of = |(rows, meter): (TableId, Arc<Meter>)| {
@@ -168,7 +170,7 @@ impl Meters {
         }
     }
 
-    /// Adds capacity granted by another node to a pool.
+    /// Adds throughput capacity granted by another node to this node's share for a table or index.
     pub fn receive_grant(&self, rows: TableId, pool: Pool, grant: CapacityGrant) {
         self.meter(rows).throttle.lock().accept_grant(pool, grant);
     }
@@ -179,7 +181,8 @@ pub(crate) struct Metering {
     partition: PartitionId,
     meters: Arc<Meters>,
     meter: Arc<Meter>,
-    /// The version of the table description from which this leader last set the refill rates of the capacity pools.
+    /// The version of the table description from which this leader last set the refill rates of the throttle's token
+    /// buckets.
     rates_version: Mutex<Option<u64>>,
     /// The capacity cost of each transaction that this leader has prepared, kept until the transaction's `Finish`. The
     /// map is bounded, because each of these transactions holds intents.
@@ -203,8 +206,8 @@ impl Metering {
         }
     }
 
-    /// Sets the refill rates of the capacity pools, unless this leader has already done so for this version of the
-    /// table.
+    /// Sets the refill rates of the throttle's token buckets, unless this leader has already done so for this version
+    /// of the table.
     pub fn set_rates(&self, table: &TableDescription, now: Duration) {
         let previous = self.rates_version.lock().replace(table.version);
         if previous != Some(table.version) {
@@ -287,8 +290,8 @@ impl Metering {
         }
     }
 
-    /// Charges a global index partition for a delivery of changes, and records in the reply how long the partition will
-    /// be out of capacity.
+    /// Charges a global index partition for a batch of changes from its table, and records in the reply how long the
+    /// partition will be out of capacity.
     pub fn charge_delivery(
         &self,
         outcome: &mut Result<Reply, Refusal>,

@@ -8,7 +8,7 @@ use prometheus_client::{
 use stator_commands::capacity::Throttled;
 use std::collections::BTreeSet;
 
-/// Labels that identify the exceeded capacity. Only tables and indexes with throttled requests get a time series.
+/// Labels of a throttled request. Only tables and indexes that have throttled a request get a time series.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, EncodeLabelSet)]
 struct ThrottledLabels {
     table: String,

@@ -25,8 +25,8 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
         reply = read.unwrap_or_else(|| Ok(unavailable("the disk read did not complete")));
     }
     reply.unwrap_or_else(|error| {
-        // Rows that were deleted during the read look like corruption, so first check whether the replica is still
-        // usable.
+        // If the replica's rows were deleted during the read, the error looks like corruption, so first check whether
+        // the replica is still usable.
         if let Some(reason) = shared.unusable() {
             return unavailable(reason);
         }
@@ -61,12 +61,13 @@ fn read_live(
     if let Some(reason) = shared.unusable() {
         return Ok(Some(unavailable(reason)));
     }
-    // The state machine holds the state lock while it writes rows. So if this read saw an entry's rows, it waits here
-    // until that entry's state is visible.
+    // The state machine holds the state lock while it writes rows. So if this read saw rows written by a log entry, it
+    // waits here until the in-memory state reflects that entry too.
     Ok(state.is_current(&shared.state.read()).then_some(reply))
 }
 
-/// Takes the state and a view of the rows atomically under the state lock, and then reads the rows without the lock.
+/// Serves a read from a consistent view. Holds the state lock while it gets the partition's state and a storage
+/// snapshot, and releases the lock before it reads the rows.
 fn read_viewed(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> Answer {
     let (state, view) = {
         let state = shared.state.read();
@@ -76,8 +77,8 @@ fn read_viewed(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> An
         }
     };
     let rows = ViewedRows(view.map_err(|error| ReadError::Rows(Box::new(error)))?);
-    // Check after taking the view, because the rows may have been deleted just before, to remove the replica or install
-    // a snapshot.
+    // Check that the replica is usable after taking the storage snapshot, not before. Removing the replica or
+    // installing a Raft snapshot deletes the rows, and that may have happened just before.
     match shared.unusable() {
         Some(reason) => Ok(unavailable(reason)),
         None => state.read(&request.command, &rows),
@@ -97,7 +98,7 @@ fn state_for(shared: &Shared, request: &Request, state: &PartitionState) -> Resu
     }
     Ok(match request.consistency {
         Consistency::Strong => state.for_strong_read(&request.command),
-        // Eventually consistent reads see the applied rows and ignore intents.
+        // Eventually consistent reads see the applied rows and ignore the uncommitted writes (intents) of transactions.
         Consistency::Eventual => state.for_reads(),
     })
 }
@@ -143,7 +144,7 @@ pub(crate) async fn eventual(
 ) -> Result<Reply, Refusal> {
     let mut is_cut_off = group.is_isolated();
     if is_cut_off {
-        // Boxed, because this is rare and its future is large.
+        // Box the future of the leadership check, because it is large and rarely needed.
         let confirmed = Box::pin(group.confirm_leadership(time_left(shared, request)?)).await;
         if leadership.leads && confirmed.is_err() {
             return unavailable("the leader could not confirm its leadership with a majority");

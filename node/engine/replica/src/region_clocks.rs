@@ -38,7 +38,7 @@ mod tests {
     use crate::testing::{SECOND, environment, region, sleep};
 
     #[tokio::test(start_paused = true)]
-    async fn cross_region_time_follows_the_majority_of_region_clocks_as_time_passes() {
+    async fn agreed_time_is_the_latest_time_that_a_majority_of_region_clocks_has_reached() {
         let (clocks, own) = (RegionClocks::default(), environment().clock);
         let record = |number, ahead_ms| {
             clocks.record(region(number), own.wall_ms().saturating_add_signed(ahead_ms), own.elapsed())

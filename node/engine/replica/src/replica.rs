@@ -41,7 +41,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for waking a quiescent Raft group when a cache subscribes to the partition's invalidations.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Mailbox slots reserved for commands that decide or finish transactions.
+/// Slots in the command queue that are reserved for commands that decide or finish transactions.
 const TRANSACTION_END_SLOTS: usize = 256;
 
 /// The dependencies that all replicas of a node share.
@@ -81,9 +81,9 @@ pub struct Replica {
     leadership: watch::Receiver<Leadership>,
     /// The leader task's command queue, or `None` once the replica is closed.
     mailbox: Mutex<Option<mpsc::Sender<QueuedCommand>>>,
-    /// The backlogs of the partition's change consumers, tracked while this replica leads.
+    /// How far each consumer of the partition's change log is behind. Tracked while this replica leads.
     pub backlogs: Backlogs,
-    /// Delays planned leadership transfers while function invocations are running.
+    /// Delays planned leadership transfers while Lambda invocations for this partition's events are running.
     pub transfer_gate: LeadershipTransferGate,
 }
 
@@ -136,12 +136,12 @@ impl Replica {
         self.description().table
     }
 
-    /// Returns a table id and token that route commands to this partition.
+    /// Returns a table id and a partition key hash (token) that route commands to this partition.
     pub fn location(&self) -> ItemLocation {
         ItemLocation { table: self.table_id(), token: self.description().tokens.first }
     }
 
-    /// Returns the partition's token range.
+    /// Returns the range of partition key hashes (tokens) that the partition owns.
     pub fn tokens(&self) -> TokenRange {
         self.shared.state.read().tokens()
     }
@@ -204,7 +204,8 @@ impl Replica {
         {
             let mailbox = self.mailbox.lock();
             let Some(mailbox) = mailbox.as_ref() else { return Err(closed()) };
-            // Keep the last slots free, so that an overloaded partition can still finish its transactions.
+            // Keep the last slots of the command queue free, so that an overloaded partition can still finish its
+            // transactions.
             if mailbox.capacity() <= TRANSACTION_END_SLOTS && !request.command.ends_transaction() {
                 self.shared.metrics.overloaded();
                 return Err(Refusal::Overloaded);
@@ -236,7 +237,8 @@ impl Replica {
             id: CommandId(environment.random.next_u128()),
             start_ts: Timestamp { wall_ms: environment.clock.wall_ms(), counter: 0, node: 0 },
             attempt: Attempt::First,
-            // Skip the epoch check. The caller chose this replica directly, so stale routing is impossible.
+            // Skip the check for outdated routing (the partition's epoch), because the caller chose this replica
+            // directly.
             epoch: u64::MAX,
             deadline: environment.clock.elapsed() + ASK_TIMEOUT,
             consistency: Consistency::Strong,
@@ -249,7 +251,7 @@ impl Replica {
     /// read results may be cached, or `None` if this replica is not the leader.
     pub async fn watch(&self, watcher: &Arc<Watcher>, wait_policy: WaitPolicy) -> Option<EntryNumber> {
         let leadership = self.leadership();
-        // A quiescent group has no lease.
+        // A quiescent Raft group has no leader lease, so wake the group before the cache subscribes.
         if leadership.leads && self.group.lease().is_none() {
             self.group.read_index(WAKE_TIMEOUT).await.ok()?;
         }
@@ -292,8 +294,8 @@ impl Replica {
     pub fn start_expiry_pass(&self, window: Window, at_most: usize) -> Option<ExpiryPass> {
         let shared = &self.shared;
         let (table, tokens, view, mut pass) = {
-            // Writes applied after this point lower the partition's earliest TTL expiry time as they are applied, so
-            // the scan need not see them.
+            // The TTL scan need not see writes applied after this point, because applying a write itself updates the
+            // partition's earliest expiry time.
             let state = shared.state.read();
             let pass = ExpiryPass::start(window, shared.no_expiry_before_s.clone());
             (state.table(), state.tokens(), shared.rows.view(), pass)

@@ -20,12 +20,14 @@ pub enum Consistency {
 pub struct Request {
     /// Identifies the command. All attempts use the same id.
     pub id: CommandId,
-    /// The time of the first attempt. Commands that started before the partition's low-water mark are refused.
+    /// The time of the first attempt. The partition refuses commands that started too long ago (before its low-water
+    /// mark).
     pub start_ts: Timestamp,
     /// Whether this is a retry, in which case an earlier attempt may have taken effect.
     pub attempt: Attempt,
-    /// The partition's epoch as known to the sender. The request is refused if this is older than the epoch in the
-    /// partition's log. It may be newer, because a membership change increments only the catalog's epoch.
+    /// The version (epoch) of the partition's routing information that the sender knows. The request is refused if this
+    /// is older than the epoch in the partition's log. It may be newer, because a membership change increments the
+    /// epoch only in the catalog.
     pub epoch: u64,
     /// The request's deadline, on this node's monotonic clock.
     pub deadline: Duration,

@@ -17,8 +17,8 @@ use std::{
 };
 
 const LIFETIME: Duration = Duration::from_millis(REQUEST_AGE_MS_MAX);
-/// Request tokens that arrive within this time share one expiry delay ([`Hold`]), so a replica tracks about 120 delays
-/// at most.
+/// Request tokens that arrive within this interval are kept until the same time and share one [`Hold`]. A replica
+/// therefore tracks at most about 120 holds.
 const HOLD_INTERVAL: Duration = Duration::from_secs(5);
 /// Approximate memory per request token, in bytes.
 const TOKEN_BYTES: usize = 300;
@@ -30,8 +30,8 @@ struct Hold {
     until: Duration,
 }
 
-/// One replica's share of the node's request token count, and the minimum retention times ([`Hold`]) of that replica's
-/// tokens.
+/// Tracks the request tokens of one replica: their number, which is included in the node's total, and how long they
+/// must at least be kept ([`Hold`]).
 pub(crate) struct RequestTokens {
     own: AtomicUsize,
     of_node: Arc<AtomicUsize>,
@@ -44,8 +44,8 @@ impl RequestTokens {
         RequestTokens { own: AtomicUsize::new(0), of_node, holds: Mutex::default() }
     }
 
-    /// Starts the lifetime of the tokens in an entry. Followers do this too, so that a new leader need not restart the
-    /// lifetime.
+    /// Starts the retention timer for the request tokens in a log entry. The tokens cannot expire before it runs out.
+    /// Followers start the timer too, so that a new leader need not restart it.
     pub fn hold_tokens_of(&self, entry: &Entry, now: impl FnOnce() -> Duration) {
         let decided = entry.effects.iter().flat_map(|effects| &effects.parts).filter_map(|part| match part {
             PartChange::Transactions(TransactionChange::Remember { request, .. }) => Some(request.decided_ms),
@@ -56,8 +56,8 @@ impl RequestTokens {
         }
     }
 
-    /// Restarts the lifetime of all tokens after a restart or a snapshot. Their age is unknown then, because downtime
-    /// cannot be distinguished from a jump of the wall clock.
+    /// Restarts the minimum retention period of all request tokens. Called after a node restart or a snapshot. The
+    /// tokens' age is unknown then, because downtime cannot be distinguished from a jump of the wall clock.
     pub fn hold_all(&self, now: Duration) {
         if !self.is_empty() {
             self.hold(0, now);

@@ -60,7 +60,7 @@ pub(crate) fn range(bounds: &Bounds) -> KeyRange {
     KeyRange { start: Bytes::copy_from_slice(&bounds.0), end: bounds.1.as_deref().map(Bytes::copy_from_slice) }
 }
 
-/// Adds the writes of an entry to a batch.
+/// Adds the row writes of a Raft log entry to a storage write batch.
 pub(crate) fn add_to(batch: &mut WriteBatch, writes: RowWrites) {
     for change in writes.changes {
         match change {
@@ -71,8 +71,8 @@ pub(crate) fn add_to(batch: &mut WriteBatch, writes: RowWrites) {
     }
 }
 
-/// Records which replica owns the partition's rows. Use the batch that writes the first state row, so that stored state
-/// always has an owner.
+/// Records which replica owns the partition's rows. Pass the write batch that first stores the partition's state, so
+/// that stored state always has an owner.
 pub(crate) fn put_owner(batch: &mut WriteBatch, partition: PartitionId, replica: ReplicaId) {
     batch.put(disk::Family::State, keys::owner_key(partition), replica.0.to_be_bytes().to_vec());
 }

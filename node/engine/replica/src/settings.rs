@@ -6,19 +6,20 @@ use std::time::Duration;
 /// The settings of a node's replicas. They may differ between nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Maximum number of commands queued in one partition's mailbox. Further commands are refused as `Overloaded`.
+    /// Maximum number of commands queued for one partition's leader. Further commands are refused as `Overloaded`.
     pub mailbox_commands_max: usize,
     /// Maximum number of entries per partition that are proposed but not yet applied.
     pub entries_in_flight_max: usize,
-    /// Minimum number of queued commands for proposing another entry while entries are in flight. Larger entries
-    /// improve throughput on a busy node, whereas more entries in flight hide network latency.
+    /// While earlier entries are in flight, the leader proposes another entry only if at least this many commands are
+    /// queued. Larger entries improve throughput on a busy node, whereas more entries in flight hide network latency.
     pub commands_ahead_min: usize,
-    /// When a batch has been evaluated for this long, its remaining writes to large items move to the next batch.
+    /// Time budget for evaluating one batch of commands. Once it is used up, the remaining writes to large items move
+    /// to the next batch.
     pub batch_time_slice: Duration,
     /// How often a leader checks for expired command ids and request tokens.
     pub cleanup_interval: Duration,
     /// Memory limit in bytes for the request tokens of all replicas on the node. Above it, leaders throttle
-    /// transactions with a new token.
+    /// transactions that have a new request token.
     pub request_tokens_bytes_max: usize,
     /// Memory limit in bytes for the evaluated but not yet applied writes (effects) of all leaders on the node. Above
     /// the limit, large writes are refused as `Overloaded`.

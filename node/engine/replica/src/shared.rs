@@ -27,7 +27,8 @@ use tokio::sync::{Notify, watch};
 /// Notifies the leader task that an entry was applied on this replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AppliedNotice {
-    /// The term in which the entry was evaluated, which may differ from the term in which it was committed.
+    /// The Raft term in which the leader created the log entry, which may differ from the term in which it was
+    /// committed.
     pub term: u64,
     pub number: EntryNumber,
     pub had_effect: bool,
@@ -46,11 +47,13 @@ pub(crate) struct Progress {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ChangeFeedStatus {
     pub indexes: Vec<TableId>,
-    /// The regions that receive the partition's changes, each with the number of the latest full copy to that region.
+    /// The regions that receive the partition's changes, each with the id of the latest full copy of the items to that
+    /// region.
     pub regions: Vec<(RegionId, u64)>,
     /// The sequence number of the last change, or 0 if the change log has no consumers.
     pub last_change: SequenceNumber,
-    /// The Unix time in milliseconds of the latest archive barrier, which marks a consistent point in time for backups.
+    /// The Unix time in milliseconds of the latest backup barrier, a command that marks a consistent point in
+    /// time for backups.
     pub barrier_ms: u64,
     /// Whether the replica was closed, so that no further updates will come.
     pub closed: bool,
@@ -83,12 +86,12 @@ pub(crate) struct Shared {
     pub effects_memory: Arc<EffectsMemory>,
 }
 
-/// The results of applying entries that are not part of the partition's state.
+/// Data that applying log entries produces besides the partition's state.
 #[derive(Default)]
 struct ApplyResults {
     /// The encoded Raft membership as of the last applied entry.
     membership: Mutex<Bytes>,
-    /// Notices of applied entries that the leader task has not taken yet.
+    /// Notifications of applied log entries that the leader task has not processed yet.
     notices: Mutex<Vec<AppliedNotice>>,
 }
 
@@ -100,7 +103,7 @@ struct Health {
     installing: AtomicBool,
     /// Set after a disk error, because the in-memory state may no longer match the rows and must not be served.
     broken: AtomicBool,
-    /// Set before the rows may be deleted. Readers check this flag after reading.
+    /// Set when the replica is closed, before its rows may be deleted. Readers check this flag after reading.
     closed: AtomicBool,
 }
 

@@ -120,7 +120,7 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    /// Starts an installation: writes the durable marker and deletes the old state.
+    /// Starts installing a snapshot: durably records that an installation is in progress, and deletes the old state.
     pub fn begin(shared: Arc<Shared>) -> Result<Sink, DiskError> {
         shared.set_installing();
         clear(&*shared.rows, &shared)?;
@@ -128,7 +128,7 @@ impl Sink {
     }
 }
 
-/// Durably writes the installation marker, and then deletes the replica's state.
+/// Durably records that a snapshot installation is in progress, and then deletes the replica's state.
 fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
     let mut marker = WriteBatch::default();
     marker.put(Family::State, keys::installing_key(shared.partition), Bytes::from_static(&[CHUNK_VERSION]));
@@ -157,8 +157,8 @@ impl SnapshotSink for Sink {
             crate::state_machine::encode_applied(&applied),
         );
         batch.delete(Family::State, keys::installing_key(self.shared.partition));
-        // Use one write batch. Batches become durable in order, so after a crash the state is either complete or still
-        // marked as partly installed.
+        // Finish the snapshot installation with one write batch. Batches become durable in order, so after a crash the
+        // state is either complete or still marked as partly installed.
         disk.write(batch)?;
         disk.flush()?;
         self.shared.reload()

@@ -52,7 +52,7 @@ pub(crate) fn decode_applied(bytes: &[u8]) -> Result<Applied, DiskError> {
 /// The Raft state machine of a partition.
 pub(crate) struct PartitionStateMachine {
     pub shared: Arc<Shared>,
-    /// Whether this replica's leader task needs notices of applied entries.
+    /// Whether this replica's leader task must be notified of applied log entries.
     pub leads: Arc<AtomicBool>,
 }
 
@@ -79,8 +79,8 @@ impl PartitionStateMachine {
         if state.has_expiries()
             && let Some(second) = applied.writes.soonest_expiry_s()
         {
-            // Lower the earliest TTL expiry time while holding the state lock, because `Replica::start_expiry_pass`
-            // holds that lock when it raises this time.
+            // Lower the partition's earliest TTL expiry time while holding the state lock, to avoid a race with
+            // `Replica::start_expiry_pass`, which raises that time under the same lock.
             self.shared.no_expiry_before_s.fetch_min(second, Ordering::AcqRel);
         }
         rows::add_to(batch, applied.writes);
@@ -91,8 +91,8 @@ impl PartitionStateMachine {
         let Some(last) = entries.last().map(|entry| entry.position) else { return Ok(()) };
         let mut batch = WriteBatch::default();
         let mut notices = Vec::with_capacity(entries.len());
-        // Hold the lock until the rows are written. Otherwise a retry could be answered from the in-memory state before
-        // the first attempt's effect is readable.
+        // Hold the state lock until the rows are written. Otherwise a retried command could be answered from the
+        // in-memory state before the first attempt's write is readable.
         let mut state = self.shared.state.write();
         let before = self.shared.progress.borrow().position;
         debug_assert!(before.is_none_or(|before| before < last), "entries are applied in order");

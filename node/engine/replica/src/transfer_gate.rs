@@ -10,8 +10,8 @@ use std::{sync::Arc, time::Duration};
 /// How long event source mappings pause new invocations, so that the running ones can drain before a leadership
 /// transfer.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Minimum time between two pauses, so that one long invocation does not stall the partition's other event source
-/// mappings.
+/// Minimum time between two pauses of new function invocations. Without it, one long invocation would stall the
+/// partition's other event source mappings.
 const PAUSE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum delay of a leadership transfer. It equals the maximum run time of a function.
 const DELAY_MAX: Duration = Duration::from_secs(900);
@@ -19,7 +19,8 @@ const DELAY_MAX: Duration = Duration::from_secs(900);
 /// Decides when a planned leadership transfer may proceed. All times are on the node's monotonic clock.
 #[derive(Debug, Default)]
 pub struct LeadershipTransferGate {
-    /// Each guard holds a clone, so the reference count shows whether any guard exists.
+    /// Each `LeadershipTransferGuard` holds a clone of this `Arc`, so its reference count shows whether any guard
+    /// exists.
     guards: Arc<()>,
     pending: Mutex<Option<Pending>>,
 }
@@ -30,14 +31,15 @@ pub struct LeadershipTransferGuard {
     _guards: Arc<()>,
 }
 
-/// A leadership transfer that the caller keeps requesting.
+/// A leadership transfer that has been requested and is retried until it may proceed.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     term: u64,
     first_request: Duration,
     last_request: Duration,
     paused_at: Duration,
-    /// When new function invocations were last paused because the leadership transfer was allowed to proceed.
+    /// When granting the leadership transfer last paused new function invocations. Used to limit how often they are
+    /// paused.
     granted_at: Option<Duration>,
 }
 
@@ -57,8 +59,8 @@ impl LeadershipTransferGate {
             pending.paused_at = now;
         }
         let is_granted = Arc::strong_count(&self.guards) == 1 || now >= pending.first_request + DELAY_MAX;
-        // Pause, so that no invocation starts during the transfer. Do so at most once per interval, because a transfer
-        // that keeps failing must not stall the event source mappings.
+        // Pause new function invocations, so that none starts during the leadership transfer. Do so at most once per
+        // interval, because a transfer that keeps failing must not stall the event source mappings.
         if is_granted && pending.granted_at.is_none_or(|at| now >= at + PAUSE_INTERVAL) {
             pending.paused_at = now;
             pending.granted_at = Some(now);
@@ -66,7 +68,8 @@ impl LeadershipTransferGate {
         is_granted
     }
 
-    /// Returns the time until which no new invocation may start in this term, or `None` if invocations may start now.
+    /// Returns the time until which new Lambda invocations are paused for a pending leadership transfer in this term,
+    /// or `None` if they may start now.
     pub fn paused_until(&self, term: u64, now: Duration) -> Option<Duration> {
         let pending = (*self.pending.lock())?;
         let until = pending.paused_at + PAUSE;
@@ -79,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leadership_transfer_waits_for_running_invocations_and_pauses_new_ones_in_its_term() {
+    fn pending_leadership_transfer_pauses_new_function_calls_and_waits_for_running_ones() {
         let (gate, now) = (LeadershipTransferGate::default(), Duration::ZERO);
         let guard = gate.guard();
         assert_eq!(gate.paused_until(1, now), None);
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_transfer_allowed_after_a_wait_pauses_new_invocations_only_once() {
+    fn repeating_an_approved_leadership_transfer_does_not_pause_function_calls_again() {
         let (gate, later) = (LeadershipTransferGate::default(), PAUSE * 2);
         let guard = gate.guard();
         assert!(!gate.request(1, Duration::ZERO));

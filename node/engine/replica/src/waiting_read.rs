@@ -44,8 +44,8 @@ pub(crate) async fn read(
     let until = (environment.clock.elapsed() + wait).min(request.deadline);
     let mut changes = shared.feed_status.subscribe();
     loop {
-        // Mark the change log status as seen before reading rows, so that a stream record applied during the read
-        // triggers another read.
+        // Mark the change log's watch channel as seen before reading rows, so that a stream record applied during the
+        // read triggers another read.
         changes.borrow_and_update();
         let reply = read::strong(shared, group, request, leadership()).await?;
         let is_empty = matches!(&reply, Reply::ShardRecords(read) if read.records.is_empty() && read.next.is_some());

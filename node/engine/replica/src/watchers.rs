@@ -1,9 +1,9 @@
 //! Tracks the caches that hold items of a partition. When the leader evaluates a write, it sends each cache an
-//! invalidation, and replies wait until the caches have confirmed it.
+//! invalidation, and delays replies until the caches have confirmed it.
 //!
-//! A cache may serve reads while it holds a cache lease, which is a part of the leader's lease. Guarantees: once a
-//! write is acknowledged, no cache that replies wait for serves the item's old value. An unresponsive cache delays
-//! replies only until its lease expires.
+//! A cache may serve reads while it holds a cache lease, which lies within the leader's own lease. Guarantees: once a
+//! write is acknowledged, no cache serves the item's old value, except caches with `WaitPolicy::Never`. An unresponsive
+//! cache delays replies only until its lease expires.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ impl Invalidation {
     }
 }
 
-/// Selects which of a partition's replies wait until a cache has confirmed all earlier invalidations.
+/// Selects which replies a partition delays until a cache has confirmed all earlier invalidations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum WaitPolicy {
     Never,
@@ -155,7 +155,7 @@ struct State {
     term: Option<u64>,
     /// The term in which the caches in `watched` subscribed.
     watched_term: u64,
-    /// The number of the last log entry that contains writes.
+    /// The number of the partition's last log entry that contains writes.
     last_entry: EntryNumber,
     watched: Vec<Subscription>,
 }
@@ -169,8 +169,8 @@ impl Watchers {
         }
     }
 
-    /// Records that the leader starts evaluating commands. Drops the cache subscriptions of other terms, whose cache
-    /// leases ended with that term's leader lease.
+    /// Records that the leader starts evaluating commands. Drops cache subscriptions that were made in another Raft
+    /// term, because their cache leases ended when that term's leader lease did.
     pub fn start(&self, term: u64, last_entry: EntryNumber) {
         let mut state = self.state.lock();
         state.last_entry = last_entry;
@@ -229,7 +229,8 @@ impl Watchers {
             return;
         }
         if matches!(effects.state, Some(StateChange::Close)) {
-            // The table's name can be reused after the reply, so the reply must wait for all cache leases to expire.
+            // A deleted table's name can be reused as soon as this command is answered, so the reply must wait for all
+            // cache leases to expire.
             state.watched.iter_mut().for_each(|watched| watched.last = None);
             return;
         }
@@ -240,7 +241,11 @@ impl Watchers {
         for watched in state.watched.iter_mut().filter(|watched| watched.last.is_some()) {
             watched.last = watched.watcher.push(Invalidation { partition, entry, row_keys: row_keys.clone() });
             if watched.last.is_none() {
-                tracing::info!(%partition, "a cache cannot keep up with the partition's writes; ending its watch");
+                tracing::info!(
+                    %partition,
+                    "a read cache cannot keep up with a partition's writes; closing the stream that sends it \
+                     invalidations"
+                );
             }
         }
     }
@@ -271,7 +276,8 @@ impl Watchers {
             // If the cache's subscription has ended, wait only for the current cache lease. A later lease belongs to a
             // new subscription, which starts with no cached items.
             let until_max = if last.is_some() { Duration::MAX } else { leased_until };
-            // An invalidation that was never queued cannot be confirmed, so only the lease's expiry ends the wait.
+            // If the invalidation was never queued, the cache cannot confirm it, so wait until the cache's lease
+            // expires.
             let last = last.unwrap_or(u64::MAX);
             while !watcher.has_confirmed(last) {
                 let left = self.lease_end(&watcher).min(until_max).saturating_sub(environment.clock.elapsed());

@@ -124,7 +124,8 @@ fn sync_ancestors(path: &Path) -> io::Result<()> {
     let path = path.canonicalize()?;
     let device = path.metadata()?.dev();
     for ancestor in path.ancestors().skip(1) {
-        // Stop at another file system or an unreadable directory, because an earlier start cannot have created those.
+        // Stop at an ancestor that is unreadable or on another file system, because an earlier start of the node cannot
+        // have created it.
         match File::open(ancestor) {
             Ok(directory) if directory.metadata()?.dev() == device => directory.sync_all()?,
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
@@ -295,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn open_accepts_leftovers_of_first_start_and_rejects_incomplete_data() {
+    fn open_accepts_an_interrupted_first_start_but_rejects_a_directory_with_missing_files() {
         let format = format!("{FORMAT_PREFIX}{FORMAT_VERSION}\n");
         let (segment, current) = ("raft-log/00000001.log", "rows/CURRENT");
         for (files, expected) in [
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn classify_distinguishes_full_disk_from_missing_permission() {
+    fn io_error_classification_distinguishes_full_disk_from_missing_permission() {
         use io::ErrorKind::*;
         let error_for = |kind: io::ErrorKind| classify(Path::new("data"), "write", &kind.into());
         assert!(matches!(

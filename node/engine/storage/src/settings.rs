@@ -56,8 +56,9 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Scales files down if the file system of `directory` is smaller than 8 GiB, so that compactions fit its reserve.
-    /// Once a compaction has run out of space, RocksDB may fail the next flush, and a table cannot be deleted.
+    /// Reduces the file sizes if the file system of `directory` is smaller than 8 GiB, so that compactions fit in the
+    /// space that is kept free. If a compaction ran out of space, RocksDB could fail the next flush, which would make
+    /// it impossible to delete a table.
     #[must_use]
     pub fn for_disk(self, directory: &Path) -> Settings {
         let disk = rustix::fs::statvfs(directory);

@@ -120,7 +120,7 @@ fn memory_log_crash_keeps_synced_writes_and_a_chosen_prefix_of_unsynced_writes()
 }
 
 #[test]
-fn memory_log_crash_discards_calls_queued_after_a_failed_call() {
+fn memory_log_crash_discards_writes_queued_after_a_failed_write() {
     let log = MemoryLog::new(SyncMode::OnDemand(Box::new(|| {})));
     let append = |index: u64| log.append(ReplicaId(1), vec![(index, Bytes::new())], Box::new(|_| {}));
     (1..=3).for_each(append);

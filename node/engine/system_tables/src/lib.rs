@@ -40,7 +40,7 @@ pub struct PageOptions {
 /// A page of items that share a hash key, ordered by range key.
 pub struct ItemPage {
     pub items: Vec<Item>,
-    /// The position at which the page stopped, or `None` if no items remain.
+    /// The position from which to read the next page, or `None` if no items remain.
     pub stopped: Option<Position>,
 }
 
@@ -151,7 +151,7 @@ impl SystemItems {
         Ok(ItemPage { items, stopped: page.stopped })
     }
 
-    /// Returns the token that determines which partition holds the items with this hash key.
+    /// Returns the hash (token) of this hash key, which determines the partition that holds its items.
     pub fn token(hash: &str) -> Token {
         Token::of(&KeyPart::String(hash.to_owned()))
     }

@@ -19,11 +19,12 @@ use stator_commands::{
 use stator_mutants::Mutant;
 
 impl Coordinator {
-    /// Claims the request's token, if it has one. Returns whether the token was already claimed, as it is for a retry.
+    /// Durably records that this request uses its request token, if it has one. Returns whether that was already
+    /// recorded, as it is for a retry.
     ///
     /// After an error, the transaction must not take effect. `TokenMismatch` means that another request used the token
-    /// within the last ten minutes. `Invalid` or `NoSuchTable` means that an earlier attempt had a different home table
-    /// (see [`ClaimedTables`]).
+    /// within the last ten minutes. `Invalid` or `NoSuchTable` means that an earlier attempt had its first item in a
+    /// different table (see [`ClaimedTables`]).
     pub async fn claim(
         &self,
         request: Option<&RequestToken>,
@@ -50,17 +51,17 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether the request whose first write is `first` has committed, and if so finishes its transaction.
-    /// Neither claims the token nor writes an item. Fails with `TokenMismatch` if another request has committed with
-    /// the token.
+    /// Returns whether the request has committed, and if so finishes its transaction. `first` is the request's first
+    /// write. This call writes no item and does not record the request token as used. Fails with `TokenMismatch` if
+    /// another request has committed with that token.
     pub async fn has_committed(
         &self,
         first: &LocatedWrite,
         request: RequestToken,
         deadline: Deadline,
     ) -> Result<bool, Refusal> {
-        // The partition that decides the transaction looks up the request token before it evaluates conditions, so a
-        // condition check that always fails serves as a lookup.
+        // Look up the request token by sending a condition check that always fails. This works because the deciding
+        // partition checks the token before it evaluates conditions.
         let part = Part { location: first.location, positions: vec![0], items: vec![first.failing_check()] };
         match self.write_one(&part, &Some(request), deadline).await {
             Ok(transacted) => Ok(transacted == WriteOutcome::Repeated),
@@ -69,8 +70,8 @@ impl Coordinator {
         }
     }
 
-    /// Resets the record of which request used a request token (its claim) after the first attempt found a table
-    /// deleted, so that the request can be retried on recreated tables.
+    /// Resets a request token's claim, the record of which request used the token. Called when the first attempt finds
+    /// that a table was deleted, so that the request can be retried after the table is recreated.
     pub(crate) async fn reset_claim(&self, request: &RequestToken, tables: ClaimedTables, deadline: Deadline) {
         let Some(table) = known_system_table(&*self.tables, SystemTable::RequestTokens) else { return };
         let put = request.reset_claim(tables, self.environment.clock.wall_ms());

@@ -30,7 +30,8 @@ use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// Timeout for sending an abort to participants before replying. Any that miss it query the decision later.
+/// Timeout for sending an abort to the participants before replying to the client. A participant that misses the abort
+/// queries the decision later.
 const ABORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for finishing a commit, even past the client's deadline. After that, transaction recovery takes over.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum WriteOutcome {
     /// The result of each write, in request order.
     Written(Vec<WriteReply>),
-    /// An earlier request with the same token has already committed.
+    /// An earlier request with the same request token has already committed.
     Repeated,
 }
 
@@ -56,9 +57,10 @@ pub struct Coordinator {
 /// The coordinator's state for a transaction in progress.
 struct Transaction {
     id: TransactionId,
-    /// The location of the first item. Its partition stores the decision.
+    /// The location of the transaction's first item. That item's partition stores the decision to commit or abort.
     home: ItemLocation,
-    /// The transaction's writes, split into one part per `Prepare` command. The first part has the first item.
+    /// The transaction's writes, grouped by the `Prepare` command that carries them. The first group has the first
+    /// item.
     parts: Vec<Part<TransactionWrite>>,
     request: Option<RequestToken>,
     /// Whether the request token has been recorded as used by this request (claimed). Also `true` if the request has no
@@ -212,14 +214,14 @@ impl Coordinator {
             && matches!(outcome, Err(Refusal::NoSuchTable))
             && let Some((request, tables)) = unclaimed.zip(tables)
         {
-            // Boxed, because it is rare and would enlarge the future of every transaction.
+            // Box this future, because it is rarely needed and would enlarge the future of every transaction.
             Box::pin(self.reset_claim(request, tables, transaction.deadline)).await;
         }
         outcome.map_err(|refusal| retryable_if_throttled(refusal, is_retry))
     }
 
-    /// Decides and finishes a transaction whose request token is recorded as used. `prepared` has the replies of all
-    /// participants except the home partition, which stores the decision.
+    /// Commits or aborts a transaction, and then finishes it. Its request token must already be recorded as used.
+    /// `prepared` has the replies of all participants except the home partition, which stores the decision.
     async fn decide_and_finish(
         &self,
         transaction: &Transaction,
@@ -338,13 +340,15 @@ impl Coordinator {
             Ok(Reply::Decided(Decision::Aborted)) => return Err(Refusal::Cancelled(transaction.conflict()).into()),
             Err(Refusal::Cancelled(reasons)) => return Err(of_home(reasons).into()),
             Err(Refusal::Throttled(throttled)) => return Err(of_home(home.throttled(&throttled)).into()),
-            // Do not report a cancellation, because the deciding (home) partition may not have looked up the request
-            // token: see `replies::unchecked_token`.
+            // Do not report the transaction as cancelled, because an earlier attempt with the same request token may
+            // have committed. The deciding partition may have refused the command before it checked the token. See
+            // `replies::unchecked_token`.
             Err(Refusal::Overloaded) if transaction.request.is_some() => return Err(Refusal::Overloaded.into()),
             Err(Refusal::Overloaded) => {
                 return Err(of_home(vec![Some(CancellationReason::Throttled); home.items.len()]).into());
             }
-            // An earlier attempt may have committed, and its command id may have been dropped since.
+            // The outcome is unknown. An earlier attempt may have committed, but the partition may no longer have the
+            // command id that it needs to recognize this attempt as a retry.
             Err(Refusal::TooOld) | Ok(_) => return Err(Stop::Unknown),
             Err(refusal) => return Err(classify_refusal(refusal)),
         };
@@ -388,7 +392,8 @@ impl Coordinator {
         let finished =
             finish_all(&*self.partition_client, &self.environment, end, participants, self.deadline_in(FINISH_TIMEOUT))
                 .await;
-        // The transaction is committed and recovery will finish it, but report success only if all have finished.
+        // The transaction is committed and recovery will finish it if necessary, but report success only if all
+        // participants have applied it.
         finished.map_err(|_| Stop::Unknown)
     }
 }

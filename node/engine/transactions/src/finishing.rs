@@ -46,8 +46,8 @@ pub(crate) async fn finish_all(
     deadline: Deadline,
 ) -> Result<(), Refusal> {
     let parts = parts(client, participants.iter().map(|location| (*location, ())));
-    // If the routing is unknown, send one command per location. Each either finds its partition or learns that the
-    // table was deleted.
+    // If the items' partitions are unknown, send one command per item location. Each command either reaches its
+    // partition or learns that the table was deleted.
     let locations = match parts {
         Ok(parts) => parts.into_iter().map(|part| part.location).collect(),
         Err(_) => participants.to_vec(),

@@ -23,7 +23,7 @@ pub(crate) struct Part<T> {
     pub items: Vec<T>,
 }
 
-/// Groups items by partition. The first part contains the first item.
+/// Groups items by partition. The first group contains the first item.
 pub(crate) fn parts<T>(
     client: &dyn PartitionClient,
     items: impl IntoIterator<Item = (ItemLocation, T)>,
@@ -51,9 +51,9 @@ impl Part<TransactionWrite> {
         self.items.len() == 1 || bytes <= EXPRESSION_BYTES_MAX
     }
 
-    /// Splits the part into chunks that each fit in one request message, one log entry and one reply message. The
-    /// request size limit does not guarantee this, because it excludes expressions and the stored items that the
-    /// request updates or returns.
+    /// Splits one partition's writes into chunks that each fit in one request message, one log entry and one reply
+    /// message. The request size limit does not guarantee this, because it excludes expressions and the stored items
+    /// that the request updates or returns.
     pub fn into_chunks(self) -> Vec<Part<TransactionWrite>> {
         let mut chunks: Vec<Part<TransactionWrite>> = Vec::new();
         let (mut bytes, mut expression_bytes) = (0, 0);
@@ -80,7 +80,7 @@ impl Part<TransactionWrite> {
     }
 }
 
-/// Merges the results of all parts into request order.
+/// Merges the results from all partitions into the order of the request's items.
 pub(crate) fn in_order<T>(parts: Vec<(Vec<usize>, Vec<T>)>) -> Vec<T> {
     let mut placed: Vec<(usize, T)> =
         parts.into_iter().flat_map(|(at, outcomes)| at.into_iter().zip(outcomes)).collect();

@@ -30,8 +30,8 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of transactions that one scan of a partition returns, among those that need the same set of
-/// partitions to finish.
+/// Maximum number of unfinished transactions that one scan of a partition returns per group. Transactions are in the
+/// same group if they wait for the same set of partitions.
 const SCAN_TRANSACTIONS_MAX: usize = 64;
 /// Maximum number of transactions that are recovered concurrently.
 const CONCURRENCY_MAX: usize = 64;
@@ -90,7 +90,7 @@ impl Recovery {
         let (mut seen, mut old) = (BTreeMap::new(), Vec::new());
         for replica in self.node.replicas().into_iter().filter(|replica| replica.leadership().leads) {
             for (required, unfinished) in replica.applied(|state| oldest(state, &catalog)).unwrap_or_default() {
-                // The group must not become quiescent while a transaction is unfinished.
+                // The partition's Raft group must not become quiescent while a transaction is unfinished.
                 replica.group().keep_active();
                 let is_commit = matches!(unfinished, UnfinishedTransaction::Committed { .. });
                 let key = (replica.description().id, unfinished.transaction(), is_commit);
@@ -104,7 +104,7 @@ impl Recovery {
         let mut failed = self.failed.lock();
         let still_required: BTreeSet<&RequiredPartitions> = old.iter().map(|(required, ..)| required).collect();
         failed.retain(|required, _| still_required.contains(required));
-        // Sort by the time of the last failure, so that retries take turns.
+        // Sort the transactions by the time of the last failed recovery attempt, so that their retries take turns.
         old.sort_by_key(|(required, ..)| failed.get(required).copied());
         let tasks = &*self.node.environment().tasks;
         for (required, key, unfinished, own_location) in old {
@@ -165,15 +165,17 @@ impl Recovery {
         let (client, environment) = (&*self.partition_client, self.node.environment());
         let decide = Decide { transaction, verdict: Verdict::Abort };
         match ask(client, environment, (home, transaction.start_ts), decide, deadline).await {
-            // The table of the deciding (home) partition is gone, so the transaction aborted: a table is removed only
-            // after all its commits are finished, and cannot commit more afterwards.
+            // The table of the partition that stores the decision has been deleted, so the transaction is aborted. A
+            // table is removed only after all transactions that it committed have finished, and it cannot commit any
+            // afterwards.
             Err(Refusal::NoSuchTable) => Ok(Decision::Aborted),
             decided => decided,
         }
     }
 }
 
-/// Returns a partition's oldest unfinished transactions, up to a limit for each set of partitions that they depend on.
+/// Returns a partition's oldest unfinished transactions. They are grouped by the set of partitions that they wait for,
+/// and the number returned per group is limited.
 fn oldest(state: &PartitionState, catalog: &Catalog) -> Vec<(RequiredPartitions, UnfinishedTransaction)> {
     let partition_of = |location: &ItemLocation| {
         let partition = catalog.routing().partition(location.table, location.token)?;

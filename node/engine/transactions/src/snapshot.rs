@@ -20,7 +20,7 @@ const TRIES_MAX: usize = 4;
 
 type Reserve<'a> = &'a (dyn Fn(usize) -> Result<(), Refusal> + Sync);
 
-/// The data that one round of commands reads.
+/// What a read transaction requests from its partitions in one round of commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     Items,
@@ -48,8 +48,8 @@ impl Coordinator {
         let mut changed = Vec::new();
         for _ in 0..TRIES_MAX {
             let first = self.read(&parts, round, reserve, deadline).await?;
-            // If both rounds see the same versions, all items had these values between the rounds. A single partition
-            // needs no second round, because it reads its items atomically.
+            // If two successive reads of all items see the same versions, all items had these values between the reads.
+            // A single partition needs no second read, because it reads its items atomically.
             let second = match parts.len() {
                 0 | 1 => None,
                 _ if stator_mutants::is(Mutant::SkipReadValidation) => None,
@@ -68,9 +68,9 @@ impl Coordinator {
         Err(conflicts(&changed))
     }
 
-    /// If capacity is enforced, checks that all partitions have read capacity before any is charged. Returns the
-    /// `Round` variant with which to read the items. Fails only if a partition throttles the check, because the reads
-    /// report any other errors.
+    /// If capacity limits are enforced, checks that every partition has read capacity left, before any partition is
+    /// charged. Returns the kind of read (`Round`) to use for the items. Fails only if a partition throttles the check.
+    /// Other errors are ignored here, because the reads that follow report them.
     async fn admit_reads(&self, parts: &[Part<Get>], deadline: Deadline) -> Result<Round, Refusal> {
         let [first, _, ..] = parts else { return Ok(Round::Items) };
         if self.partition_client.admitting_node(first.location.table, first.location.token).is_none() {

@@ -17,7 +17,8 @@ use stator_commands::{
 };
 use stator_item::Key;
 
-/// Returns one delete per character of `layout`, in the partition of that name. Each item has a distinct token.
+/// Returns one delete per character of `layout`, in the partition that the character names. Each item has a distinct
+/// partition key hash.
 fn deletes(layout: &str) -> Vec<LocatedWrite> {
     let delete = |key: Key| TransactionWrite::Delete(Delete { key, options: WriteOptions::default() });
     partitions::items(layout).map(|(location, key)| LocatedWrite { location, write: delete(key) }).collect()

@@ -10,8 +10,8 @@ use stator_proto::link::{Hello, Incarnation};
 use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// The lane number that marks a hello message as a discovery probe and not the start of a link. Older releases refuse a
-/// probe without recording the sender.
+/// The traffic class (lane) number that marks a hello message as a discovery probe and not the start of a node-to-node
+/// stream. Older releases refuse a probe without recording the sender.
 pub(crate) const PROBE_LANE: u32 = 0;
 /// The version of the frame format that this release writes and reads.
 const FORMAT_VERSION: u32 = 1;
@@ -39,7 +39,7 @@ pub(crate) enum HandshakeError {
     Unauthenticated(&'static str),
     #[error("{0}")]
     Mismatch(String),
-    #[error("node {node} has an outdated data directory: node {witness} has seen a later state of that node")]
+    #[error("node {node} has an outdated data directory: node {witness} has seen node {node} run with newer data")]
     Stale { node: NodeId, witness: NodeId },
     /// Another process is connected as the same node. This may be temporary, because that process may have died without
     /// closing its connections.
@@ -56,11 +56,11 @@ pub(crate) enum Caller {
     Dialed,
     /// A client without a certificate, with its IP address.
     Unauthenticated(Option<IpAddr>),
-    /// A node with a certificate signed by a CA of this cluster. The token is cancelled when that CA stops being
-    /// trusted.
+    /// A node with a certificate signed by a CA of this cluster. The `CancellationToken` is cancelled when that CA
+    /// stops being trusted.
     ClusterNode(CertificateDer<'static>, CancellationToken),
-    /// A node with a certificate signed by a CA of a linked region. The token is cancelled when that CA stops being
-    /// trusted.
+    /// A node with a certificate signed by a CA of a linked region. The `CancellationToken` is cancelled when that CA
+    /// stops being trusted.
     Region(Arc<Region>, CancellationToken),
 }
 
@@ -76,7 +76,7 @@ impl LocalHandshake<'_> {
         Hello { to_node_id: to.0, lane: lane as u32, ..self.probe() }
     }
 
-    /// Returns the hello message for a probe, or for the response to a probe.
+    /// Returns the hello message for a node discovery probe, or for the response to one.
     pub fn probe(&self) -> Hello {
         Hello {
             format_version: FORMAT_VERSION,

@@ -24,7 +24,7 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// The reason why a node may not join, or why a cluster may not be linked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// The token is invalid.
+    /// The authentication token in the join secret or region secret is invalid.
     WrongToken,
     /// The cluster cannot accept this node or cluster. Holds the reason.
     Rejected(String),
@@ -48,10 +48,10 @@ impl Refusal {
 
 /// Decides which nodes may join this cluster and which clusters may link with it, and adds them.
 pub trait Admission: Send + Sync + 'static {
-    /// Checks the request's token, gives the node its id, and signs its certificate.
+    /// Checks the request's join token, gives the node its id, and signs its certificate.
     fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>>;
 
-    /// Checks the request's token, and links the calling cluster with this one.
+    /// Checks the request's authentication token, and links the calling cluster with this one as another region.
     fn admit_region(
         &self,
         request: LinkRegionRequest,
@@ -108,8 +108,8 @@ pub(crate) async fn call_unauthenticated<R, F: Future<Output = Result<Response<R
     outcome.ok_or_else(|| unreachable("the request timed out".to_owned()))?
 }
 
-/// Checks that `ca_pem` contains the CA that the secret identifies. During a CA rotation it may also contain a second
-/// CA.
+/// Checks that `ca_pem` contains the CA whose fingerprint is in the join or region secret. During a CA rotation it may
+/// also contain a second CA.
 pub(crate) fn check_ca(ca_pem: &str, address: &str, secret: &JoinSecret) -> Result<(), TransportError> {
     if certificates(ca_pem)?.iter().any(|ca| Fingerprint::of(ca) == secret.fingerprint) {
         return Ok(());

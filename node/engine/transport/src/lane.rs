@@ -16,10 +16,10 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// All lanes.
+    /// All traffic classes (lanes).
     pub const ALL: [Lane; 3] = [Lane::Urgent, Lane::Forward, Lane::Bulk];
 
-    /// Returns the lane that carries a service's messages.
+    /// Returns the traffic class (lane) that carries a service's messages.
     pub fn of(service: Service) -> Lane {
         match service {
             Service::Raft | Service::Catalog => Lane::Urgent,
@@ -28,7 +28,7 @@ impl Lane {
         }
     }
 
-    /// Returns the lane's name in metrics and logs.
+    /// Returns the name of this traffic class in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Lane::Urgent => "urgent",
@@ -37,7 +37,7 @@ impl Lane {
         }
     }
 
-    /// Returns the lane that has this number in the wire format.
+    /// Returns the traffic class (lane) that has this number in the wire format.
     pub(crate) fn from_number(number: u32) -> Option<Lane> {
         Lane::ALL.into_iter().find(|lane| *lane as u32 == number)
     }
@@ -67,10 +67,10 @@ pub struct Limits {
     pub batch_bytes_max: usize,
     /// Maximum size in bytes of a request or response body.
     pub body_bytes_max: usize,
-    /// Maximum number of concurrent handlers per link, except on the bulk lane. Further requests wait in the socket,
-    /// and then at the caller.
+    /// Maximum number of requests handled concurrently per stream between two nodes, except for bulk traffic. Further
+    /// requests wait in the socket, and then at the caller.
     pub handlers_max: usize,
-    /// Maximum number of concurrent handlers per link on the bulk lane, whose messages are large.
+    /// Maximum number of requests handled concurrently per stream of bulk traffic, whose messages are large.
     pub bulk_handlers_max: usize,
 }
 

@@ -88,8 +88,8 @@ impl Link {
         // `deadline_ms` is set to the remaining time when the frame is sent.
         let frame = Frame { call, kind: Kind::Request as i32, service: service as u32, deadline_ms: 0, body };
         let queued = self.queue.try_push(QueuedFrame { frame, due: Some(started_at + deadline) });
-        // If the queue is closed, still wait for the result. The queue closes just before pending calls are failed with
-        // the actual reason.
+        // Even if the send queue is closed, wait for the call's result: the queue closes just before pending calls are
+        // failed with the actual reason.
         match queued {
             Err(PushError::Full) => {
                 metrics.overloads.inc();

@@ -52,18 +52,22 @@ impl link_server::Link for LinkService {
         }
         let mut incoming = request.into_inner();
         let first = local.environment.timeout(CONNECT_TIMEOUT, incoming.message()).await;
-        let first = first.ok_or_else(|| Status::deadline_exceeded("timed out waiting for the hello message"))??;
+        let first = first
+            .ok_or_else(|| Status::deadline_exceeded("timed out waiting for the connecting node's handshake"))??;
         let hello = first.and_then(|batch| batch.hello);
-        let hello = hello.ok_or_else(|| Status::failed_precondition("the first message on a link must be a hello"))?;
+        let hello = hello
+            .ok_or_else(|| Status::failed_precondition("the connecting node did not start with a handshake message"))?;
         if hello.lane == PROBE_LANE {
             // `--join` may name the node itself, as when all nodes share one configuration.
             if hello.process_id == local.identity.process {
-                return Err(Status::failed_precondition("the node sent a probe to itself"));
+                return Err(Status::failed_precondition(
+                    "the node connected to its own address: --join must also name another node",
+                ));
             }
             let verified = !local.links_are_suspended.load(Ordering::SeqCst);
             local.would_trust(&hello, &caller).map_err(|error| match error {
-                // Two processes use this node's id. This one is still starting and may be the one on a copied data
-                // directory, so it must not block the other.
+                // Two processes use this node's id. This process is still starting, and it may be the one whose data
+                // directory is a copy. So it must not block the other process.
                 HandshakeError::InUse(node) if node == local.identity.node && !verified => {
                     Status::unavailable("the node is starting")
                 }
@@ -76,8 +80,12 @@ impl link_server::Link for LinkService {
         if local.links_are_suspended.load(Ordering::SeqCst) {
             return Err(Status::unavailable("the node is starting"));
         }
-        let lane = Lane::from_number(hello.lane)
-            .ok_or_else(|| Status::failed_precondition("the hello message names an unknown traffic class"))?;
+        let lane = Lane::from_number(hello.lane).ok_or_else(|| {
+            Status::failed_precondition(
+                "the connecting node asked for an unknown connection type: check that the nodes run compatible \
+                 releases",
+            )
+        })?;
         let session = local.trust(&hello, &caller).map_err(|error| self.refuse(&hello.cluster_id, error))?;
         local.learn_address(&hello);
 
@@ -107,7 +115,8 @@ impl LinkService {
     /// [`HandshakeError::Removed`] mean that the calling node must stop.
     fn refuse(&self, cluster: &str, error: HandshakeError) -> Status {
         let text = error.to_string();
-        // Do not report `InUse`, which is normal for a moment after a machine has lost power. The caller logs it.
+        // Do not report `InUse` (another process is connected as the same node), which is normal for a moment after a
+        // machine has lost power. The calling node logs it.
         if !matches!(error, HandshakeError::InUse(_)) {
             self.local.metrics.refused_peers.inc();
             tracing::warn!(cluster, "a node was refused: {error}");

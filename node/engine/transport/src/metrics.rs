@@ -1,4 +1,4 @@
-//! Metrics of the links between nodes, per lane.
+//! Metrics of the streams between nodes, per traffic class (lane).
 
 use crate::lane::Lane;
 use prometheus_client::{
@@ -18,7 +18,7 @@ struct LaneLabel {
     lane: &'static str,
 }
 
-/// The metrics of one lane. Clones share the same values.
+/// The metrics of one traffic class (lane). Clones share the same values.
 #[derive(Clone)]
 pub(crate) struct LaneMetrics {
     pub sent_bytes: Counter,
@@ -34,7 +34,7 @@ pub(crate) struct LaneMetrics {
     pub disconnects: Counter,
 }
 
-/// The metrics of all lanes.
+/// The metrics of all traffic classes (lanes) between nodes.
 pub(crate) struct Metrics {
     lanes: [LaneMetrics; 3],
     /// Counts links that were refused because the peer failed the identity checks.

@@ -188,7 +188,8 @@ impl TonicNetwork {
         self.local.processes.require_start(node, start_min);
     }
 
-    /// Sets the address that `node` announced at start counter `start`, unless an address from a later start is known.
+    /// Sets the address of `node`. `start` is the value of that node's start counter when it announced the address.
+    /// Does nothing if an address from a later start is already known.
     pub fn set_address(&self, node: NodeId, address: &str, start: u64) {
         self.local.addresses.set(node, address, Some(start));
     }
@@ -199,7 +200,8 @@ impl TonicNetwork {
         self.local.processes.incarnations()
     }
 
-    /// Accepts only this incarnation of `node` and its successors. Call it before any link is opened.
+    /// Accepts only this process (incarnation) of `node` and later processes on the same data directory. Call this
+    /// before any connection is opened.
     pub fn restore_incarnation(&self, node: NodeId, incarnation: Incarnation) {
         self.local.processes.restore(node, incarnation);
     }
@@ -210,8 +212,8 @@ impl TonicNetwork {
         self.local.processes.accepted.notified().await;
     }
 
-    /// Sets the generation that this process announces. The generation must already be durable, because other nodes
-    /// refuse a data directory with an older one.
+    /// Sets the generation that this process announces, a counter by which other nodes detect a rolled-back data
+    /// directory. The value must already be durable, because they refuse a directory with a lower one.
     pub fn set_generation(&self, generation: u64) {
         self.local.generation.store(generation, Ordering::SeqCst);
     }
@@ -298,7 +300,7 @@ impl LocalNode {
         Ok(TlsTarget(self.tls.read().client.clone(), name))
     }
 
-    /// Authenticates the sender of `hello` and opens a session with it.
+    /// Authenticates the sender of the handshake message `hello`, and registers an open stream with its process.
     pub fn trust(&self, hello: &Hello, caller: &Caller) -> Result<Session, HandshakeError> {
         self.handshake().check(hello, caller)?;
         self.processes.accept(hello, self.environment.clock.elapsed())
@@ -310,7 +312,7 @@ impl LocalNode {
         self.processes.check(hello, self.environment.clock.elapsed())
     }
 
-    /// Records the sender's address from an authenticated hello. Older releases send no address.
+    /// Records the sender's address from an authenticated handshake message. Older releases send no address.
     pub fn learn_address(&self, hello: &Hello) {
         if !hello.address.is_empty() {
             self.addresses.set(NodeId(hello.node_id), &hello.address, Some(hello.start_counter));

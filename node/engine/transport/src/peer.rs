@@ -17,7 +17,8 @@ pub(crate) struct Peer {
     lanes: [Mutex<Slot>; 3],
 }
 
-/// The link of one lane. If there is none, the first call at or after `retry_at` opens one.
+/// The stream (link) to the peer for one traffic class. If there is none, the first call at or after `retry_at` opens
+/// one.
 #[derive(Default)]
 struct Slot {
     link: Option<Arc<Link>>,
@@ -31,8 +32,8 @@ impl Peer {
         Peer { node, address: address.to_owned(), lanes: Default::default() }
     }
 
-    /// Returns the lane's link, and opens one if necessary. During the backoff, returns the reason why the last link
-    /// closed.
+    /// Returns the stream (link) for a traffic class, and opens one if necessary. During the reconnect backoff, returns
+    /// the reason why the last stream closed.
     pub fn link(&self, local: &Arc<LocalNode>, lane: Lane) -> Result<Arc<Link>, String> {
         let mut slot = self.lanes[lane.index()].lock();
         if let Some(link) = &slot.link {

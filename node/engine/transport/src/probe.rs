@@ -1,8 +1,10 @@
 //! A starting node probes the other nodes before it opens any link.
 //!
-//! A probe has two purposes. It finds nodes whose addresses have changed. And it lets every reachable node refuse a
-//! copied data directory before any node accepts it: a node that was down may not know that the copy is outdated.
-//! Such a node catches up through its own probes, by recording the running processes that answer them.
+//! Probing has two purposes:
+//! - It finds nodes whose addresses have changed.
+//! - If the starting node runs on an outdated copy of a data directory, every reachable node can refuse it before any
+//!   node accepts it. All are asked because a node that was down may not know that the copy is outdated. When that node
+//!   starts, it updates its knowledge by recording the processes that answer its own probes.
 
 use crate::{
     dial::{TlsTarget, dial},
@@ -26,7 +28,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const ADDRESSES_MAX: usize = 1_000;
 
 impl TonicNetwork {
-    /// Refuses incoming links until [`TonicNetwork::verify_start`] has succeeded. Probes are still answered.
+    /// Refuses incoming streams from other nodes until [`TonicNetwork::verify_start`] has succeeded. Discovery probes
+    /// are still answered.
     pub fn suspend_links(&self) {
         self.local.links_are_suspended.store(true, Ordering::SeqCst);
     }
@@ -46,7 +49,9 @@ impl TonicNetwork {
             match in_use {
                 None => break,
                 Some(reason) if environment.clock.elapsed() >= until => return Err(reason),
-                Some(reason) => tracing::warn!("{reason}, unless it has just died; waiting for it to disconnect"),
+                Some(reason) => tracing::warn!(
+                    "{reason}. That process may have just exited, so this node waits for its connections to close"
+                ),
             }
             environment.sleep(RETRY_DELAY).await;
         }
@@ -89,8 +94,8 @@ async fn probe(local: &LocalNode, address: &str) -> Result<Vec<String>, Status> 
     let mut answers = LinkClient::new(channel).open(stream::iter([request])).await?.into_inner();
     let answer = answers.message().await?.unwrap_or_default();
     if let Some(hello) = &answer.hello {
-        // Record a running process now. Otherwise a process on a copy of its data directory could open a link first and
-        // be accepted.
+        // If the responding node has finished starting, record now which process runs as that node. Otherwise a second
+        // process, started on a copy of the node's data directory, could connect first and be accepted as the node.
         let trusted = if answer.verified {
             local.trust(hello, &Caller::Dialed).map(drop)
         } else {

@@ -32,7 +32,7 @@ pub(crate) struct Processes {
 
 #[derive(Default)]
 struct NodeState {
-    /// The lowest accepted start counter, as recorded in the catalog.
+    /// The lowest start counter (number of times the node has started) that is accepted, as recorded in the catalog.
     start_min: u64,
     process: Option<Arc<Mutex<Process>>>,
     removed: bool,
@@ -55,7 +55,8 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Records the generation and the monotonic arrival time of a batch from the process.
+    /// Records when a message batch from the process arrived, and the batch's generation, a counter that reveals a
+    /// rolled-back data directory.
     pub fn record_batch(&self, generation: u64, now: Duration) {
         let mut process = self.process.lock();
         process.incarnation.generation = process.incarnation.generation.max(generation);
@@ -80,8 +81,8 @@ impl Processes {
         nodes.get(&NodeId(hello.node_id)).map_or(Ok(()), |state| state.check(hello, self.own, now))
     }
 
-    /// Opens a session with the sender of an authenticated hello, and closes the sessions of that node's previous
-    /// process.
+    /// Registers an open stream with the sender of an authenticated handshake message, and closes the streams of that
+    /// node's previous process.
     pub fn accept(&self, hello: &Hello, now: Duration) -> Result<Session, HandshakeError> {
         let mut nodes = self.nodes.lock();
         let state = nodes.entry(NodeId(hello.node_id)).or_default();
@@ -100,12 +101,13 @@ impl Processes {
         Ok(session)
     }
 
-    /// Restores the latest incarnation of `node` that this node saw before it restarted.
+    /// Called after this node restarts, to restore its saved record of the latest process (incarnation) of the peer
+    /// `node`.
     pub fn restore(&self, node: NodeId, incarnation: Incarnation) {
         self.nodes.lock().entry(node).or_default().replace(incarnation);
     }
 
-    /// Returns the latest known incarnation of each node that has not been removed.
+    /// Returns the latest known process (incarnation) of each node that has not been removed.
     pub fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         let nodes = self.nodes.lock();
         let members = nodes.iter().filter(|(_, state)| !state.removed);
@@ -165,9 +167,12 @@ impl Process {
 
 /// Returns whether the sender's data directory contains everything that the process `known` had written.
 ///
-/// The history omits very old starts and starts by an older release. For those, only the start counter is compared. A
-/// release that has generations always writes a history. So if `known` has a generation, a sender without a history is
-/// a copy from before the upgrade, or was downgraded.
+/// The sender lists its earlier starts, except very old ones and those made by an older release. If `known` is not
+/// listed, only the start counters are compared.
+///
+/// Every release that has the generation counter (which reveals rollbacks) also writes this list. So if `known` has a
+/// generation and the sender has no list, the sender was downgraded or runs on a copy of the data directory from before
+/// the upgrade.
 fn descends_from(hello: &Hello, known: &Incarnation) -> bool {
     let recorded = hello.history.iter().find(|earlier| earlier.start_counter == known.start_counter);
     hello.start_counter > known.start_counter
@@ -183,8 +188,8 @@ mod tests {
     const STALE: Result<(), HandshakeError> = Err(HandshakeError::Stale { node: NODE, witness: NodeId(1) });
     const NOW: Duration = Duration::from_secs(100);
 
-    /// Builds a hello from the start counter, process id and generation of each incarnation. The last incarnation is
-    /// the sender.
+    /// Builds a handshake message from a node's history: the start counter, process id and generation counter of each
+    /// of its processes. The last process is the sender.
     fn hello(incarnations: &[(u64, u64, u64)]) -> Hello {
         let all = incarnations.iter();
         let mut history: Vec<_> = all
@@ -195,7 +200,8 @@ mod tests {
         Hello { node_id: NODE.0, start_counter, process_id, generation, history, ..Hello::default() }
     }
 
-    /// Returns the state of a node that saw its peer with start counter 5 and generation 7, and then restarted.
+    /// Returns what a restarted node remembers about its peer. Before the restart, it saw the peer's fifth start, and
+    /// the peer's generation (the counter that reveals disk rollbacks) was 7.
     fn restarted_witness() -> Processes {
         let before = Processes::new(NodeId(1));
         before.accept(&hello(&[(5, 50, 0)]), NOW).expect("the first process should be accepted").record_batch(7, NOW);
@@ -205,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn process_on_intact_data_directory_is_accepted() {
+    fn node_is_accepted_if_its_data_directory_was_not_rolled_back() {
         for (incarnations, case) in [
             (&[(5, 50, 6)][..], "the same process, whose hello arrives after a later batch"),
             (&[(5, 50, 7), (6, 60, 0)], "a restart"),
@@ -230,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn process_that_sends_no_start_history_is_refused_once_its_node_has_run_a_newer_release() {
+    fn node_started_from_a_pre_upgrade_copy_of_its_data_is_refused_after_the_upgrade() {
         let (processes, without_history) = (Processes::new(NodeId(1)), hello(&[(6, 60, 0)]));
         drop(processes.accept(&hello(&[(5, 50, 0)]), NOW));
         assert_eq!(
@@ -246,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn copied_data_directory_is_refused_as_in_use_and_as_stale_once_the_original_advances() {
+    fn copied_data_directory_is_refused_both_while_the_original_is_connected_and_afterwards() {
         let (processes, copy) = (Processes::new(NodeId(1)), hello(&[(5, 50, 7), (6, 61, 0)]));
         let original = processes.accept(&hello(&[(5, 50, 7)]), NOW).expect("the first process should be accepted");
         assert_eq!(processes.accept(&copy, NOW).map(drop), Err(HandshakeError::InUse(NODE)));
@@ -257,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_is_accepted_once_links_of_previous_process_are_closed_or_idle() {
+    fn restarted_peer_is_accepted_once_its_old_connections_are_closed_or_idle() {
         let (processes, restart) = (Processes::new(NodeId(1)), hello(&[(5, 50, 7), (6, 60, 0)]));
         drop(processes.accept(&hello(&[(5, 50, 7)]), NOW));
         assert_eq!(processes.check(&restart, NOW), Ok(()));

@@ -52,7 +52,7 @@ pub(crate) struct Batches {
     batch_bytes_max: usize,
     clock: Arc<dyn Clock>,
     metrics: LaneMetrics,
-    /// Whether the stream has already yielded to other tasks for the next batch.
+    /// Whether the stream has already yielded to other tasks, to let them add frames to the next batch.
     has_yielded: bool,
 }
 
@@ -102,7 +102,8 @@ impl Queue {
 }
 
 impl Batches {
-    /// Sets the frame's remaining time and returns the frame. Returns `None` if its deadline has passed.
+    /// Writes the time left until its deadline into the frame, and returns the frame. Returns `None` if the deadline
+    /// has passed.
     fn stamp(&self, queued: QueuedFrame, now: Duration) -> Option<Frame> {
         let mut frame = queued.frame;
         if let Some(due) = queued.due {
@@ -110,7 +111,7 @@ impl Batches {
             if left.is_zero() {
                 return None;
             }
-            // Round up, because zero would mean that the deadline has passed.
+            // Round the remaining time up, because zero would mean that the deadline has passed.
             frame.deadline_ms = left.as_micros().div_ceil(1000) as u64;
         }
         Some(frame)

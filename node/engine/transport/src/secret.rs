@@ -36,7 +36,7 @@ impl JoinSecret {
         JoinSecret { token, fingerprint }
     }
 
-    /// Returns the secret as text, including its token.
+    /// Returns the secret as text, including its confidential authentication token.
     pub fn reveal(&self) -> String {
         format!("{}.{}", self.token, self.fingerprint)
     }

@@ -40,7 +40,9 @@ impl Service<http::Request<Body>> for Services {
             if is_for_regions {
                 return self.regions.call(request);
             }
-            let refusal = Status::permission_denied("a linked region may call only the Region service");
+            let refusal = Status::permission_denied(
+                "a node of a linked region may call only the cross-region API of this cluster",
+            );
             Box::pin(ready(Ok(refusal.into_http())))
         } else if is_for_regions {
             self.region_linking.call(request)

@@ -159,7 +159,7 @@ impl Handler for Echo {
     }
 }
 
-/// An echo handler that blocks until it is opened, and counts the requests that it has started.
+/// An echo handler that blocks until the test releases it, and counts the requests that it has started.
 struct Gate {
     started: Arc<std::sync::atomic::AtomicUsize>,
     open: Arc<Semaphore>,
@@ -207,7 +207,7 @@ impl Admission for TokenOnly {
                 _ => Ok(JoinReply {
                     cluster_id: CLUSTER.to_owned(),
                     node_id: 7,
-                    // Tests pass the CA certificate to return in the request's `version` field.
+                    // This fake replies with the CA certificate that the test has put in the request's `version` field.
                     ca_pem: request.version,
                     ..JoinReply::default()
                 }),
@@ -224,7 +224,7 @@ impl Admission for TokenOnly {
             match &*request.account_id {
                 _ if request.token != "open sesame" => Err(Refusal::WrongToken),
                 "other" => Err(Refusal::Rejected("the accounts differ".to_owned())),
-                // Tests pass the CA certificate to return in the request's `account_id` field.
+                // This fake replies with the CA certificate that the test has put in the request's `account_id` field.
                 _ => {
                     let cluster = Cluster { ca_pem: request.account_id, ..Cluster::default() };
                     Ok(LinkRegionReply { clusters: vec![cluster], ..LinkRegionReply::default() })

@@ -53,8 +53,8 @@ impl TrustStore {
         Ok(is_changed)
     }
 
-    /// Verifies a client certificate. Returns a token that is cancelled when the signing CA stops being trusted, or
-    /// `None` if no trusted CA signed the certificate.
+    /// Verifies a client certificate. Returns a `CancellationToken` that is cancelled when the signing CA stops being
+    /// trusted, or `None` if no trusted CA signed the certificate.
     pub fn verify(&self, certificate: &CertificateDer<'_>) -> Option<CancellationToken> {
         let (now, trusted) = (verification_time(), self.trusted.read());
         let mut signers =

@@ -13,7 +13,7 @@ const UNTRUNCATED_BYTES_MAX: usize = 64 << 10;
 pub struct Allowlist {
     /// Fields whose value is a string.
     pub strings: &'static str,
-    /// Fields of other types, which are left out if the body is large.
+    /// Fields whose value is not a string. They are not logged if the request body is large.
     pub others: &'static str,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn for_each_string(body: &[u8], names: &[&str], mut visit: impl FnMut
 }
 
 enum FieldType {
-    /// A string or null. Any other value ends the reading.
+    /// A string or null. A value of any other type stops the parsing of the body.
     String,
     Any,
 }

@@ -3,11 +3,11 @@
 use stator_item::TableId;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Number of size estimates. Tables may share a slot, because a wrong estimate only makes a batch reserve too early or
-/// too late.
+/// Number of slots for item size estimates. Tables may share a slot, because a wrong estimate only makes a batch read
+/// reserve memory too early or too late.
 const SLOTS: usize = 32;
-/// Granularity of size estimates. Smaller items count as 0, so that reading them does not keep writing to the shared
-/// slots.
+/// Granularity of item size estimates, in bytes. Smaller items count as 0, so that reading them does not keep updating
+/// the estimates, which all threads share.
 const STEP_BYTES: usize = 32 << 10;
 
 #[derive(Default)]

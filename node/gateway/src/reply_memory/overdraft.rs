@@ -4,10 +4,10 @@
 use crate::{admission::shed, pipeline::Call};
 use stator_aws::Error;
 
-/// Waits until the reply pool is no longer overdrawn.
+/// Waits until replies no longer use more memory than the pool's limit.
 ///
 /// # Errors
-/// `Throttled` if the pool is still overdrawn after the request timeout.
+/// `Throttled` if they still exceed the limit after the request timeout.
 pub async fn wait_for_end_of_overdraft(call: &Call<'_>) -> Result<(), Error> {
     let gateway = call.gateway;
     // An already rejected request does not wait, because it may come from an unauthenticated client.

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, Notify};
 
 pub struct ReplyPool {
     bytes_max: usize,
-    /// The bytes currently reserved. Exceeds `bytes_max` while the pool is overdrawn.
+    /// The bytes currently reserved. Can exceed `bytes_max`, because some replies get memory even if the pool is full.
     reserved: AtomicUsize,
     /// The number of requests that wait for memory.
     waiting: AtomicUsize,
@@ -71,7 +71,8 @@ impl ReplyPool {
         self.waiting.load(SeqCst) > 0
     }
 
-    /// Returns the limit on reserved bytes. Large replies must leave a quarter of the pool for single items and pages.
+    /// Returns the limit on reserved bytes. Large replies must leave a quarter of the pool for replies with a single
+    /// item or one page of results.
     fn limit(&self, is_large: bool) -> usize {
         if is_large { self.bytes_max / 4 * 3 } else { self.bytes_max }
     }
@@ -120,7 +121,7 @@ impl ReplyReservation {
         fits
     }
 
-    /// Grows or shrinks to `bytes`, even if that overdraws the pool.
+    /// Grows or shrinks the reservation to `bytes`, even if that exceeds the pool's limit.
     pub fn force_to(&mut self, bytes: usize) {
         if bytes < self.bytes {
             self.pool.release(self.bytes - bytes);

@@ -77,7 +77,7 @@ fn batch_reserves_memory_up_front_if_the_last_item_read_was_large() {
 }
 
 #[test]
-fn batch_read_waits_for_its_estimated_memory_first_and_for_its_maximum_if_that_is_too_little() {
+fn batch_read_waits_for_the_maximum_reply_memory_only_after_its_estimate_proves_too_low() {
     let (pool, reserved) = pool();
     let (_steady, sending) = (pending(&pool, 20 * MIB), pending(&pool, 44 * MIB));
     let memory = ReplyMemory::new(&pool);
@@ -121,7 +121,7 @@ fn waiting_request_resumes_once_sent_replies_bring_memory_use_back_under_the_lim
 }
 
 #[test]
-fn reply_larger_than_the_memory_pool_may_exceed_the_limit_only_after_waiting_its_turn() {
+fn read_reply_larger_than_the_memory_limit_is_refused_at_first_and_allowed_after_waiting() {
     let (pool, reserved) = pool();
     let memory = ReplyMemory::new(&pool);
     memory.reserve(16 * MIB, 16 * MIB).unwrap();
@@ -138,7 +138,8 @@ fn reply_larger_than_the_memory_pool_may_exceed_the_limit_only_after_waiting_its
     );
 }
 
-/// The test never yields, so the background task never runs and only the explicit checks count.
+/// The test never yields, so the background task that checks for stalled readers never runs, and only the test's own
+/// checks count.
 #[tokio::test]
 async fn stalled_reader_is_disconnected_sooner_when_requests_wait_for_memory() {
     for (is_contended, checks_max) in [(false, 40), (true, CONTENDED_CHECKS_MAX)] {

@@ -104,8 +104,8 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl ArchiveAccess {
-    /// Returns the archive keys. The first wraps new data keys, and all are tried for reading. An empty list means no
-    /// encryption.
+    /// Returns the backup archive's encryption keys. The first encrypts new data keys, and all are tried for reading.
+    /// An empty list means no encryption.
     pub fn keys(&self) -> Result<Vec<ArchiveKey>, ServerError> {
         let text = Zeroizing::new(secret::read(self.archive_key_file.as_deref(), KEY_VARIABLE)?.unwrap_or_default());
         let keys: Option<Vec<_>> =

@@ -1,4 +1,5 @@
-//! Writers in every region, and readers in the home region that check the cache's consistency level.
+//! The workload's clients: writers in every region, and readers in the main region, which check that cached reads meet
+//! the configured consistency level.
 
 use super::{
     CrossFeature, HOME, TABLE,
@@ -27,9 +28,10 @@ const INITIAL_ITEMS: u64 = 30;
 const HOT_KEYS: u64 = 2;
 /// Number of items that share a partition key.
 const SORT_KEYS: u64 = 3;
-/// Number of recently written keys of each other region that a transaction locks.
+/// Number of keys recently written by each other region that a transaction locks, to obstruct their replication.
 const RECENT_KEYS: usize = 4;
-/// Maximum staleness at the consistency level `bounded`: 300 ms, as measured by the slowest clock of a run.
+/// Maximum staleness of a cached read at the consistency level `bounded`: 300 ms, as measured by the slowest simulated
+/// clock.
 const BOUNDED_AGE: Duration = Duration::from_millis(420);
 
 /// The latest requests of the writers, so that other requests can be aimed at the same items.
@@ -39,10 +41,10 @@ pub struct Activity {
     last_value: u64,
     /// For each region, the key of its latest write and the node that received the request.
     latest: BTreeMap<usize, (Key, NodeId)>,
-    /// For each region, its most recent write-once keys.
+    /// For each region, the most recently written of the keys that are written only once.
     recent: BTreeMap<usize, VecDeque<Key>>,
-    /// For each key and each node of the main (home) region, the last acknowledged write through that node: the
-    /// sequence number of the cache setting in force, and the time of the acknowledgement.
+    /// The last acknowledged write for each pair of a key and a node of the main region. The value holds the sequence
+    /// number of the table's cache setting at that time, and the time of the acknowledgement.
     written_through: BTreeMap<(Key, NodeId), (u64, Duration)>,
 }
 
@@ -119,7 +121,8 @@ impl CrossFeature {
             match self.random_below(10) {
                 0 => write.value = None,
                 1 | 2 if writer == "a" => keys = pair().into(),
-                // These keys replicate in one message, which the receiver may have to split among its partitions.
+                // These keys are replicated in one message, which the receiving region may have to split among its
+                // partitions.
                 1 if region != HOME => {
                     keys = (0..RECENT_KEYS as u64).map(|step| key(writer, next_key + step * SORT_KEYS)).collect();
                     next_key += RECENT_KEYS as u64 * SORT_KEYS;
@@ -166,8 +169,9 @@ impl CrossFeature {
         }
     }
 
-    /// Builds the request for a write. A third of the single-key writes become transactions. Transactions also lock the
-    /// items that other regions have just written, so that part of a replication message is rejected.
+    /// Builds the request for a write. A third of the single-key writes become transactions. A transaction also locks
+    /// the items that other regions have just written. This tests the case in which locks let this region apply only
+    /// part of a replication message.
     fn request(&self, keys: &[Key], write: &Write) -> (Operation, Json) {
         let (name, operation) =
             if write.value.is_some() { ("Put", Operation::PutItem) } else { ("Delete", Operation::DeleteItem) };
@@ -180,8 +184,8 @@ impl CrossFeature {
             let check = json!({"TableName": TABLE, "Key": key_json(key), "ConditionExpression": always});
             items.push(json!({"ConditionCheck": check}));
         }
-        // Vary the first item, because its partition decides the transaction's outcome and, unlike the other
-        // participants, takes no lock.
+        // Vary which item comes first in the transaction, because the first item's partition behaves differently: it
+        // decides the outcome and takes no lock.
         let first = self.random_below(items.len() as u64) as usize;
         items.rotate_left(first);
         (Operation::TransactWriteItems, json!({"TransactItems": items}))
@@ -213,7 +217,7 @@ impl CrossFeature {
                 _ if is_strong => sent,
                 Some((ConsistencyLevel::Strong | ConsistencyLevel::Fresh, _)) => sent,
                 Some((ConsistencyLevel::Bounded, _)) => sent.saturating_sub(BOUNDED_AGE),
-                // At the `dax` level, only writes through the same node invalidate the cache.
+                // At the cache consistency level `dax`, only writes through the same node invalidate the cache.
                 Some((ConsistencyLevel::Dax, number)) => own_write
                     .filter(|(written_at_level, _)| *written_at_level == number)
                     .map_or(Duration::ZERO, |(_, acknowledged)| acknowledged + Duration::from_nanos(1)),
@@ -221,7 +225,8 @@ impl CrossFeature {
             };
             let (found, mut model) = (number(&answer["Item"], "v"), self.model.lock());
             self.home().world.trace_event(|| format!("node {node} reads {key:?} since {sent:?}: {found:?}"));
-            // Other regions acknowledge their writes without waiting for this region's caches.
+            // A cached read may miss a write made in another region, because that region acknowledges writes without
+            // waiting for this region's caches.
             let from = if region == HOME || is_strong { from } else { Duration::ZERO };
             let kind = if is_strong { "a strong" } else { "an eventually consistent" };
             let checked = model.check_item(&key, found, View::between(from, self.now()));

@@ -90,8 +90,9 @@ impl Model {
     /// Records that a strongly consistent read in the main (home) region returned `value`.
     pub fn observe(&mut self, key: &Key, value: u64, now: Duration) {
         let write = self.writes.get_mut(key).into_iter().flatten().find(|write| write.value == Some(value));
-        // Reads see a transaction as soon as it commits. A restore that may split transactions includes an item only
-        // once the item's write is applied, so the read proves nothing in that case.
+        // Reads see a transaction's write as soon as the transaction commits. But if restores do not keep transactions
+        // atomic, they include the write only once it has been applied to the item. In that case, the read does not
+        // prove that a restore must include the write.
         if let Some(write) = write.filter(|write| self.is_atomic || write.region != HOME) {
             write.read.get_or_insert(now);
         }
@@ -104,8 +105,8 @@ impl Model {
         acknowledged.filter(|write| write.region == HOME).filter_map(|write| write.value)
     }
 
-    /// Checks that some write allowed by `view` explains the key's value `found`. `None` means that the item is
-    /// missing.
+    /// Checks that the value `found` for a key comes from a write within the time bounds of `view`. `None` means that
+    /// the item is missing.
     pub fn check_item(&self, key: &Key, found: Option<u64>, view: View) -> Result<(), String> {
         let writes = self.writes.get(key).map_or(&[][..], Vec::as_slice);
         let required = writes.iter().rposition(|write| view.must_have(write));

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 /// Index of the region whose replica joins or leaves.
 pub const CHANGING: usize = 2;
 
-/// The change of the table's replicas during a run.
+/// The way in which the global table's set of replicas changes during a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Membership {
     /// The table has no replicas.
@@ -26,15 +26,15 @@ pub enum Membership {
     Join,
     Delete,
     Disassociate,
-    /// The replica is deleted, and created again.
+    /// One region's replica of the global table is deleted, and then created again.
     Rejoin,
 }
 
 impl Membership {
     pub fn choose(rng: &mut Rng) -> Membership {
         use Membership::*;
-        // Pick joins more often, because when a replica leaves, the remaining regions copy all items to each other,
-        // which would hide lost messages.
+        // Add replicas more often than removing them. After a removal, the remaining regions copy all items to each
+        // other, which would hide lost replication messages.
         [SingleRegion, Join, Join, Delete, Disassociate, Rejoin][rng.below(6) as usize]
     }
 
@@ -43,7 +43,7 @@ impl Membership {
     }
 }
 
-/// The replicas of a run, and the links between their regions.
+/// Manages the global table's replicas in a simulation run, and the links between their regions.
 pub struct Replicas<'a>(pub &'a CrossFeature);
 
 impl Replicas<'_> {
@@ -107,7 +107,7 @@ impl Replicas<'_> {
         self.0.regions.await_replica(TABLE, name).await
     }
 
-    /// Deletes the replica, either by DeleteTable in the leaving region or by UpdateTable in the home region.
+    /// Deletes one region's replica, either by DeleteTable in that region or by UpdateTable in the main region.
     async fn delete_replica(&self) -> Result<(), String> {
         let leaving = &self.0.regions.clusters[CHANGING];
         let is_accepted = |status, response: &Json| {
@@ -152,7 +152,7 @@ impl Replicas<'_> {
         Ok(())
     }
 
-    /// Repeatedly cuts or throttles the links between regions, or crashes a region other than the home region.
+    /// Repeatedly cuts or throttles the links between regions, or crashes a region other than the main one.
     pub async fn break_links(&self) -> Result<(), String> {
         let (clusters, links) = (&self.0.regions.clusters, &self.0.regions.links);
         let id = |region: usize| clusters[region % clusters.len()].site.region_id();
@@ -187,8 +187,8 @@ impl Replicas<'_> {
         Ok(())
     }
 
-    /// Drops all replication messages with items in one quarter of the token range for `duration`, so that some
-    /// partitions fall behind.
+    /// For `duration`, drops every replication message that contains an item from one randomly chosen quarter of the
+    /// hash range. This makes some partitions fall behind.
     async fn hold_back_partitions(&self, duration: Duration) {
         let quarter = self.0.random_below(4);
         self.0.home().world.trace_event(|| format!("fault: quarter {quarter} of the token range does not replicate"));

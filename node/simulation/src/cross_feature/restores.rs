@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 /// Tolerance for the nodes rounding their time to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(5);
 
-/// The accuracy of the home region's clocks in this run, which determines how exact a point-in-time restore is.
+/// The accuracy of the main region's clocks in this run, which determines how exact a point-in-time restore is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Clocks {
     Accurate,
@@ -48,7 +48,8 @@ impl Clocks {
     }
 }
 
-/// A point in time to restore: its Unix time in seconds, and the bounds on the writes that it includes.
+/// A point in time to restore: its Unix time in seconds, and the time bounds that say which writes the restored table
+/// must or may include.
 type Point = (f64, View);
 
 /// The restores and exports of a run.
@@ -120,11 +121,13 @@ impl Restores<'_> {
         let now = self.0.now();
         self.0.pause(1_500).await;
         let view = View::between(now.saturating_sub(error), now + error);
-        // Clocks that are ahead now may be corrected during the request, before any node has noticed the skew.
+        // Clocks that are ahead now may be corrected during the restore request, before any node has noticed that they
+        // were wrong.
         (self.0.clocks == Clocks::Accurate || are_clocks_accurate()).then(|| (true_wall_ms(now) as f64 / 1_000.0, view))
     }
 
-    /// Returns whether the response rejects the point in time, and the run's clock faults justify that.
+    /// Returns whether the response rejects the requested restore time, and the injected clock faults justify that
+    /// rejection.
     fn is_justified_rejection(&self, response: &Json) -> bool {
         let kind = response["__type"].as_str().unwrap_or_default();
         self.0.clocks != Clocks::Accurate

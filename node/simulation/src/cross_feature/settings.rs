@@ -16,11 +16,11 @@ use stator_lambda_state::{LambdaCatalog, MappingChange};
 use stator_workloads::{Answer, Client as _, MappingOptions};
 use std::{collections::BTreeSet, time::Duration};
 
-/// A cache setting that is known to be in force.
+/// A cache consistency level that is known to be in effect for the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CacheLevel {
     pub acceleration: Acceleration,
-    /// Sequence number of the change that made this setting.
+    /// The sequence number of the change that set this cache consistency level.
     pub number: u64,
     /// The first catalog revision that contains the setting.
     revision: u64,
@@ -30,11 +30,11 @@ pub struct CacheLevel {
 pub struct Settings {
     /// The current cache setting. `None` during a change, and after a change with an unknown outcome.
     cache_level: Option<CacheLevel>,
-    /// The statement ID of the last acknowledged policy. `pending_policies` has the IDs of policies whose requests may
-    /// still arrive.
+    /// The statement ID of the table's last acknowledged resource policy. `pending_policies` has the IDs of policies
+    /// whose requests may still arrive.
     policy: String,
     pending_policies: BTreeSet<String>,
-    /// The table's current stream has all writes that were sent after this time.
+    /// All writes sent after this time must appear in the table's current stream.
     stream_since: Duration,
     /// The labels of the streams that were disabled.
     disabled_streams: BTreeSet<String>,
@@ -56,7 +56,8 @@ impl CrossFeature {
         tokio::try_join!(self.change_cache_level(), self.toggle_time_to_live(), others).map(drop)
     }
 
-    /// Returns the cache setting that a node of the home region currently applies, or `None` if that is uncertain.
+    /// Returns the cache consistency level that a node of the main region currently applies, or `None` if that is
+    /// uncertain.
     pub(super) fn cache_level(&self, node: NodeId) -> Option<CacheLevel> {
         let (level, catalog) = (self.settings.lock().cache_level?, self.home().node(node)?.catalog());
         let applied = AcceleratorView(&catalog).table(catalog.table(TABLE)?.id);
@@ -112,7 +113,7 @@ impl CrossFeature {
                     self.model.lock().expiry_periods.pop();
                     continue;
                 }
-                // The request may still arrive, so the period in which items may expire stays open-ended.
+                // The request to enable time to live may still arrive, so items may expire at any time from now on.
                 _ => return Ok(()),
             }
             self.pause(4_000).await;
@@ -128,8 +129,8 @@ impl CrossFeature {
             if let Some((_, end)) = self.model.lock().expiry_periods.last_mut() {
                 *end = Some(self.now());
             }
-            // Usually leave time to live disabled, to check that items which reach their expiry time from now on
-            // survive.
+            // Usually stop here and leave time to live disabled. This checks that items are no longer deleted when they
+            // expire.
             if self.random_below(3) > 0 {
                 break;
             }
@@ -163,7 +164,7 @@ impl CrossFeature {
                 Some((400, _)) => {}
                 _ => drop(self.settings.lock().pending_policies.insert(id.clone())),
             }
-            // New replicas copy the policy, so the table needs one from the start.
+            // Give the table a resource policy from the start, so that new replicas have one to copy.
             if !self.settings.lock().policy.is_empty() || self.now() > Duration::from_secs(600) {
                 return Ok(());
             }
@@ -178,7 +179,8 @@ impl CrossFeature {
         self.settings.lock().stream_since = Duration::MAX;
         let disabled = ask(self.home(), self.random_below(7) as usize, Operation::UpdateTable, &disable).await;
         if !matches!(disabled, Some((200 | 400, _))) {
-            // The request may still arrive and disable any later stream, so do not enable a new one.
+            // The request to disable the stream may still arrive and disable a later stream, so do not enable a new
+            // one.
             return Ok(());
         }
         let label =

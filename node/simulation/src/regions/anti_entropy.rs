@@ -12,8 +12,8 @@ use stator_assembly::AllSettings;
 use stator_catalog::anti_entropy::TablePasses;
 use std::{sync::Arc, time::Duration};
 
-/// Configures frequent anti-entropy passes, with pages so small that even a small table has several. Keeps the interval
-/// if a scenario has set its own.
+/// Configures anti-entropy to compare the regions frequently, in pages so small that even a small table has several. If
+/// a scenario has set its own interval between comparisons, that interval is kept.
 pub(crate) fn with_frequent_passes(mut settings: AllSettings) -> AllSettings {
     if settings.global_tables.anti_entropy.interval == AllSettings::default().global_tables.anti_entropy.interval {
         settings.global_tables.anti_entropy.interval = Duration::from_secs(5);

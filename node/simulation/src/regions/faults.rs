@@ -137,13 +137,14 @@ pub(crate) fn clock_ahead(seed: u64) -> ScenarioResult {
     run_with(seed, async |regions| {
         regions.create_global_table().await?;
         regions.clusters[1].jump(FIRST, SIX_HOURS_MS);
-        // The timestamps of the region's partitions stay ahead even after its clock is corrected.
+        // The region's partitions keep assigning future timestamps to writes even after the region's clock is
+        // corrected.
         for pk in ["ahead", "set right"] {
             regions.cut(1, 0);
             regions.cut(1, 2);
             regions.put(1, pk, number(1)).await?;
-            // Wait before the second write, because simulated clocks start with their machines and can be seconds apart
-            // anyway.
+            // Wait before the second write, so that it is later on every clock. Simulated clocks start with their
+            // machines, and so can be seconds apart even without a fault.
             sleep(SYNC_TIME).await;
             regions.put(0, pk, number(2)).await?;
             regions.links.heal_all();
@@ -188,7 +189,8 @@ pub(crate) fn cannot_apply(seed: u64) -> ScenarioResult {
         regions
             .send_until_ok(1, Operation::UpdateTable, json!({"OnDemandThroughput": {"MaxWriteRequestUnits": 1}}))
             .await?;
-        // These writes need more write units than the receiving region gets during the whole wait.
+        // Applying these writes takes more write capacity units than the receiving region accrues while the scenario
+        // waits.
         let values = json!({":one": number(1), ":text": {"S": "x".repeat(300_000)}});
         let keys = ["a", "b", "c", "d"];
         for pk in keys.iter().chain(&keys) {
@@ -304,7 +306,7 @@ pub(crate) fn isolated(seed: u64) -> ScenarioResult {
             regions.await_value([1], &format!("day {day}"), number(day)).await?;
         }
         let meanwhile = regions.write_latency().await?;
-        // Allow some slack, because the leader may have moved to another node, which adds two messages.
+        // Allow a higher write latency, because the leader may have moved to another node, which adds two network hops.
         if meanwhile > 3 * before {
             return Err(format!("a write takes {meanwhile:?} while a region is isolated, but took {before:?} before"));
         }
@@ -384,7 +386,8 @@ pub(crate) fn tombstones(seed: u64) -> ScenarioResult {
             return Err("a tombstone was dropped before all regions had received it".to_owned());
         }
         regions.links.heal_all();
-        // Keep writing, because a write makes a partition announce a new replication watermark.
+        // Keep writing, because a write makes a partition announce a new replication watermark (the time up to which it
+        // has sent all writes).
         for _ in 0..20 {
             for (region, at) in (0..3).flat_map(|region| (0..8).map(move |at| (region, at))) {
                 regions.put(region, &format!("later-{at}"), number(at)).await?;
@@ -405,7 +408,8 @@ pub(crate) fn queue_overflow(seed: u64) -> ScenarioResult {
     run_with_settings(seed, &settings, async |regions| {
         regions.create_global_table().await?;
         regions.cut(1, 2);
-        // These items fit in one replication message, but not in one partition command.
+        // These items fit in one replication message, but are too large for the receiving partition to apply in one
+        // command.
         for pk in 0..MERGE_ITEMS_MAX + 20 {
             regions.put(1, &pk.to_string(), number(1)).await?;
         }
@@ -465,8 +469,8 @@ pub(crate) fn go_idle(seed: u64) -> ScenarioResult {
             }
             Ok::<(), String>(())
         };
-        // These writes make the regions announce their replication watermarks immediately, and then not again for a
-        // while.
+        // These writes make each region announce its replication watermark (the time up to which it has sent all
+        // writes) immediately, and then not again for a while.
         write_everywhere().await?;
         sleep(Duration::from_secs(2)).await;
         regions.delete(0, "before-1").await?;

@@ -36,8 +36,8 @@ pub struct RemoteRegion {
     table: String,
 }
 
-/// A client in the remote region. It reports its writes as having an unknown outcome, which is how they appear to the
-/// main cluster.
+/// A client in the remote region. It reports the outcome of its writes as unknown, because the main cluster may receive
+/// them at any later time, or never.
 struct RemoteClient(Client);
 
 impl stator_workloads::Client for RemoteClient {
@@ -68,8 +68,8 @@ impl RemoteRegion {
         &self.regions.clusters[REMOTE]
     }
 
-    /// Requests the remote replica, and writes to it until `over` is set. Meanwhile cuts the link and crashes the
-    /// remote node at random.
+    /// Requests a replica of the table in the remote region, and writes to that replica until `over` is set. Meanwhile
+    /// cuts the link between the regions and crashes the remote node at random.
     pub async fn run_writer(&self, workload: &dyn Workload, session: Session, over: &AtomicBool) -> Result<(), String> {
         let (remote, links) = (self.remote(), &self.regions.links);
         let pause = || sleep(remote.world.with_rng(|rng| rng.between(Duration::ZERO, PAUSE_MAX)));
@@ -79,7 +79,8 @@ impl RemoteRegion {
         self.regions.request_replica(&self.table, NAMES[REMOTE]).await?;
         loop {
             let write = workload.remote_write(&session).ok_or("the workload does not support remote writes")?;
-            // The result can be ignored, because the session records it in the history.
+            // The result can be ignored, because the workload client records it in the operation history that is
+            // checked later.
             let _ = session.call(write).await;
             match session.below(10) {
                 0 => links.cut(self.regions.clusters[LOCAL].site.region_id(), remote.site.region_id()),
@@ -102,7 +103,8 @@ impl RemoteRegion {
         self.regions.await_replica(&self.table, NAMES[REMOTE]).await?;
         let mut difference = None;
         for _ in 0..POLLS_MAX {
-            // Heal again, because a node whose disk failed in the last fault may have stopped only now.
+            // Heal the cluster again, because a node whose disk failed in the last fault may have stopped only now and
+            // need a restart.
             heal(&self.regions.clusters[LOCAL]);
             let (local, remote) =
                 (scan(&self.regions.clusters[LOCAL], &self.table).await?, scan(self.remote(), &self.table).await?);

@@ -35,12 +35,12 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// Enough time for a resumed node to finish any work that it had in progress.
+/// Enough time for a node that resumes after a pause to finish any work that it had in progress.
 const RESUME_WAIT: Duration = Duration::from_secs(5);
 
-/// Uploads fail during a backup, one kind at a time: the base snapshot (from its third file on), the segments, the
-/// backup chain's manifest and the backup's manifest. Every item is overwritten meanwhile, so a base snapshot that
-/// continues afterwards has newer data than the backup may contain.
+/// Uploads fail during a backup, one kind of file at a time: the base snapshot (from its third file on), the segments
+/// of later changes, the backup chain's manifest and the backup's manifest. Every item is overwritten meanwhile, so the
+/// rest of the base snapshot contains writes that the backup must exclude.
 pub(super) fn failing_store(seed: u64) -> ScenarioResult {
     with_fixture(seed, small_settings(), async |fixture| {
         for (name, mut calls_to_skip) in [("/copy-", 2), ("/log-", 0), ("/chain.json", 0), ("/backup-", 0)] {
@@ -51,8 +51,8 @@ pub(super) fn failing_store(seed: u64) -> ScenarioResult {
                 (is_hit && calls_to_skip < 0).then_some(fault)
             });
             let ((arn, _), expected) = (fixture.backup(BackupCall::Create).await?, fixture.items.clone());
-            // Wait until the segment that covers the backup's timestamp is uploaded, so that this segment contains none
-            // of the following writes.
+            // Wait until the changes up to the backup's timestamp are uploaded, so that their last segment file
+            // contains none of the following writes.
             sleep(Duration::from_secs(1)).await;
             fixture.write(KEYS).await?;
             sleep(Duration::from_secs(30)).await;
@@ -70,14 +70,15 @@ pub(super) fn failing_store(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A leader is paused with uploads in flight: first of the base snapshot, then of segments. Its successor uploads the
-/// same data and more. Then the old uploads complete, and the old leader resumes while it is isolated.
+/// A leader is paused with backup uploads in flight: first of the base snapshot, then of change segments. Its successor
+/// uploads the same data and more. Then the old uploads complete, and the old leader resumes while it is isolated.
 pub(super) fn deposed_uploader(seed: u64) -> ScenarioResult {
     with_fixture(seed, small_settings(), async |fixture| {
         let mut points = Vec::new();
         for name in ["/copy-", "/log-"] {
             let old = fixture.ctx.wait_stable("key 0").await.leader;
-            // The previous call wrote an item that the fixture does not track, so overwrite all items.
+            // The previous step wrote an item that is missing from the fixture's expected items, so overwrite all
+            // items.
             fixture.write(KEYS).await?;
             let is_hit = fixture.stall(old, name);
             fixture.call(BackupCall::Recovery { enabled: true }).await?;
@@ -176,8 +177,8 @@ pub(super) fn delete_during_outage(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A node whose clock is slightly ahead gets a request to restore the latest time. Uploads are blocked until later
-/// writes have completed.
+/// A node whose clock is slightly ahead gets a request to restore a table to the latest restorable time. Uploads to the
+/// archive are blocked until some later writes have completed.
 pub(super) fn barrier_ahead(seed: u64) -> ScenarioResult {
     with_fixture(seed, stator_backup_service::Settings::default(), async |fixture| {
         fixture.enable_pitr().await?;
@@ -198,8 +199,9 @@ pub(super) fn barrier_ahead(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A transaction's coordinator is paused after one partition has prepared, or after the other one has also decided.
-/// Meanwhile a restore sets a backup barrier (its cut-off timestamp) on the table, and other items are written.
+/// A transaction's coordinator is paused, either after one partition has prepared or after the other has recorded the
+/// decision. Meanwhile a restore fixes its cut-off timestamp (a backup barrier) on the table, and other items are
+/// written.
 pub(super) fn barrier_in_transaction(seed: u64) -> ScenarioResult {
     with_fixture(seed, stator_backup_service::Settings::default(), async |fixture| {
         fixture.enable_pitr().await?;
@@ -208,7 +210,7 @@ pub(super) fn barrier_in_transaction(seed: u64) -> ScenarioResult {
         for answers in [1, 2] {
             let pks = [true, false].map(|is_beside| fixture.ctx.pk(KEYS as usize + answers, is_beside));
             let pks = [pks[0].as_str(), pks[1].as_str()];
-            // This read makes the coordinator learn the partitions' leaders.
+            // This read makes the transaction's coordinator learn which nodes lead the partitions.
             fixture.ctx.ask(coordinator, Api::TransactGetItems, ScenarioContext::get_all(&pks), RESUME_WAIT).await;
             let (world, handled) = (fixture.ctx.cluster.world.clone(), AtomicUsize::new(0));
             fixture.ctx.cluster.network.observe(Some(Arc::new(move |from, _, service, phase| {

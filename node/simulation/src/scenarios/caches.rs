@@ -61,8 +61,8 @@ pub(super) fn late_cache_lease(seed: u64) -> ScenarioResult {
         })));
         let is_paused = tokio::time::timeout(WRITE_TIMEOUT, paused.notified()).await.is_ok();
         ctx.cluster.network.observe(None);
-        // The response in flight still arrives, but the cache's next poll of the leader, which would fetch the
-        // invalidation, is lost.
+        // Block messages from the caching node to the leader. The read response in flight still arrives, but the
+        // cache's next poll, which would fetch the invalidation, is lost.
         ctx.cluster.network.cut(cacher, leader);
         if !is_paused || !ctx.put_next(leader, PK, WRITE_TIMEOUT).await {
             return ScenarioResult::default();
@@ -73,7 +73,8 @@ pub(super) fn late_cache_lease(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Restarts the leader that granted a cache lease. The cluster has two nodes, so that one node is the only voter.
+/// Restarts a leader that has granted another node a lease to serve cached reads. The cluster has two nodes, so the
+/// leader is its Raft group's only voter.
 pub(super) fn restart_during_cache_lease(seed: u64) -> ScenarioResult {
     run_scenario_on(&TABLE_NODES[..2], seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
@@ -87,8 +88,9 @@ pub(super) fn restart_during_cache_lease(seed: u64) -> ScenarioResult {
             // caching node that the leader has died.
             sleep(Duration::from_millis(55)).await;
             ctx.cluster.kill(leader);
-            // Heal the network, because a starting node waits for the other nodes' clocks and the cache lease would
-            // expire meanwhile. The caching node's lost poll stays lost.
+            // Heal the network. Otherwise the restarted leader would wait to compare its clock with the other nodes,
+            // and the cache lease would expire meanwhile. The cache's dropped poll for invalidations is still not
+            // delivered.
             ctx.cluster.network.heal_all();
             if ctx.restart(leader, &mut result).await && ctx.put_next(leader, PK, 5 * WRITE_TIMEOUT).await {
                 result.record(check_cached_read(ctx, cacher).await.violations.pop());

@@ -33,7 +33,8 @@ fn eventual_get() -> Json {
 async fn fall_behind(ctx: &mut ScenarioContext) -> (NodeId, NodeId) {
     let leader = ctx.wait_stable(PK).await.leader;
     let behind = ctx.others(leader)[0];
-    // Flush first. Otherwise the restarted node would not know the table until it has caught up.
+    // Flush the follower's rows before killing it. Otherwise the restarted node would not know the table until it has
+    // caught up.
     ctx.cluster.rows(behind).expect("the node has a disk").flush().expect("the flush succeeds");
     ctx.cluster.kill(behind);
     for _ in 0..200 {
@@ -117,7 +118,7 @@ pub(super) fn slow_move(seed: u64) -> ScenarioResult {
     const STALL_TIMEOUT: Duration = Duration::from_secs(5);
     let mut settings = slow_snapshots();
     settings.jobs.move_stall_timeout = STALL_TIMEOUT;
-    // A membership change plan can be reverted only between two attempts to execute it, so keep the attempts short.
+    // A Raft membership change can be reverted only between two attempts to execute it, so keep the attempts short.
     settings.cluster.membership_change_timeout = Duration::from_secs(3);
     run_scenario(seed, settings, async |ctx| {
         let mut result = ScenarioResult::default();
@@ -153,7 +154,8 @@ pub(super) fn dropped_replica(seed: u64) -> ScenarioResult {
         let ((), missed) = tokio::join!(ctx.move_to(PK, [2, 1, 3]), read_until_dropped(ctx, dropping));
         result.record(missed);
 
-        // The two nodes `unaware` and `dropping` form a majority of the group's former members.
+        // The nodes `unaware` and `dropping` together form a majority of the members that the Raft group had before the
+        // move.
         ctx.cluster.kill(dropping);
         ctx.isolate(dropping);
         ctx.cluster.network.heal(unaware, dropping);
@@ -171,7 +173,7 @@ async fn read_until_dropped(ctx: &ScenarioContext, id: NodeId) -> Option<String>
     let (node, life, rows) = (ctx.cluster.node(id)?, ctx.cluster.world.incarnation(id)?, ctx.cluster.rows(id)?);
     let (deadline, mut reads) = (ctx.now() + LONG_TIMEOUT, Vec::new());
     while node.locator().replica(ctx.partition_of(PK)).is_some() && ctx.now() < deadline {
-        // After a flush no row is in memory.
+        // Flush the rows, so that every read has to go to the disk.
         rows.flush().expect("the flush succeeds");
         life.set_blocking_time(Some(Duration::from_millis(450)));
         reads.extend(ctx.start_request(id, Operation::GetItem, eventual_get()));

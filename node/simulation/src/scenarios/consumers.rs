@@ -40,8 +40,8 @@ pub fn backlog(cluster: &Cluster, consumer: &'static str) -> Backlog {
     all.fold(Backlog::default(), |sum, (_, backlog)| sum.merge(backlog))
 }
 
-/// Waits until no partition has unconsumed changes or reports a backlog, and followers have no backlog entries at all.
-/// Returns a failure message on timeout.
+/// Waits until every partition's change log has been fully consumed, no leader reports a backlog, and followers do not
+/// track a backlog at all. Returns a failure message on timeout.
 pub async fn check_drained(cluster: &Cluster) -> Option<String> {
     check_drained_within(cluster, LONG_TIMEOUT).await
 }
@@ -69,8 +69,8 @@ async fn check_drained_within(cluster: &Cluster, time: Duration) -> Option<Strin
     }
 }
 
-/// Transfers the leadership of each of the table's partitions and then checks like [`check_drained`]. A former leader
-/// must drop its backlog entries without a further write.
+/// Transfers the leadership of each of the table's partitions, and then runs the same check as [`check_drained`]. A
+/// former leader must stop tracking the backlog of its change log, even if no further write arrives.
 pub async fn check_drained_after_transfers(cluster: &Cluster, table: TableId) -> Option<String> {
     let mut leaders = Vec::new();
     for (id, node) in TABLE_NODES.into_iter().filter_map(|id| Some((id, cluster.node(id)?))) {
@@ -79,7 +79,7 @@ pub async fn check_drained_after_transfers(cluster: &Cluster, table: TableId) ->
         leaders.extend(led.map(|replica| (node.clone(), id, replica.description().id)));
     }
     for (node, from, partition) in leaders {
-        // The check does not require every transfer to succeed.
+        // Ignore a failed leadership transfer, because the check does not require every transfer to succeed.
         node.transfer_leadership(partition, from, NodeId(from.0 % 3 + 1)).await;
     }
     sleep(SECOND).await;
@@ -257,8 +257,8 @@ pub(super) fn shard_lifetimes(seed: u64) -> ScenarioResult {
         let stream = json!({"StreamArn": create_streamed_table(ctx, TABLE, "KEYS_ONLY").await["LatestStreamArn"]});
         let started = ctx.now();
         fill(ctx, TABLE, 0..20, 0).await;
-        // Each partition's first shard is closed after 20 seconds and dropped after 80. Its child shard has no records,
-        // so it stays open.
+        // Each partition's first stream shard is closed after 20 seconds and dropped after 80. Its child shard has no
+        // records, so it stays open.
         for (at_s, jump_ms, expected) in [(15, 0, (2, 0)), (25, DAY_MS, (2, 2)), (75, -DAY_MS, (2, 2)), (85, 0, (2, 0))]
         {
             sleep((started + at_s * SECOND).saturating_sub(ctx.now())).await;

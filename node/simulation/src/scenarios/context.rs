@@ -36,7 +36,7 @@ pub const TABLE_NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub struct ScenarioContext {
     pub cluster: Arc<Cluster>,
     pub table: TableId,
-    /// The last value that a write was attempted with, whether or not it succeeded.
+    /// The value of the latest attempted write, whether or not it succeeded.
     last: u32,
 }
 
@@ -95,7 +95,7 @@ pub fn run_scenario_with_stores(
     })
 }
 
-/// Returns settings that disable quiescence, which would change a scenario's timing.
+/// Returns settings under which idle Raft groups never quiesce, because that would change a scenario's timing.
 pub fn never_quiescent() -> AllSettings {
     let mut settings = AllSettings::default();
     settings.consensus.quiesce_after_ms = None;
@@ -248,13 +248,14 @@ impl ScenarioContext {
         start_request(&self.cluster, through, operation, &body)
     }
 
-    /// Writes the next value and returns whether the write was acknowledged. [`last`](Self::last) returns that value in
-    /// either case.
+    /// Writes the next value of an increasing counter to the item, and returns whether the write was acknowledged.
+    /// [`last`](Self::last) returns that value in either case.
     pub async fn put_next(&mut self, through: NodeId, pk: &str, timeout: Duration) -> bool {
         self.put(through, pk, timeout).await.is_some_and(|(status, _)| status == 200)
     }
 
-    /// Writes the next value and returns the response. [`last`](Self::last) returns that value even if the write fails.
+    /// Writes the next value of an increasing counter to the item, and returns the response. [`last`](Self::last)
+    /// returns that value even if the write fails.
     pub async fn put(&mut self, through: NodeId, pk: &str, timeout: Duration) -> Option<Answer> {
         self.last += 1;
         let body = json!({"TableName": ScenarioContext::TABLE, "Item": item(pk, self.last)});

@@ -38,7 +38,8 @@ pub(super) fn damaged_rows(seed: u64) -> ScenarioResult {
             });
             request_ok(ctx, Operation::PutItem, json!({"TableName": TABLE, "Item": item})).await;
         }
-        // Wait until the global index has received all changes and the table has recorded that.
+        // Wait until the global index has received all changes, and the table's partitions have recorded them as
+        // delivered.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let (cluster, mut result) = (&ctx.cluster, ScenarioResult::default());
         assert!(

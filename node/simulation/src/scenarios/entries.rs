@@ -1,5 +1,5 @@
-//! Raft log contents that are possible in production but never arise in the simulation, where no other task runs
-//! between evaluating a command and appending its entry.
+//! Scenarios with hand-built Raft logs that are possible in production but never arise in the simulation, where no
+//! other task runs between computing a command's result and appending it to the log.
 
 use super::ScenarioResult;
 use stator_catalog::TokenRange;

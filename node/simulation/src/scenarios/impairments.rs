@@ -145,7 +145,8 @@ pub(super) fn clocks_set_back(seed: u64) -> ScenarioResult {
         }
         heal(&ctx.cluster);
         sleep(ELECTED_WITHIN).await;
-        // Transaction ids from before the clock jump now look old, so both partitions advance their low-water marks.
+        // Transactions from before the clock jump now look old, so both partitions advance their low-water marks: the
+        // start time before which transactions are rejected.
         for _ in 0..10 {
             ctx.wait_stable(PK).await;
             ctx.wait_stable(&other).await;
@@ -179,8 +180,8 @@ pub(super) fn home_partition_down(seed: u64) -> ScenarioResult {
         if !ctx.put_next(TABLE_NODES[0], &pk, NODE_TIMEOUT).await {
             result.record(ctx.check_writable(TABLE_NODES[0], &pk, Duration::from_secs(20)).await);
         }
-        // Once the partition that decides the abandoned transactions (their home) responds again, they must be resolved
-        // concurrently instead of one at a time.
+        // Once the partition that decides the outcome of the abandoned transactions responds again, they must be
+        // resolved concurrently instead of one at a time.
         sleep(2 * ELECTED_WITHIN).await;
         ctx.restart(NodeId(4), &mut result).await;
         let have_ended = ctx.wait_until(2 * ELECTED_WITHIN, |ctx| count_unfinished(ctx) == 0).await;

@@ -13,7 +13,7 @@ use stator_item::NodeId;
 use std::time::Duration;
 
 const PK: &str = "key 0";
-/// Attempts of a scenario on the same cluster.
+/// Number of times that a scenario repeats its steps on the same cluster.
 const ROUNDS: usize = 6;
 
 /// Heals the network and resets all clocks to normal speed.
@@ -24,8 +24,8 @@ fn heal_all(ctx: &ScenarioContext) {
     }
 }
 
-/// The 600 ms leader lease really lasts 1,200 ms on the leader's slow clock. The 1,250 ms for which followers refuse to
-/// vote really last 1,282 ms, so the lease still ends first.
+/// Runs the leader's clock at half speed, so that its 600 ms lease lasts 1,200 ms of real time. Followers refuse to
+/// vote for 1,250 ms by their own clocks (1,282 ms of real time), so the lease still ends before an election.
 pub(super) fn slow_clock(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
@@ -71,8 +71,8 @@ pub(super) fn paused_leader(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Delays in milliseconds between starting a leadership transfer and isolating the leader. One of them falls just after
-/// the leader has notified its successor.
+/// Delays in milliseconds between starting a leadership transfer and isolating the leader. With one of these delays,
+/// the leader is isolated just after it has notified its successor.
 const ISOLATE_AFTER_MS: std::ops::Range<u64> = 2..16;
 
 pub(super) fn leadership_transfer(seed: u64) -> ScenarioResult {

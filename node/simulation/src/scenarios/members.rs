@@ -31,7 +31,8 @@ pub(super) fn successor_dropped(seed: u64) -> ScenarioResult {
             .into_keys()
             .find(|voter| *voter != group.replica())
             .expect("the group has three voters");
-        // Grant a cache lease, because a leadership transfer waits until that lease expires.
+        // Grant a lease for cached reads in order to delay the leadership transfer, which waits until that lease
+        // expires.
         group.grant_cache_lease(Duration::from_millis(100));
         let alone = [(group.replica(), leader)];
         // Either the leadership transfer or the membership change must fail.
@@ -63,8 +64,8 @@ pub(super) fn late_plan(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Returns settings with which the placement controller polls so rarely that the scenario can act in its place between
-/// two polls.
+/// Returns settings with which the replica placement controller runs so rarely that the scenario can execute membership
+/// changes itself between two runs.
 fn slow_placement() -> AllSettings {
     let mut settings = never_quiescent();
     settings.jobs.poll_interval = Duration::from_secs(20);
@@ -76,7 +77,7 @@ fn members_of(node: &Node, partition: PartitionId) -> Vec<Member> {
 }
 
 /// Repeats the membership change request until the Raft group has `members`. Returns `false` if the catalog leader
-/// ended the membership change plan first.
+/// ended the planned change first.
 async fn drive_membership_change(
     ctx: &ScenarioContext,
     node: &Node,
@@ -99,8 +100,8 @@ pub(super) fn late_report(seed: u64) -> ScenarioResult {
         let (node, partition) = (ctx.cluster.node(TABLE_NODES[0]).expect("the node is running"), ctx.partition_of(PK));
         let (former, plan) = (members_of(&node, partition), ctx.plan_move(PK, [1, 2, 4]).await);
         let mut reports = Vec::new();
-        // The group moves to the new members and back, and with odd seeds to the new members again. The catalog gets
-        // the reports only afterwards.
+        // The Raft group changes to the new members and back, and with odd seeds to the new members again. The catalog
+        // is told that these changes have completed only afterwards.
         for (epoch, members) in (plan.epoch..plan.epoch + 2 + seed % 2).zip([plan.members, former].iter().cycle()) {
             if epoch > plan.epoch {
                 change(&node, Change::ReversePlan { partition, epoch: epoch - 1 }).await;
@@ -110,7 +111,7 @@ pub(super) fn late_report(seed: u64) -> ScenarioResult {
             }
             reports.push(Change::MembersChanged { partition, epoch: epoch + 1, members: members.clone() });
         }
-        // Deliver the second-to-last report first.
+        // Tell the catalog about the completed membership changes out of order, starting with the second-to-last.
         reports.rotate_right(2);
         for report in reports {
             change(&node, report).await;
@@ -126,7 +127,8 @@ pub(super) fn deposed_reporter(seed: u64) -> ScenarioResult {
     run_scenario(seed, slow_placement(), async |ctx| {
         let mut result = ScenarioResult::default();
         ctx.grow_to_five().await;
-        // The members are contacted in the order of their node ids, so the deposed leader comes first.
+        // A membership change request tries the members in the order of their node ids, so depose the node with the
+        // lowest id.
         let (deposed, requester, partition) = (TABLE_NODES[0], NodeId(5), ctx.partition_of(PK));
         let node = ctx.cluster.node(requester).expect("the node is running");
         ctx.make_leader(PartitionId::CATALOG, requester).await;

@@ -80,7 +80,8 @@ pub(super) fn stale_bootstrap_node(seed: u64) -> ScenarioResult {
         let bootstrap_node = cluster.add(1.0).await?;
         let rows = cluster.rows(bootstrap_node).ok_or("the node has a disk")?;
         rows.flush().map_err(|error| error.to_string())?;
-        // Add the nodes right away, so that the bootstrap node's rows are not flushed again.
+        // Add the other nodes right away, before the first node flushes again, so that the catalog on its disk lists no
+        // other node.
         for _ in 0..5 {
             cluster.add(1.0).await?;
         }

@@ -16,7 +16,7 @@ const PK: &str = "key 0";
 /// Time after the start of a network partition within which the nodes other than the leader must serve requests again.
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Like `SERVED_WITHIN`, for the case that the leader first has to notice that it gets no responses.
+/// Like `SERVED_WITHIN`, but longer, for scenarios in which the leader must first notice that it receives no responses.
 const SERVED_AFTER_SILENCE_WITHIN: Duration = Duration::from_secs(4);
 
 /// Duration of a disk sync. It is so long that data acknowledged without a sync is almost never synced by accident.
@@ -105,7 +105,7 @@ fn one_way(seed: u64, served_within: Duration, cut: impl Fn(&ScenarioContext, No
             let others = ctx.others(leadership.leader);
             others.iter().for_each(|other| cut(ctx, leadership.leader, *other));
             let started = ctx.now();
-            // Wait for each request until its node gives up, and only then send the next one.
+            // Wait for each request until the node that handles it times out, and only then send the next one.
             let mut is_served = false;
             while !is_served && ctx.now() - started < Duration::from_secs(20) {
                 is_served = ctx.put_next(others[0], PK, NODE_TIMEOUT).await;

@@ -222,13 +222,15 @@ pub(super) fn quiescent_successor(seed: u64) -> ScenarioResult {
         while !ctx.is_quiescent(leader, partition).await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        // Wait briefly, because followers that have only just quiesced assume that a heartbeat is an old, delayed one.
+        // Wait briefly. A follower that has only just quiesced would mistake the next heartbeat for an old one that was
+        // delayed.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let node = ctx.cluster.node(leader).expect("the node is the leader");
         let group = node.locator().replica(partition).expect("the node is the leader").group().clone();
         let successor =
             group.members().voters.into_iter().find(|(_, node)| *node != leader).expect("the group has three voters");
-        // The transfer waits until this cache lease expires. By then the successor has agreed to the transfer.
+        // Grant a cache lease to delay the leadership transfer, which must wait for the lease to expire. By then the
+        // successor has agreed to take over.
         group.grant_cache_lease(Duration::from_millis(50));
         let mute = async {
             tokio::time::sleep(Duration::from_millis(30)).await;
@@ -308,7 +310,7 @@ pub(super) fn quiescent_leader_removed(seed: u64) -> ScenarioResult {
         if ctx.cluster.remove(leadership.leader).await.is_err() {
             return result;
         }
-        // Send no requests while waiting, because they would wake the group.
+        // Send no requests while waiting, because they would wake the quiescent Raft group.
         let started = ctx.now();
         while ctx.leadership(partition).await.is_none() && ctx.now() - started < SERVED_WITHIN {
             tokio::time::sleep(Duration::from_millis(100)).await;

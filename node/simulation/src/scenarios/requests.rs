@@ -164,7 +164,8 @@ pub(super) fn late_attempt(seed: u64) -> ScenarioResult {
             network.heal(through, leader);
         };
         let (answer, ()) = tokio::join!(ctx.put_if_exists(through, &pk), healing);
-        // Create the item so that the condition holds, and then let the delayed first attempt arrive.
+        // Create the item so that the write's condition now holds, and then let the write's delayed first attempt
+        // arrive.
         if answer.is_some_and(|answer| is_condition_refused(&answer)) && ctx.put_next(leader, &pk, WRITE_TIMEOUT).await
         {
             network.heal_all();

@@ -70,7 +70,8 @@ pub(super) fn stream_positions(seed: u64) -> ScenarioResult {
             put(ctx, view, v).await;
         }
         let latest = iterator(ctx, &shard, "LATEST", json!({})).await;
-        // Crash the leader, so that the reads are served by a node that did not issue these stream positions.
+        // Crash the leader, so that the reads are served by a different node than the one that issued their starting
+        // positions in the stream.
         ctx.crash_leader("a").await;
         put(ctx, view, 5).await;
         let all = changes(ctx, iterator(ctx, &shard, "TRIM_HORIZON", json!({})).await).await;

@@ -1,5 +1,5 @@
-//! Scenario for the sweep that resolves transactions whose coordinator has died. It must follow the recorded decision,
-//! not act too early, and leave nothing behind.
+//! Scenario for the background task that resolves transactions whose coordinator has died. It must follow the recorded
+//! commit or abort decision, not act too early, and leave no transaction state behind.
 
 use super::{
     ScenarioResult,
@@ -21,7 +21,7 @@ use stator_partition::PartitionState;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
-/// More transactions than the recovery sweep finds in one scan or resolves concurrently.
+/// More abandoned transactions than the recovery task finds in one scan or resolves concurrently.
 const MANY: usize = 140;
 
 pub fn location_of(table: TableId, pk: &str) -> ItemLocation {
@@ -37,7 +37,8 @@ async fn ask<A: Ask>(cluster: &Cluster, at: ItemLocation, command: A) -> A::Answ
     answer.expect("the partition responds")
 }
 
-/// Prepares a put of a key-only item and abandons the intent, as a dying coordinator would.
+/// Prepares a transactional put of an item that has only a key, and leaves its write intent behind, as a crashed
+/// coordinator would.
 pub async fn abandon_intent(
     cluster: &Cluster,
     home: ItemLocation,
@@ -58,8 +59,8 @@ pub async fn abandon_intent(
     }
 }
 
-/// Tries to commit a transaction on the single item `pk`, and returns whether the deciding (home) partition accepts the
-/// commit.
+/// Tries to commit a transaction on the single item `pk`, and returns whether the partition that decides its outcome
+/// accepts the commit.
 async fn try_commit(
     ctx: &ScenarioContext,
     home: ItemLocation,

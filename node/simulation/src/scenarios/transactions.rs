@@ -24,9 +24,10 @@ use std::{
 /// The coordinating node. It has no replica of the table, so every transaction command goes over the network.
 const COORDINATOR: NodeId = NodeId(4);
 
-/// A transaction on two items commits, but the message that finishes it at the second item is lost. One client reads
-/// the new value of that item, and another client's read finds the intent. The transaction then finishes and its commit
-/// record is deleted before the second client's node asks for the decision. That client must still read the new value.
+/// A transaction on two items commits, but the message that applies the commit to the second item is lost. One client
+/// reads the new value of that item, and another client's read finds the write intent. The transaction then finishes
+/// and its commit record is deleted before the second client's node looks up the outcome. That client must still read
+/// the new value.
 pub(super) fn forgotten_commit(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
@@ -95,7 +96,7 @@ async fn read_during_swaps(
     }
     network.cut(COORDINATOR, leaders[0]);
     network.heal(COORDINATOR, leaders[1]);
-    // The coordinator reads each item twice.
+    // To execute TransactGetItems, the coordinator reads each item twice.
     wait_for(&answered, (COORDINATOR, leaders[1]), 2).await;
     if !swap(0, 1).await {
         return;
@@ -119,14 +120,16 @@ fn count_answers(ctx: &ScenarioContext) -> ResponseCounts {
     answered
 }
 
-/// Maximum time that the intent of a dead coordinator blocks an item if the leader does not change: six seconds, plus a
-/// 250 ms sweep interval and two commands. See `docs/design/transactions.md`.
+/// Maximum time that a write intent left by a dead coordinator blocks an item if the leader does not change: six
+/// seconds, plus 250 ms until the next check for abandoned intents, plus two Raft commands. See
+/// `docs/design/transactions.md`.
 const ABANDONED_INTENT_TIMEOUT: Duration = Duration::from_secs(7);
 /// Additional time allowed if the leader dies too, so that a new leader must be elected and discover the intent.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(5);
 
-/// A coordinator dies after the second item is prepared and before the decision. Single writes to that item must be
-/// refused only while the transaction counts as in progress, and the transaction must have no effect.
+/// A transaction's coordinator dies after the second item is prepared and before the commit decision. Non-transactional
+/// writes to that item must be rejected only while the transaction counts as in progress, and the transaction must have
+/// no effect.
 pub(super) fn abandoned_intent(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
@@ -234,8 +237,8 @@ pub(super) fn long_after_commit(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Kills `victims` as soon as `leader` has answered the coordinator's prepare. The returned flag is set when that
-/// happens.
+/// Kills `victims` as soon as `leader` has answered the transaction coordinator's prepare request. The returned flag is
+/// set when that happens.
 fn kill_when_prepared(ctx: &ScenarioContext, leader: NodeId, victims: Vec<NodeId>) -> Arc<AtomicBool> {
     let killed = Arc::new(AtomicBool::new(false));
     let (done, world) = (killed.clone(), Arc::downgrade(&ctx.cluster));
@@ -257,7 +260,7 @@ fn kill_when_prepared(ctx: &ScenarioContext, leader: NodeId, victims: Vec<NodeId
     killed
 }
 
-/// The number of answered forwarded requests, by sender and receiver.
+/// The number of requests forwarded to a leader that have been answered, by sending and receiving node.
 type ResponseCounts = Arc<Mutex<BTreeMap<(NodeId, NodeId), u32>>>;
 
 async fn read_during_commit(
@@ -276,9 +279,10 @@ async fn read_during_commit(
     let answered = count_and_cut(ctx, home, second, reader);
     let write = ScenarioContext::put_all(&pks, n);
     let Some(written) = ctx.start_request(COORDINATOR, Operation::TransactWriteItems, write) else { return };
-    // After two responses, the transaction is prepared, and its deciding (home) partition has recorded the outcome.
+    // After two responses, one partition has prepared the transaction and the other has recorded its outcome.
     wait_for(&answered, (COORDINATOR, home), 2).await;
-    // A strong read that finds the write intent asks the deciding (home) partition for the transaction's outcome.
+    // A strong read that finds the write intent asks the partition with the commit record for the transaction's
+    // outcome.
     if ctx.read(second, pks[1], WRITE_TIMEOUT).await != Some(n) {
         return;
     }
@@ -296,9 +300,9 @@ async fn read_during_commit(
     }
 }
 
-/// Counts responses and blocks two links, each after a first response: from the coordinator to the second item's leader
-/// once that item is prepared, and from the reader to the deciding (home) partition once the reader has found the
-/// intent.
+/// Counts responses between nodes, and blocks two network links. The coordinator is cut off from the second item's
+/// leader once that item is prepared. The reader is cut off from the partition with the commit record once the reader
+/// has found the write intent.
 fn count_and_cut(ctx: &ScenarioContext, home: NodeId, second: NodeId, reader: NodeId) -> ResponseCounts {
     let answered = ResponseCounts::default();
     let (counts, network) = (answered.clone(), Arc::downgrade(&ctx.cluster.network));
@@ -323,8 +327,8 @@ fn count_and_cut(ctx: &ScenarioContext, home: NodeId, second: NodeId, reader: No
     answered
 }
 
-/// Waits up to four seconds for `count` responses between the two nodes. If they do not arrive, the scenario just
-/// misses its race.
+/// Waits up to four seconds for `count` responses between the two nodes. A timeout is not a failure: the scenario then
+/// just does not reproduce the race that it tests.
 async fn wait_for(answered: &ResponseCounts, pair: (NodeId, NodeId), count: u32) {
     for _ in 0..4_000 {
         if answered.lock().get(&pair).is_some_and(|answers| *answers >= count) {

@@ -131,7 +131,7 @@ pub(super) fn discarded_records(seed: u64) -> ScenarioResult {
         let destinations = [
             Destination::Table(ScenarioContext::TABLE.to_owned()),
             Destination::Function(arn(HEALTHY)),
-            // These two destinations accept nothing, and must not block their triggers.
+            // These two on-failure destinations reject every report. That must not block the triggers that use them.
             Destination::Function(arn(BROKEN)),
             Destination::Table("missing".to_owned()),
         ];
@@ -156,7 +156,7 @@ pub(super) fn discarded_records(seed: u64) -> ScenarioResult {
         let kept = values(&poll_until(ctx, Operation::Scan, scan, |page| values(page).contains(&number(9))).await);
         result
             .record((kept.len() != 10).then(|| format!("expected 10 records in the destination table, got {kept:?}")));
-        // Triggers whose destination keeps failing must give up on it and move on to the next record.
+        // A trigger whose on-failure destination keeps failing must drop the report and move on to the next record.
         write(ctx, 10..11).await;
         for function in [3, 4].map(|number| format!("{number}-{BROKEN}")) {
             let is_called =

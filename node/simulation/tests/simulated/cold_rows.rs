@@ -79,6 +79,6 @@ async fn scenario(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn requests_for_rows_on_disk_use_blocking_threads_and_match_results_for_rows_in_memory() {
+fn requests_that_must_read_from_disk_give_the_same_results_as_those_served_from_memory() {
     run_reliable(1, AllSettings::default(), scenario);
 }

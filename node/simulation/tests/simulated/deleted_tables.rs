@@ -28,7 +28,7 @@ async fn create_and_delete(cluster: &Cluster, table: &str, has_record: bool) {
     request(cluster, Operation::DeleteTable, json!({"TableName": table})).await;
 }
 
-/// Waits until exactly these deleted tables keep their streams, in the order of their creation.
+/// Waits until the deleted tables whose streams are still retained are exactly `expected`, in order of creation.
 async fn await_kept(cluster: &Cluster, expected: &[&str]) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -67,7 +67,7 @@ async fn delete_four_tables(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn streams_of_too_many_deleted_tables_are_dropped_empty_ones_first_then_oldest() {
+fn excess_streams_of_deleted_tables_are_dropped_starting_with_empty_and_then_old_ones() {
     let mut settings = AllSettings::default();
     settings.jobs.deleted_tables_max = 2;
     run_reliable(1, settings, delete_four_tables);

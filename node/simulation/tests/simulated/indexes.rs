@@ -1,5 +1,5 @@
-//! Backfills a global index, drops it, and deletes it with its table, while killing each node in turn at successive
-//! steps. This covers the death of the leaders of the table, the index and the catalog.
+//! Tests backfilling a global index, dropping it, and deleting it with its table, while a node is killed. Each node is
+//! killed in turn at successive steps, which covers the leaders of the table, the index and the catalog.
 
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -139,8 +139,8 @@ async fn check_filled(cluster: &Cluster) {
     retry_until(cluster, Operation::Scan, json!({"TableName": "table", "IndexName": "by_grade"}), is_complete).await;
 }
 
-/// Kills `victim` at the `step`th forwarded request that it sends or receives, and restarts it three seconds later. The
-/// returned flag is set when the node is killed.
+/// Kills `victim` when it sends or receives its `step`th request that is forwarded to a partition leader, and restarts
+/// it three seconds later. The returned flag is set when the node is killed.
 fn kill_at(cluster: &Arc<Cluster>, victim: NodeId, step: usize) -> Arc<Mutex<bool>> {
     let (count, dead, world) = (Mutex::new(0), Arc::new(Mutex::new(false)), Arc::downgrade(cluster));
     let is_dead = dead.clone();

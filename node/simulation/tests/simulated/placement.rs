@@ -99,8 +99,8 @@ fn replica_move_is_cancelled_and_retargeted_when_the_target_node_dies() {
         wait_for_catalog(&cluster, 1, "three replicas everywhere", |catalog| all_on(catalog, [1, 2, 3])).await;
         assert_eq!(cluster.add(1.0).await, Ok(NodeId(4)));
         cluster.crash(NodeId(2));
-        // Node 4 sends heartbeats until the moves are planned, but its disk is too slow to finish them. Then it dies
-        // permanently.
+        // Node 4 sends heartbeats until it is chosen as the target of replica moves, but its disk is too slow to finish
+        // them. Then it dies permanently.
         cluster.set_disk_speed(NodeId(4), Duration::from_secs(60));
         remove(&cluster, 1, 2).await;
         wait_for_catalog(&cluster, 1, "a membership plan", |catalog| catalog.plans().len() > 0).await;

@@ -37,8 +37,8 @@ fn states(cluster: &Cluster) -> Vec<(WorkKind, WorkState)> {
     reports(cluster).iter().map(|work| (work.kind, work.state)).collect()
 }
 
-/// Returns the kinds of work that the metrics report as stalled. A kind that is not stalled has a metric series with an
-/// empty `work` label.
+/// Returns the kinds of background work that the metrics report as stalled. A kind that is not stalled has a metric
+/// series with an empty `work` label.
 fn stalled_kinds(cluster: &Cluster) -> Vec<&'static str> {
     let is_stalled = |kind: &&str| {
         let series = format!("stator_work_stalled_seconds{{kind=\"{kind}\",work=\"\"}}");

@@ -129,7 +129,8 @@ fn auto_scaling_adjusts_provisioned_capacity_to_consumption() {
     run_reliable(1, AllSettings::default(), scenario);
 }
 
-/// A node that becomes catalog leader again has no consumption data for the time in between.
+/// A node that becomes catalog leader again has no data on consumed capacity for the time in which it was not the
+/// leader.
 #[test]
 fn auto_scaling_ignores_old_usage_samples_when_a_node_becomes_catalog_leader_again() {
     run_reliable(1, AllSettings::default(), async |cluster| {

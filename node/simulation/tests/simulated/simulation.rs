@@ -28,10 +28,10 @@ fn different_seeds_give_different_runs() {
     assert_ne!(run(3, &settings()).trace, run(4, &settings()).trace);
 }
 
-/// These seeds choose 64-byte archive files and a restore memory limit below 1,000 bytes, which would make a restore
-/// take minutes.
+/// These seeds choose 64-byte backup files. They would also choose a restore memory limit below 1,000 bytes, and a
+/// restore would then take minutes. The simulation must raise that limit.
 #[test]
-fn cross_feature_workload_gets_more_restore_memory_when_archive_files_are_smallest() {
+fn simulation_gives_restores_more_memory_if_it_chooses_tiny_backup_files() {
     for seed in [508, 1883] {
         let archive = mix(seed, &settings()).archive.expect("cross-feature uses the archive").settings;
         assert_eq!(archive.file_bytes, 64, "seed {seed}");
@@ -39,8 +39,8 @@ fn cross_feature_workload_gets_more_restore_memory_when_archive_files_are_smalle
     }
 }
 
-/// If the leader lease lasts far longer than followers refuse to vote, a deposed leader serves stale reads. The checker
-/// must catch that, and shrinking must reduce the faults.
+/// If the leader lease lasts far longer than the time for which followers refuse to vote, a deposed leader serves stale
+/// reads. The checker must catch that, and the failing run must shrink to fewer faults.
 #[test]
 fn stale_reads_from_an_overlong_leader_lease_are_detected() {
     let workloads = vec!["register"];

@@ -1,4 +1,4 @@
-//! Tests the reports that one node collects from the others for `stator status`.
+//! Tests the health reports that one node collects from the others for `stator status`.
 
 use bytes::Bytes;
 use stator_assembly::AllSettings;
@@ -42,7 +42,7 @@ async fn collect_reports_and_kill_a_node(cluster: Arc<Cluster>) {
     let accelerators = || node.accelerators.advertised(&node.catalog());
     wait_until("all nodes are known", || node.alive().len() == 3 && accelerators() == [(THIRD, address)]).await;
 
-    // The third node answers without a report, like a node that is still starting.
+    // The third node answers without a health report, like a node that is still starting.
     serve_health(&cluster, FIRST);
     serve_health(&cluster, SECOND);
     let expected = BTreeMap::from([(FIRST, report(FIRST, true)), (SECOND, report(SECOND, true)), (THIRD, None)]);

@@ -95,7 +95,8 @@ async fn scenario(cluster: Arc<Cluster>) {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(delivered(&cluster).await, [1]);
 
-    // The reader and the trigger both pause. When they resume, three writes are older than a day and two are not.
+    // The stream reader and the trigger both pause. When they resume, three of the writes made during the pause are
+    // more than a day old, and two are newer.
     set_mapping(&cluster, false).await;
     write(&cluster, 2).await;
     write(&cluster, 3).await;

@@ -10,7 +10,7 @@ fn throttled_writes_have_no_effect_and_throughput_matches_the_capacity() {
 }
 
 #[test]
-fn requests_spanning_twelve_partitions_reach_provisioned_throughput_on_one_node() {
+fn one_node_serves_the_full_provisioned_throughput_for_requests_that_span_12_partitions() {
     assert_eq!(multi_partition::violations(1, 1), Vec::<String>::new());
 }
 

@@ -1,6 +1,7 @@
-//! Kills a transaction's coordinator, a partition leader, or both, at every step in turn. The home partition, which
-//! stores the decision, either commits its own writes with the decision or has so many that it prepares like the other
-//! participants. Further tests delete one of the transaction's tables.
+//! Kills a transaction's coordinator, a partition leader, or both, at every step in turn. The tests cover both ways in
+//! which the partition that stores the commit decision (the home partition) handles its own writes: it commits a few
+//! together with the decision, and prepares many like any other participant. Further tests delete one of the
+//! transaction's tables.
 
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -20,26 +21,28 @@ const TIMEOUT_S: u32 = 60;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Victims {
     Coordinator,
-    /// The leader that this step's message goes to. It leads a participant, the deciding (home) partition, or the
-    /// partition that stores the client request token.
+    /// Kill the partition leader that receives the coordinator's current message. Its partition may be a participant,
+    /// the one that decides the outcome, or the one that stores the client request token.
     Participant,
     Both,
-    /// The leader of the partition that decides the transaction (its home), regardless of where the message goes.
+    /// Kill the leader of the partition that decides the transaction's outcome, regardless of which node receives the
+    /// coordinator's current message.
     Home,
 }
 
-/// The amount of data that the transaction writes to its deciding (home) partition.
+/// The amount of data that the transaction writes to the partition that decides its outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Load {
-    /// The writes fit into the Raft entry that holds the decision.
+    /// The writes fit into the Raft entry that holds the commit decision.
     Small,
-    /// The writes do not fit into one Raft entry, so the deciding (home) partition prepares, decides and finishes in
-    /// several entries.
+    /// The writes do not fit into one Raft entry, so the partition that decides the outcome needs separate entries to
+    /// prepare them, commit, and apply them.
     Large,
 }
 
 impl Load {
-    /// Returns the number of items written to the deciding (home) partition, all under one partition key.
+    /// Returns the number of items written to the partition that decides the transaction's outcome. They share one
+    /// partition key.
     fn items(self) -> u32 {
         match self {
             Load::Small => 2,
@@ -47,8 +50,8 @@ impl Load {
         }
     }
 
-    /// Returns the padding of each item in the deciding (home) partition. Ten large items exceed 8 MB with their
-    /// entries in two local indexes, while the whole transaction stays below its 4 MB limit.
+    /// Returns the padding of each item in the partition that decides the transaction's outcome. Ten large items exceed
+    /// 8 MB with their entries in two local indexes, while the whole transaction stays below its 4 MB limit.
     fn filler(self) -> String {
         match self {
             Load::Small => String::new(),
@@ -223,7 +226,8 @@ async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64)
     // Use a timeout, because the coordinator may be killed and never respond.
     let answered = tokio::time::timeout(Duration::from_secs(10), transaction).await;
     let is_acknowledged = answered.is_ok_and(|(status, _)| status == 200);
-    // Messages that follow the response, such as the one that deletes the commit record, count as steps too.
+    // Messages sent after the client has its response, such as the one that deletes the commit record, also count as
+    // steps at which a node can be killed.
     tokio::time::sleep(Duration::from_secs(1)).await;
     cluster.network.observe(None);
     let killed: Vec<NodeId> = killed.lock().iter().copied().collect();
@@ -358,9 +362,10 @@ fn kill_at_every_step(victims: Victims, load: Load) {
         );
         if !end.is_reached {
             assert!(end.is_acknowledged, "the transaction must succeed if no node is killed");
-            // A small transaction sends five messages, each with a response: request token claim, prepare, decision,
-            // finish, and deletion of the commit record. A large one is first refused as a single entry, then prepares
-            // and decides at the deciding (home) partition, and finishes there in at least four entries.
+            // A small transaction sends five messages, each with a response: reserve the client request token, prepare,
+            // decide, finish, and delete the commit record. A large one needs more, because the partition that decides
+            // the outcome first rejects its writes as too large for one Raft entry. That partition then prepares,
+            // decides, and finishes in at least four entries.
             let least = if load == Load::Small { 5 } else { 5 + 2 + 4 };
             assert!(step > 2 * least, "the transaction had only {step} steps");
             break;
@@ -431,7 +436,7 @@ fn delete_at_every_step(tables: [&str; 2]) {
 }
 
 #[test]
-fn transaction_is_atomic_and_releases_locks_if_table_of_deciding_partition_is_deleted() {
+fn transaction_ends_cleanly_if_the_table_that_holds_its_commit_record_is_deleted() {
     delete_at_every_step(["doomed", "table"]);
 }
 

@@ -23,18 +23,18 @@ const NOW_MS: u64 = 1_000;
 pub struct PartitionRequest {
     pub table: TableId,
     pub token: Token,
-    /// The partition that holds the token, or `None` if the table is not in the catalog.
+    /// The partition that owns the command's partition key hash (token), or `None` if the table is not in the catalog.
     pub partition: Option<PartitionId>,
     pub command: Command,
     pub consistency: Consistency,
-    /// The start timestamp that the caller passed, or `None` if it left that to the partition client.
+    /// The transaction start timestamp that the caller passed, or `None` if the caller let the cluster choose one.
     pub start_ts: Option<Timestamp>,
     pub deadline: Deadline,
 }
 
 /// The partitions behind a [`FakeCluster`].
 pub trait Partitions: Send + Sync + 'static {
-    /// Handles one command.
+    /// Handles one command that was sent to a partition, and returns the response.
     fn answer(&self, request: PartitionRequest) -> impl Future<Output = Result<Reply, Refusal>> + Send;
 
     /// Called before a created or updated table becomes active.
@@ -48,7 +48,7 @@ pub trait Partitions: Send + Sync + 'static {
         Timestamp::MIN
     }
 
-    /// Returns the token range of the partition that holds `token`.
+    /// Returns the range of partition key hashes (tokens) of the partition that holds `token`.
     fn tokens(&self, catalog: &Catalog, table: TableId, token: Token) -> Option<TokenRange> {
         catalog.routing().partition(table, token).map(|partition| partition.tokens)
     }
@@ -74,7 +74,7 @@ pub struct FakeCluster<P = MemoryPartitions> {
     pub fault: watch::Sender<Fault>,
     /// Whether table creations, updates and deletions complete automatically.
     pub auto_complete: Mutex<bool>,
-    /// Commands for these partition key tokens fail as unavailable.
+    /// Commands for these partition key hashes fail as unavailable.
     pub unavailable: Mutex<Vec<Token>>,
     /// If set, the next catalog change fails with this error.
     pub change_failure: Mutex<Option<ChangeError>>,
@@ -92,7 +92,7 @@ impl FakeCluster {
 }
 
 impl<P: Partitions> FakeCluster<P> {
-    /// Returns a cluster without tables, whose only node supports the cluster format `format`.
+    /// Returns a cluster without tables, whose only node supports the storage and wire format version `format`.
     pub fn with_partitions(partitions: Arc<P>, format: u32) -> Arc<FakeCluster<P>> {
         let mut catalog = Catalog::default();
         let node = NodeInfo {
@@ -127,7 +127,7 @@ impl<P: Partitions> FakeCluster<P> {
         self.step_at(change, NOW_MS)
     }
 
-    /// Applies exactly this change to the catalog, at the Unix time `now_ms`.
+    /// Applies one change to the catalog at the Unix time `now_ms`, without completing any table change that it starts.
     pub fn step_at(&self, change: Change, now_ms: u64) -> Result<Outcome, ChangeError> {
         let mut catalog = Catalog::clone(&self.catalog.borrow());
         let outcome = catalog.step(change, &Stamp { now_ms })?;

@@ -168,7 +168,8 @@ async fn list_tables_includes_new_table_despite_stale_catalog() {
     assert_eq!(client.ok("ListTables", json!({})).await, json!({"TableNames": ["music"]}));
 }
 
-/// The node's stale catalog copy has the deleted table, and not the new table with the same name.
+/// A table is deleted and recreated under the same name, while the node's stale copy of the catalog still shows only
+/// the deleted table.
 #[tokio::test]
 async fn recreated_table_is_found_despite_stale_catalog() {
     let key = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
@@ -201,7 +202,8 @@ async fn batch_execute_statement_retries_only_the_statements_on_a_recreated_tabl
         "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]});
     client.ok("CreateTable", other).await;
     for (other_statement, music_statement, expected) in [
-        // A second INSERT into `other` would fail with DuplicateItem.
+        // The statement on the table `other` must not be retried, because a second INSERT would fail with
+        // DuplicateItem.
         (
             "INSERT INTO other VALUE {'id': 'a'}",
             "INSERT INTO music VALUE {'artist': 'Bach', 'song': 'Air'}",

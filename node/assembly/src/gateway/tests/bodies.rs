@@ -147,7 +147,7 @@ async fn requests_over_the_concurrency_or_memory_limit_are_throttled() {
 }
 
 #[tokio::test]
-async fn requests_over_the_memory_budget_run_one_at_a_time_without_blocking_small_ones() {
+async fn small_request_is_served_while_large_requests_wait_for_memory() {
     let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;

@@ -140,7 +140,7 @@ fn signed() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn item_put_with_an_attribute_list_is_read_back() {
+async fn item_put_over_dax_with_a_registered_list_of_attribute_names_is_read_back() {
     let accelerator = DaxServer::start(no_auth()).await;
     let mut client = accelerator.connect().await;
     let id = attribute_list_id(&["title"], 0);
@@ -163,7 +163,7 @@ async fn item_put_with_an_attribute_list_is_read_back() {
     let mut expected_item = b"\x80\xa1\x00".to_vec();
     write_bytes(&values, &mut expected_item);
     assert_eq!(client.ask(GET).await, expected_item);
-    // Put an item that has only its key, using the empty attribute list.
+    // Put an item that has only its key, so it refers to the DAX protocol's empty list of attribute names.
     let mut bare = b"\x01\x3a\x7d\x8e\x7e\x56\x45music\x41b".to_vec();
     write_bytes(&[EMPTY_LIST as u8], &mut bare);
     bare.push(0xf6);
@@ -197,7 +197,7 @@ async fn requests_are_parsed_when_split_at_any_byte_or_pipelined() {
 }
 
 #[tokio::test]
-async fn invalid_signature_is_reported_on_the_next_request() {
+async fn dax_requests_are_rejected_until_the_connection_sends_a_valid_signature() {
     let accelerator = DaxServer::start(Settings::default()).await;
     let now_ms = SystemClock.wall_ms();
     let mut client = accelerator.connect().await;

@@ -46,8 +46,9 @@ async fn item(node: &mut Node, id: &str) -> Json {
     node.client.ok("GetItem", json!({ "TableName": "records", "Key": { "id": { "S": id } } })).await["Item"].clone()
 }
 
-/// Adds an event to the first queue, encoded as in storage format 5. Events are ordered by `request`. If `payload` is
-/// `None`, the item refers to a payload chunk that does not exist.
+/// Writes an asynchronous invocation directly to the first event queue, encoded in version 5 of the storage format.
+/// Events are ordered by `request`. If `payload` is `None`, the queue item refers to a payload chunk that does not
+/// exist.
 async fn enqueue(node: &Node, function: &str, request: &str, payload: Option<&'static str>) -> Key {
     enqueue_at(node, function, request, payload, 1).await
 }
@@ -87,7 +88,7 @@ async fn enqueue_at(node: &Node, function: &str, request: &str, payload: Option<
 }
 
 #[tokio::test]
-async fn dead_letter_larger_than_an_item_is_split_without_losing_bytes() {
+async fn dead_letter_event_over_the_item_size_limit_is_split_without_losing_bytes() {
     let mut node = Node::start().await;
     let arn = node.create_records_table().await;
     node.create("f", json!({ "DeadLetterConfig": { "TargetArn": arn } })).await;
@@ -145,7 +146,7 @@ async fn event_is_not_blocked_by_the_backlog_of_a_hanging_function() {
 }
 
 #[tokio::test]
-async fn queued_duplicates_of_finished_events_are_removed_without_running_or_blocking_later_events() {
+async fn duplicates_of_finished_async_invocations_are_dropped_and_do_not_block_the_queue() {
     let mut node = Node::start().await;
     let arn = node.create_records_table().await;
     node.create("f", json!({})).await;
@@ -201,7 +202,8 @@ async fn delivery_to_a_destination_table_fails_if_its_policy_denies_the_function
 async fn recreated_function_gets_no_events_of_the_deleted_function() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    // Delete and recreate the function before the event worker runs, so that the worker never sees the name unused.
+    // Delete and recreate the function before the background task that runs asynchronous invocations starts its work,
+    // so that the task never sees that the function was absent.
     node.event("f", "\"never\"").await;
     let cluster = node.edge.cluster.clone();
     let old = cluster.catalog().functions().get("f").expect("the catalog entry should exist").clone();
@@ -258,7 +260,7 @@ async fn event_runs_even_if_the_wall_clock_jumps_past_its_maximum_age() {
 }
 
 #[tokio::test]
-async fn event_queued_while_the_clock_was_ahead_runs_and_is_retried() {
+async fn async_invocation_with_a_future_timestamp_still_runs_and_is_retried() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
     enqueue_at(&node, "f", "a", Some("\"fail\""), Environment::system().clock.wall_ms() + DAY_MS).await;

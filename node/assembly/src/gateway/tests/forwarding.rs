@@ -64,7 +64,7 @@ async fn forwarded_request_is_served_only_with_a_valid_signature() {
 }
 
 #[tokio::test]
-async fn forwarded_request_must_be_a_control_operation_signed_for_this_region() {
+async fn request_from_another_region_is_rejected_if_wrongly_signed_or_an_item_operation() {
     let edge = Edge::start(Settings::default()).await;
     let unsigned = request("ListTables", "{}");
     for (case, request) in [
@@ -81,7 +81,7 @@ async fn forwarded_request_must_be_a_control_operation_signed_for_this_region() 
 }
 
 #[tokio::test]
-async fn compressed_request_keeps_its_original_body_so_the_other_region_can_verify_the_signature() {
+async fn gateway_keeps_both_the_compressed_and_the_decompressed_body_of_a_request() {
     let edge = Edge::start(no_auth()).await;
     let mut gzipped = Vec::new();
     GzEncoder::new(&b"{}"[..], Compression::fast())

@@ -101,7 +101,8 @@ impl Node {
         Node::start_in(Environment::system()).await
     }
 
-    /// Starts a node whose Lambda backend uses `environment`. The gateway still uses the system environment.
+    /// Starts a node whose Lambda backend uses `environment`, for example for its clock. The gateway still uses the
+    /// real system's environment.
     pub async fn start_in(environment: Environment) -> Node {
         let (cluster, echo) = (FakeCluster::new(), Arc::new(EchoRunner::default()));
         let quick = Duration::from_millis(5);
@@ -191,7 +192,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn dropping_an_event_source_invocation_cancels_the_execution() {
+async fn dropping_the_future_of_an_event_source_invocation_cancels_the_running_function() {
     let mut node = Node::start().await;
     node.create("slow", json!({})).await;
     let deadline = Deadline(Environment::system().clock.elapsed() + Duration::from_secs(600));
@@ -276,7 +277,7 @@ async fn runtime_missing_from_the_build_is_rejected_and_named_in_the_error() {
 }
 
 #[tokio::test]
-async fn function_is_rejected_if_no_sandbox_is_available_and_the_error_names_the_override_flag() {
+async fn function_is_rejected_without_a_sandbox_and_the_error_names_the_flag_that_allows_it() {
     let mut node = Node::start().await;
     let refused = node.create("f", json!({ "Runtime": NO_SANDBOX_RUNTIME })).await;
     assert_eq!((refused.status.as_u16(), refused.header("x-amzn-errortype")), (400, "InvalidParameterValueException"));

@@ -93,7 +93,7 @@ async fn log_events_are_returned_in_timestamp_order_for_any_page_size() {
     for step in 0..40 {
         let stream = ["a", "b", "c"][step % 3];
         let lines: Vec<String> = (0..5).map(|line| format!("{step:02}/{line}")).collect();
-        // Four consecutive steps share one timestamp.
+        // Every four consecutive writes of log lines share one timestamp.
         node.logs.write(GROUP, stream, start_ms + (step as u64 / 4) * 1_000, lines.clone());
         expected.extend(lines.into_iter().map(|line| (step / 4, stream, line)));
         if step % 7 == 0 {
@@ -173,7 +173,7 @@ async fn lines_over_the_buffer_limit_are_dropped_and_reported_in_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_lines_follow_existing_lines_even_if_the_clock_is_behind() {
+async fn new_log_lines_sort_after_existing_ones_even_if_the_node_clock_is_behind() {
     let first = node(FakeCluster::new(), Settings::default());
     let at_ms = now_ms();
     first.write("a", at_ms, &["1"]);

@@ -34,7 +34,7 @@ fn requests(table: &str) -> [(&'static str, Json); 13] {
 /// With authentication, the error suggests the correct ARN. Without authentication, any region and account are
 /// accepted.
 #[tokio::test]
-async fn arn_of_another_region_or_account_is_rejected_only_with_auth() {
+async fn arn_of_another_region_or_account_is_rejected_unless_authentication_is_disabled() {
     for (settings, is_verified) in [(Settings::default(), true), (no_auth(), false)] {
         let edge = Edge::start(settings).await;
         let mut client = SignedClient::new(&edge, ACCESS_KEY, SECRET).await;

@@ -81,7 +81,7 @@ async fn large_read_that_waited_for_memory_gets_its_complete_reply() {
 }
 
 #[tokio::test]
-async fn reply_memory_over_its_limit_throttles_only_writes_that_return_items() {
+async fn write_that_returns_items_is_throttled_when_memory_for_replies_is_exhausted() {
     let (edge, mut client) = edge(Duration::from_millis(100)).await;
     let mut overdraft = edge.gateway.replies.empty();
     overdraft.force_to(2 * POOL_BYTES);

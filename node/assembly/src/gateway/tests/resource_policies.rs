@@ -195,7 +195,8 @@ fn policy_checked_request(operation: Operation, stream: &str) -> Option<Json> {
             let shard = "shardId-00000000000000000000-00000001";
             json!({"StreamArn": stream, "ShardId": shard, "ShardIteratorType": "LATEST"})
         }
-        // These have their own tests below: each batch statement has its own outcome, and GetRecords needs an iterator.
+        // These operations have their own tests below, because each statement of a batch has its own outcome, and
+        // GetRecords needs a shard iterator.
         Operation::BatchExecuteStatement | Operation::GetRecords => return None,
         // No policy applies: the table does not exist yet, or the request does not name a table.
         Operation::CreateTable
@@ -213,7 +214,7 @@ fn policy_checked_request(operation: Operation, stream: &str) -> Option<Json> {
         | Operation::ListBulkOperations
         | Operation::ListStreams
         | Operation::ListTables => return None,
-        // The legacy global table operations never find a table.
+        // No policy is checked for the legacy global table operations, because they never find a table.
         Operation::CreateGlobalTable
         | Operation::DescribeGlobalTable
         | Operation::DescribeGlobalTableSettings
@@ -367,7 +368,7 @@ async fn policy_conditions_use_source_ip_secure_transport_and_current_time() {
 
 /// A node with TLS also has a plain listener for the Lambda functions on its machine.
 #[tokio::test]
-async fn local_plain_connection_counts_as_secure_transport_if_clients_use_tls() {
+async fn local_http_connection_satisfies_aws_secure_transport_if_the_node_serves_tls() {
     for (clients_use_tls, is_denied) in [(false, true), (true, false)] {
         let edge = Edge::start(Settings { clients_use_tls, ..Settings::default() }).await;
         let mut root = SignedClient::new(&edge, ACCESS_KEY, SECRET).await;
@@ -418,7 +419,7 @@ async fn function_is_authorized_as_a_session_of_its_role() {
 }
 
 #[tokio::test]
-async fn without_auth_policies_are_stored_but_not_enforced() {
+async fn resource_policy_is_stored_but_not_enforced_if_authentication_is_disabled() {
     let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;

@@ -100,7 +100,8 @@ async fn transaction_with_the_same_request_token_is_applied_once() {
         assert_eq!(client.ok("TransactWriteItems", request.clone()).await, consumed("ReadCapacityUnits"));
         let mut other = writes.clone();
         other[0]["Update"]["ExpressionAttributeValues"][":one"] = json!({"N": "2"});
-        // Reuse the token for different requests, whose first items cover all three partitions.
+        // Reuse the `ClientRequestToken` for different requests, whose first items are spread over all three
+        // partitions.
         for other in [other, vec![add("b")], vec![add("c"), add("d")]]
             .into_iter()
             .chain((0..9).map(|n| vec![put(&format!("other {n}"), 1)]))
@@ -151,8 +152,8 @@ async fn transaction_reports_consumed_capacity() {
 
 #[tokio::test]
 async fn transaction_finds_recreated_table_despite_stale_catalog() {
-    // The request token is recorded twice, first for the deleted table and then for the recreated one. Both attempts
-    // must count as the same request.
+    // The node tries the transaction twice, first on the deleted table and then on the recreated one, and records the
+    // `ClientRequestToken` each time. Both attempts must count as the same request.
     let mut with_token = items(&[put("a", 1)]);
     with_token["ClientRequestToken"] = json!("token");
     for (operation, request) in [
@@ -161,7 +162,8 @@ async fn transaction_finds_recreated_table_despite_stale_catalog() {
         ("TransactGetItems", items(&[get("a")])),
     ] {
         let (edge, mut client) = setup().await;
-        // Run a first transaction with a token, so that the node already knows the table of request tokens.
+        // Run a first transaction with a `ClientRequestToken`, so that the node already knows the system table that
+        // stores these tokens.
         let mut first = items(&[put("first", 1)]);
         first["ClientRequestToken"] = json!("first");
         client.ok("TransactWriteItems", first).await;
@@ -188,7 +190,8 @@ async fn retry_is_not_applied_again_after_the_table_of_its_first_item_is_recreat
     edge.cluster.freeze_catalog();
     client.ok("DeleteTable", json!({"TableName": "music"})).await;
     client.create_table().await;
-    // A new request succeeds, although the node tries the deleted table first.
+    // A transaction with a new `ClientRequestToken` succeeds, although the node's stale catalog makes it try the
+    // deleted table first.
     client.ok("TransactWriteItems", request("second")).await;
     let refused = client.call("TransactWriteItems", request("first")).await;
     assert_eq!(refused.error(), (400, "ValidationException".into()));
@@ -197,7 +200,7 @@ async fn retry_is_not_applied_again_after_the_table_of_its_first_item_is_recreat
 }
 
 #[tokio::test]
-async fn retry_of_a_committed_transaction_succeeds_although_its_item_does_not_fit_a_new_index() {
+async fn retry_of_a_committed_transaction_succeeds_although_a_new_index_would_reject_its_item() {
     let (_edge, mut client) = setup().await;
     let insert = json!({"Statement": "INSERT INTO music VALUE {'artist': 'c', 'song': 'a', 'plays': 1}"});
     let mut requests = [
@@ -216,7 +219,7 @@ async fn retry_of_a_committed_transaction_succeeds_although_its_item_does_not_fi
     for (operation, mut request, error) in requests {
         client.ok(operation, request.clone()).await;
         request["ClientRequestToken"] = json!("unused");
-        // Send the request twice to check that looking up the token does not store it.
+        // Send the invalid request twice, to check that looking up its `ClientRequestToken` does not store the token.
         for _ in 0..2 {
             assert_eq!(client.call(operation, request.clone()).await.error(), (400, error.into()));
         }
@@ -244,8 +247,8 @@ async fn retry_of_a_committed_transaction_is_not_refused_after_its_second_table_
         .expect("the table should change to DELETING");
     client.ok("TransactWriteItems", request("first")).await;
     edge.cluster.complete_table_changes();
-    // Without the deleted table's key schema, the retry cannot be distinguished from a different request with the same
-    // token.
+    // Once the table is fully deleted, its key schema is gone, so the node cannot tell a retried transaction from a
+    // different one with the same `ClientRequestToken`.
     let unknown = client.call("TransactWriteItems", request("first")).await;
     assert_eq!(unknown.error(), (500, "InternalServerError".into()));
     let refused = client.call("TransactWriteItems", request("second")).await;

@@ -94,8 +94,8 @@ async fn slow_unauthenticated_uploads_do_not_affect_other_clients() {
     let mut client = authenticated_client(&edge).await;
     // The body of a request with an unknown access key is discarded, so it holds no memory.
     let unknown = slow_upload(&edge, None, 200_000).await;
-    // A valid access key id does not authenticate an upload. These two exceed the memory limit together, so the large
-    // one is evicted, while the small one is protected.
+    // An upload with a valid access key ID still counts as unauthenticated. Together, the next two uploads exceed the
+    // memory limit, so the server closes the connection of the large one and keeps the small one.
     let large = slow_upload(&edge, Some(ACCESS_KEY), 45_000).await;
     let small = slow_upload(&edge, Some(ACCESS_KEY), 15_000).await;
     closed(large).await;
@@ -106,7 +106,7 @@ async fn slow_unauthenticated_uploads_do_not_affect_other_clients() {
 }
 
 #[tokio::test]
-async fn unread_replies_on_an_unauthenticated_connection_are_limited() {
+async fn gateway_rejects_requests_of_an_unauthenticated_client_with_too_many_unread_replies() {
     let edge = Edge::start(Settings::default()).await;
     let stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
     let mut builder = http2::Builder::new(TokioExecutor::new());

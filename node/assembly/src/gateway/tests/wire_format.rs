@@ -45,7 +45,7 @@ const NOT_THE_PROTOCOL: &str =
     "HTTP/1.1 404 Not Found\ncontent-length: 29\nx-amz-crc32: 3552371480\n\n<UnknownOperationException/>\n";
 
 #[tokio::test]
-async fn request_outside_the_json_protocol_gets_a_non_json_404() {
+async fn request_with_the_wrong_method_path_or_headers_gets_a_404_without_a_json_body() {
     let edge = Edge::start(no_auth()).await;
     let list = "POST / HTTP/1.1\r\nx-amz-target: DynamoDB_20120810.ListTables";
     for head in [

@@ -31,8 +31,9 @@ fn failed(error: impl Into<ArchiveError>) -> ServerError {
     ServerError::Administration(error.into().to_string())
 }
 
-/// Calls `found` for each restorable backup or recovery period, one at a time because manifests are large. Returns the
-/// problems found in manifests and gaps between segments.
+/// Calls `found` for each backup or point-in-time recovery period that the archive can restore, one at a time because
+/// their manifests are large. Returns the problems found: invalid manifests, and gaps between the archived segments of
+/// the change log.
 async fn scan_manifests(
     store: &Store,
     files: &Files,
@@ -126,7 +127,7 @@ pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
 
 pub async fn verify(files: &Files, key_file: Option<PathBuf>) -> Result<(), ServerError> {
     let store = open(files, &files.access(key_file).keys()?)?;
-    // Backups in the same incremental backup chain share files, so count and read each file only once.
+    // Incremental backups share files with the backups that they build on, so count and read each file only once.
     let (mut manifests, mut sizes) = (Vec::new(), BTreeMap::new());
     let add = |found: Restorable| {
         sizes.extend(found.manifest.files().map(|(name, file)| (name, file.bytes)));

@@ -118,8 +118,8 @@ pub async fn test_restore(table: String, backup: Option<String>, target: &Target
     Ok(())
 }
 
-/// Compares the restored table with the live one. Returns four item counts: equal, written since the restore point,
-/// deleted since then, and mismatched.
+/// Compares the restored table with the live one. Returns four item counts: equal, written since the point in time that
+/// was restored, deleted since then, and mismatched.
 async fn compare(node: &mut Client, table: &str, restore: &Restore) -> Result<[u64; 4], ServerError> {
     let (mut counts, mut after, mut meter) = ([0; 4], Some(Default::default()), Meter::default());
     while let Some(key) = after {

@@ -1,4 +1,5 @@
-//! Copies the replicated data of a node. Certificates, the audit log, and a local archive or buckets are not copied.
+//! Copies the replicated data of a node. It does not copy certificates, the audit log, or backup archives and buckets
+//! that are stored in the data directory.
 
 use rustix::{
     fs::{FlockOperation, flock},
@@ -42,7 +43,8 @@ pub fn copy_data(source: &Path, target: &DataDirectory) -> Result<(), ServerErro
         if fs::read(source.join(FORMAT_FILE))? != format {
             return Err(io::Error::other("the directory has a different data format: use the release that wrote it"));
         }
-        // Remove the format file during the copy. A node refuses data without it, so none can start on a partial copy.
+        // Remove the file that records the storage format version while copying. A node refuses to start on data
+        // without it, so none can start on a partial copy.
         fs::remove_file(&format_file)?;
         File::open(target.path())?.sync_all()?;
         for part in [target.log_path(), target.rows_path()] {
@@ -70,8 +72,8 @@ fn copy_directory(source: &Path, target: &Path) -> io::Result<()> {
     File::open(target)?.sync_all()
 }
 
-/// Empties the target after a failure, so that the command can be run again. Cleanup errors are ignored in favour of
-/// the original failure.
+/// Empties the target directory after a failure, so that `stator clone` can be run again. Cleanup errors are ignored in
+/// favour of the original failure.
 pub fn remove_data(target: &DataDirectory) {
     let _ = fs::remove_file(target.path().join(FORMAT_FILE));
     for part in [target.log_path(), target.rows_path(), target.path().join("tls")] {

@@ -1,4 +1,4 @@
-//! Prints how a clone differs from its original.
+//! Prints how a cloned cluster differs from the original cluster.
 
 use crate::output;
 use stator_admin_common::text;

@@ -145,7 +145,8 @@ pub async fn metrics(url: &str) -> Result<String, BoxError> {
 
 async fn handshake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Sender, BoxError> {
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // The connection task ends when the sender is dropped, and reports its errors through the sender.
+    // Detach the task that drives the HTTP connection. It ends when hyper's request sender is dropped, and its errors
+    // are returned through that sender.
     tokio::spawn(connection);
     Ok(sender)
 }

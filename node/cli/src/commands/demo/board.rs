@@ -1,5 +1,5 @@
-//! The demo's shared state: order results, node status and the event log. All times are relative to the opening of the
-//! shop.
+//! The demo's shared state: order results, node status and the event log. All times are relative to the start of the
+//! demo's shop workload.
 
 use super::{
     faults::Fault,
@@ -79,7 +79,8 @@ pub struct OrderStats {
 /// How far a region's writes have been replicated to the other region.
 #[derive(Default)]
 pub struct ReplicationStatus {
-    /// The first customer's orders that are not yet visible in the other region: order number to acknowledgement time.
+    /// The first customer's orders that are not yet visible in the other region. Maps each order number to the time at
+    /// which the order was acknowledged.
     pub in_flight: BTreeMap<u64, Duration>,
     /// For each replicated order, when it was acknowledged and when it was seen in the other region. Oldest first.
     pub deliveries: VecDeque<(Duration, Duration)>,
@@ -135,7 +136,7 @@ impl Board {
         self.add_event("the shop is closed: checking that no order was lost");
     }
 
-    /// Starts a customer's next order and returns its number, or `None` if the shop is closed.
+    /// Starts a customer's next order and returns its number, or `None` if the demo's shop workload has stopped.
     pub fn begin_order(&mut self, region: usize, customer: usize) -> Option<u64> {
         let now = self.is_open.then(|| self.now())?;
         let customer = &mut self.regions[region].customers[customer];

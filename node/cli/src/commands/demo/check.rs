@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn check_passes_whether_or_not_a_failed_order_is_stored() {
+    fn demo_check_passes_whether_or_not_an_order_whose_request_failed_was_stored() {
         assert!(findings(&[(&[0, 2], 2)]).is_good() && findings(&[(&[0, 1, 2], 3), (&[2, 1, 0], 3)]).is_good());
     }
 

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 /// How long a node may take to start on a machine that is very busy.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of node slots in [`Links`] that are reserved for each region.
+/// The number of node indexes that each region reserves in the fault-injecting proxies ([`Links`]).
 const SLOTS_PER_REGION: usize = 10;
 
 /// The resources that all clusters of a demo share.
@@ -45,7 +45,7 @@ pub struct Cluster<'a> {
 }
 
 pub struct Node {
-    /// The node's slot in [`Links`].
+    /// The index that identifies this node to the fault-injecting proxies ([`Links`]).
     pub slot: usize,
     pub url: String,
     /// The fault-injecting proxy through which all other nodes reach this node.

@@ -1,4 +1,4 @@
-//! The node and network faults that the demo's keys inject.
+//! The node and network faults that the user injects by pressing keys in the demo.
 
 use super::{board::Board, cluster::Cluster};
 use stator_admin_common::text;

@@ -74,8 +74,8 @@ fn health_line(region: &Region) -> Line {
     ]
 }
 
-/// Renders the throughput, latency and error charts from completed seconds. During the first second, the numbers are
-/// the totals so far.
+/// Renders the throughput, latency and error charts, using only seconds that have fully elapsed. During the demo's
+/// first second, it shows the totals so far.
 fn stats_lines(region: &Region, now: u64) -> [Line; 3] {
     let seconds: Vec<OrderStats> =
         (now.saturating_sub(CHART_SECONDS)..now).map(|second| region.second(second)).collect();

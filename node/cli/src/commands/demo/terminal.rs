@@ -38,7 +38,8 @@ impl Terminal {
             (modes.special_codes[SpecialCodeIndex::VMIN], modes.special_codes[SpecialCodeIndex::VTIME]) = (1, 0);
             // Disable Ctrl-Z and Ctrl-\, which would leave the shell on the alternate screen.
             (modes.special_codes[SpecialCodeIndex::VSUSP], modes.special_codes[SpecialCodeIndex::VQUIT]) = (0, 0);
-            // Ignore a failure, which only means that each key must be followed by Enter.
+            // Ignore a failure to change the terminal mode, which only means that the user must press Enter after each
+            // key.
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, &modes);
         }
         let terminal = Terminal { saved_modes, has_colours: env::var_os("NO_COLOR").is_none_or(|set| set.is_empty()) };

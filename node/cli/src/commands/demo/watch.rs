@@ -92,7 +92,7 @@ fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
     region.partitions = status.partitions.len();
     region.was_healthy |= health_status.health == Health::Healthy;
     (region.health_status, region.has_failed_over) = (Some(health_status), has_failed_over);
-    // Suppress events while the cluster is still forming, because these changes are expected then.
+    // Log no events while the cluster is still forming, because changes in its status are expected then.
     if region.was_healthy {
         events.into_iter().for_each(|event| board.add_event_unless_repeated(event));
     }

@@ -1,5 +1,5 @@
-//! Progress display for an export. Stored keys start with a uniformly distributed hash (the token), so the last key
-//! read gives an estimate of the remaining work.
+//! Progress display for an export. Stored keys start with the uniformly distributed hash of the partition key, so the
+//! last key read gives an estimate of the remaining work.
 
 use crate::commands::meter::Meter;
 use stator_backup_state::export::{Export, ExportState};

@@ -50,7 +50,7 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<File>, ServerError> {
     Ok(files)
 }
 
-/// Returns the files at or below a path, and the export found among them, if any.
+/// Returns the files at or below a path, and the DynamoDB table export that they contain, if any.
 fn walk(root: &Path) -> Result<(Vec<File>, Option<Export>), ServerError> {
     let (mut files, mut export) = (Vec::new(), Export::of_data_folder(root)?);
     let mut pending = vec![root.to_owned()];

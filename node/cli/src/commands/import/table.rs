@@ -51,8 +51,8 @@ impl Table {
         }
     }
 
-    /// Fails if the table was deleted and recreated during the import. Writes address a table by name, so they would
-    /// not fail.
+    /// Fails if the table was deleted and recreated during the import. The import's writes would not notice this,
+    /// because they address the table by name.
     pub async fn check_not_replaced(&self, client: &mut DynamoDb) -> Result<(), ServerError> {
         let reply = client.call("DescribeTable", json!({ "TableName": self.name }).to_string()).await?;
         if Table::read(&self.name, &reply["Table"]).id == self.id {

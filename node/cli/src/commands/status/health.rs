@@ -11,7 +11,8 @@ use std::{collections::BTreeSet, fmt};
 const VOTERS: usize = 3;
 /// Replica lag, in log entries, that is still considered normal, because nodes are not queried at the same instant.
 const REPLICA_LAG_MAX: u64 = 1_000;
-/// Consumer lag that triggers a warning: twice the longest batching window of an event source mapping.
+/// A warning is shown if a reader of a table's change log lags by more than this, which is twice the longest batching
+/// window of an event source mapping.
 const CONSUMER_LAG_MS_MAX: u64 = 600_000;
 /// Maximum number of tables listed in one warning.
 const NAMES_MAX: usize = 5;
@@ -93,7 +94,7 @@ impl HealthStatus {
         HealthStatus { health, summary, warnings }
     }
 
-    /// Returns the health status for a node that is still waiting for its cluster at startup.
+    /// Returns the health status of a node that is starting and still waiting for the other nodes of its cluster.
     pub fn starting(reason: &str) -> HealthStatus {
         // A node that was removed before a CA rotation cannot learn of its removal, because no other node trusts its
         // certificate.
@@ -361,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn health_status_reports_failing_functions_and_lagging_consumers() {
+    fn health_status_reports_failing_functions_and_lagging_change_log_readers() {
         let function = FailingFunction { function: "bad".into(), table: "orders".into(), ..FailingFunction::default() };
         let failing = health_status(|status| status.failing_functions.push(function));
         assert_health(&failing, "DEGRADED: function bad fails on table orders\n", "`stator logs bad`");

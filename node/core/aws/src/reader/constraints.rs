@@ -274,7 +274,7 @@ fn all_constraints(names: &StringRule) -> String {
         StringRule::Enum(allowed) | StringRule::EnumAlone(allowed) => {
             format!("Member must satisfy enum value set: [{}]", allowed.join(", "))
         }
-        // A pattern with no maximum length is listed without length constraints.
+        // The error message lists no length constraints for a string pattern that has no maximum length.
         StringRule::Pattern { regex, max: usize::MAX, .. } => {
             format!("Member must satisfy regular expression pattern: {regex}")
         }

@@ -150,7 +150,7 @@ fn header_values(request: &SignedRequest<'_>, name: &str, out: &mut Vec<u8>) {
 }
 
 fn has_run_of_blanks(value: &[u8]) -> bool {
-    // The fold does not exit early, so that the compiler can vectorize it.
+    // Check all bytes without exiting early, so that the compiler can vectorize the loop.
     let pairs = value.iter().zip(value.iter().skip(1));
     pairs.fold(false, |any, (byte, next)| any | ((*byte == b' ') & (*next == b' ')))
 }

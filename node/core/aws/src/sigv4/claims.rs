@@ -93,7 +93,7 @@ fn from_header<'a>(request: &SignedRequest<'a>, value: &'a [u8]) -> Result<Claim
         return incomplete(format!("Unsupported AWS 'algorithm': '{algorithm}'."));
     }
     let (mut credential, mut signature, mut signed_headers) = (None, None, None);
-    // AWS accepts both commas and spaces as separators.
+    // AWS accepts both commas and spaces between the parameters of the `Authorization` header.
     for pair in rest.split([',', ' ']).filter(|pair| !pair.is_empty()) {
         let Some((name, value)) = pair.split_once('=') else {
             return incomplete(format!(

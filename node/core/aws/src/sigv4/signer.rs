@@ -3,7 +3,7 @@
 use super::{ALGORITHM, SignedRequest, SigningKey, TERMINATOR, canonical, claims::Form, date};
 use std::fmt;
 
-/// The signing name. Stator's own clients call only DynamoDB.
+/// The service name used in signatures. Stator's own clients call only DynamoDB.
 pub(super) const SERVICE: &str = "dynamodb";
 
 /// Signs DynamoDB requests with one access key for one region. Caches the signing key of the current day.

@@ -50,7 +50,7 @@ fn top_two(contributors: Vec<Contributor>) -> Vec<(List, AccessedKey, u64)> {
 }
 
 #[test]
-fn commands_report_the_keys_they_access() {
+fn contributor_insights_extracts_the_keys_that_a_get_query_or_transaction_accesses() {
     let get = Command::Get(Get { key: item_key("a", Some("1")), projection: None });
     assert_eq!(AccessedKey::of(&get), [key("a", Some("1"))]);
     let of_query = page(PageRange::Hash { hash: text("a"), range: None });
@@ -71,7 +71,7 @@ fn commands_report_the_keys_they_access() {
 }
 
 #[test]
-fn write_outcome_lists_written_or_throttled_index_entries() {
+fn contributor_insights_gets_the_index_keys_of_successful_and_throttled_writes() {
     let row_keys = |outcome: &Result<Reply, Refusal>| entries(outcome).cloned().collect::<Vec<Bytes>>();
     let write = |row_key| GlobalWrite { row_key: Bytes::from_static(row_key), ..GlobalWrite::default() };
     let written = WriteReply { global_writes: vec![write(b"old"), write(b"new")], ..WriteReply::default() };
@@ -128,11 +128,11 @@ fn counts_expire_after_two_hours() {
 }
 
 #[test]
-fn each_window_lasts_one_hour_from_its_own_start() {
+fn contributor_insights_counts_requests_in_consecutive_one_hour_windows() {
     let at = |seconds: u64| Duration::from_secs(50_000 + seconds);
     let mut insights = Insights::new(InsightsMode::ThrottledKeys, at(0));
-    // Each case is the time of the report in seconds, whether a request precedes it, and the expected counts of the
-    // current and the previous window.
+    // Each case lists the time in seconds at which the request counts are read, whether a request is made first, and
+    // the expected counts of the current and the previous one-hour window.
     for (second, has_request, expected) in [
         (1, true, &[1][..]),
         (3_599, true, &[2]),
@@ -170,7 +170,7 @@ fn top_keys_are_ranked_by_the_sum_of_their_reported_counts() {
 }
 
 #[test]
-fn transactions_count_as_accesses_and_only_capacity_refusals_as_throttles() {
+fn contributor_insights_count_committed_and_cancelled_transactions_as_accesses() {
     let of_entry = |row_key: &'static str| WriteReply {
         global_writes: vec![GlobalWrite { row_key: row_key.into(), ..GlobalWrite::default() }],
         ..WriteReply::default()

@@ -14,18 +14,19 @@ const NANO_UNITS_PER_HALF_UNIT: u64 = NANO_UNITS_PER_UNIT / 2;
 pub(crate) struct Rate(pub u64);
 
 impl Rate {
-    /// Returns the share of `units` per second for a hash range of `tokens_count` partition key tokens, out of the
-    /// whole hash space.
+    /// Returns the refill rate for a hash range that contains `tokens_count` partition key hashes: its proportional
+    /// share of `units` per second.
     pub fn per_second(units: u64, tokens_count: u128) -> Rate {
         debug_assert!(tokens_count <= TOKENS_COUNT, "the token count exceeds the hash space");
-        // The product fits in 128 bits: 32 for the units, 30 for the nano-unit factor and 33 for the tokens.
+        // The product fits in 128 bits: 32 for the capacity units, 30 for the nano-unit factor and 33 for the size of
+        // the hash range.
         let units = u128::from(units.min(u64::from(u32::MAX)));
         let nano_units = units * u128::from(NANO_UNITS_PER_UNIT) * (tokens_count >> 32) / (TOKENS_COUNT >> 32);
         // The rate is at least 1, because a bucket that never refills would throttle forever.
         Rate(u64::try_from(nano_units).unwrap_or(u64::MAX).max(1))
     }
 
-    /// Returns this rate multiplied by `tokens_count / of`.
+    /// Returns this rate multiplied by `tokens_count / previous_count`.
     pub fn scaled(self, tokens_count: u128, previous_count: u128) -> Rate {
         let nano_units = u128::from(self.0) * (tokens_count >> 32) / (previous_count >> 32).max(1);
         Rate(u64::try_from(nano_units).unwrap_or(u64::MAX))
@@ -44,7 +45,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// Creates a bucket that holds one second of `rate` and no burst savings.
+    /// Creates a bucket that holds one second's worth of capacity at `rate`, and no burst capacity.
     pub fn new(rate: Rate, now: Duration) -> Bucket {
         let second = signed(rate.0);
         Bucket { level: second, rate, level_max: second, refilled_at: now }
@@ -87,14 +88,14 @@ impl Bucket {
 
     pub fn take(&mut self, units: Units) {
         let nano_units = signed(units.halves().saturating_mul(NANO_UNITS_PER_HALF_UNIT));
-        // Cap the debt, because concurrent commands together can cost more than any single one and would block the
-        // bucket for too long.
+        // Cap the bucket's negative balance (debt). Otherwise many concurrent commands could overdraw it so far that
+        // requests are throttled for too long.
         let level_min =
             signed(COMMAND_UNITS_MAX.halves() * NANO_UNITS_PER_HALF_UNIT).max(self.level_max).saturating_neg();
         self.level = self.level.saturating_sub(nano_units).max(level_min);
     }
 
-    /// Removes and returns up to `shortfall` nano-units, but keeps one second of the bucket's own rate.
+    /// Removes and returns up to `shortfall` nano-units, but leaves one second's worth of capacity in the bucket.
     pub fn grant(&mut self, shortfall: u64) -> u64 {
         let spare = self.level.saturating_sub(signed(self.rate.0)).max(0).unsigned_abs();
         let granted = spare.min(shortfall);

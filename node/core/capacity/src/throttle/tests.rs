@@ -117,7 +117,7 @@ fn bucket_starts_with_one_second_of_capacity_and_saves_up_to_five_minutes() {
 }
 
 #[test]
-fn command_costing_more_than_the_balance_puts_the_bucket_into_debt() {
+fn request_that_overdraws_the_token_bucket_throttles_later_requests_until_it_refills() {
     let table = provisioned_table(1, 1);
     let mut throttle = node(0..1, 1);
     assert_eq!(consume(&mut throttle, &table, 0, 400, Duration::ZERO), 400);
@@ -217,7 +217,7 @@ fn global_index_partition_is_throttled_at_its_own_hard_limit() {
 }
 
 #[test]
-fn partition_that_dynamodb_would_split_gets_the_combined_hard_limit() {
+fn partition_provisioned_with_5000_write_units_is_not_capped_at_1000() {
     let table = provisioned_table(1, 5_000);
     let mut alone = node(0..1, 1);
     assert_eq!(consume(&mut alone, &table, 0, 1, Duration::ZERO), 5_000);
@@ -299,8 +299,8 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
-    /// Consumption must not exceed the accrued capacity, plus one command of debt per node, plus one second of capacity
-    /// and one command per leader change.
+    /// Consumed capacity may exceed the accrued capacity only by the cost of one command per node, plus, for each
+    /// leader change, one second's worth of capacity and one more command.
     #[test]
     fn consumption_never_exceeds_the_accrued_capacity(
         units in 1..200u64,
@@ -345,7 +345,7 @@ proptest! {
 
     /// A client that keeps sending commands gets all accrued capacity, for any timing and any cost per command.
     #[test]
-    fn all_accrued_capacity_can_be_consumed(
+    fn busy_client_can_consume_all_of_the_provisioned_throughput(
         units in 1..900u64,
         each in 1..50u64,
         pauses in proptest::collection::vec(1..2_000_000u64, 1..200),
@@ -353,7 +353,7 @@ proptest! {
         let table = provisioned_table(1, units);
         let mut throttle = node(0..PARTITIONS, PARTITIONS);
         let (mut now, mut consumed) = (Duration::ZERO, 0);
-        // Start with a request at time 0, because the first request creates the bucket.
+        // Start with a request at time 0, because the first request creates the rate limiter's token bucket.
         for (number, micros) in std::iter::once(0).chain(pauses).enumerate() {
             now += Duration::from_micros(micros);
             for partition in 0..PARTITIONS {

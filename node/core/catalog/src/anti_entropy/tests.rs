@@ -103,7 +103,7 @@ fn failing_or_restarting_an_anti_entropy_pass_does_not_count_as_progress() {
 }
 
 #[test]
-fn anti_entropy_state_is_dropped_and_cannot_restart_once_no_remote_replica_remains() {
+fn anti_entropy_ends_for_a_table_whose_last_remote_replica_is_removed() {
     let Region { mut catalog, table } = Region::new();
     Arc::make_mut(catalog.replication.global_tables.get_mut(&table).expect("the table is global"))
         .replicas

@@ -1,4 +1,4 @@
-//! Backups. A backup is a named point in time of a chain (a base snapshot plus later changes).
+//! Backups. A backup names one point in time in a backup chain (a base snapshot of a table plus its later changes).
 
 use super::{
     ArchiveRefusal, ChainId, DAY_MS, Inventory, KEEP_BACKUPS_FORMAT, RECOVERY_DAYS_MAX, RestoreSource,
@@ -40,7 +40,8 @@ pub enum BackupState {
     Deleted,
 }
 
-/// A time at or before which a table accepts no more writes, with the table's approximate size at that time.
+/// The point in time that a backup captures, with the table's approximate size at that time. The table accepts no more
+/// writes with a timestamp at or before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PointInTime {
     /// The time, in milliseconds since 1970.
@@ -62,19 +63,19 @@ pub struct Backup {
     pub kind: BackupKind,
     /// The table's description when the backup was created, without tags.
     pub table: Arc<TableDescription>,
-    /// The chain that holds the backup's data.
+    /// The backup chain (base snapshot plus later changes) that holds the backup's data.
     pub chain: ChainId,
     /// The backup's lifecycle state.
     pub state: BackupState,
-    /// The point in time that the backup captures. `None` until all the table's partitions have applied the backup's
-    /// write barrier, after which they accept no writes with an earlier timestamp.
+    /// The point in time that the backup captures. `None` until all the table's partitions have stopped accepting
+    /// writes with an earlier timestamp.
     pub point_in_time: Option<PointInTime>,
     /// The time at which the backup expires, in milliseconds since 1970. `None` if it never expires.
     pub expires_ms: Option<u64>,
 }
 
 impl Backup {
-    /// Returns whether the backup is being created or is available, so that its chain must be kept.
+    /// Returns whether the backup is being created or is available, so that its data must be kept.
     pub fn is_kept(&self) -> bool {
         matches!(self.state, BackupState::Creating | BackupState::Available)
     }
@@ -100,13 +101,14 @@ pub enum BackupChange {
     /// Records the backup's point in time, once no partition accepts writes at or before that time. Ignored if the
     /// backup has since moved to another backup chain, which may start after that time.
     BarrierOn(ChainId, PointInTime),
-    /// Marks the backup as available because its manifest is stored in the chain's folder. Ignored if the backup has
-    /// since moved to another chain.
+    /// Marks the backup as available, because its manifest is stored in the folder of the given backup chain. Ignored
+    /// if the backup has since been restarted on another chain.
     StoredOn(ChainId),
 }
 
 impl Inventory {
-    /// Returns an active chain of the table for a new backup, and creates one if there is none.
+    /// Returns a backup chain that is recording the table's changes, for use by a new backup. Creates one if there is
+    /// none.
     fn chain_for_backup(&mut self, table: &TableDescription, at: &Stamp) -> ChainId {
         let active = self.chains_of(table.id).filter(|chain| chain.is_active());
         let chain = active.max_by_key(|chain| chain.has_base_snapshot()).map(|chain| chain.id);
@@ -179,8 +181,9 @@ impl Inventory {
             && !self.is_being_restored(backup.id)
     }
 
-    /// Returns the matching backup with the newest data among all tables of this name. Backup ids come from a clock
-    /// that may have been wrong, so this compares table ids and points in time, which only increase.
+    /// Returns the backup with the newest data among those that match `predicate`. The backups of all tables that ever
+    /// had this name count. They are ordered by table id and then by point in time, because both only increase. Backup
+    /// ids are not used, because they come from a clock that may have been wrong.
     pub fn latest_backup(&self, table: &str, predicate: impl Fn(&Backup) -> bool) -> Option<&Arc<Backup>> {
         let matching = self.backups.values().filter(|backup| backup.table.name == table && predicate(backup));
         matching.max_by_key(|backup| {
@@ -188,8 +191,8 @@ impl Inventory {
         })
     }
 
-    /// Like [`has_expired`](Inventory::has_expired), but also keeps the scheduled backup with the newest data, even if
-    /// its id is not the highest.
+    /// Like [`has_expired`](Inventory::has_expired), but also returns `false` for the scheduled backup with the newest
+    /// data, even if another scheduled backup has a higher id.
     pub fn may_expire(&self, backup: &Backup, now_ms: u64) -> bool {
         let is_scheduled = |one: &Backup| one.kind == BackupKind::Scheduled && one.state == BackupState::Available;
         let latest = || self.latest_backup(&backup.table.name, is_scheduled).map(|latest| latest.id);
@@ -226,16 +229,16 @@ impl Inventory {
                 if before.point_in_time.is_some() || format < SAFEGUARDS_FORMAT =>
             {
                 backup.state = BackupState::Available;
-                // An archive outage may have delayed this backup for much of its retention period, so extend the expiry
-                // time. A delay of less than a day is ignored.
+                // An outage of the backup storage may have delayed this backup for much of its retention period, so
+                // extend the expiry time. A delay of less than a day is ignored.
                 if backup.kind == BackupKind::System && format >= KEEP_BACKUPS_FORMAT {
                     let kept_ms = u64::from(RECOVERY_DAYS_MAX - 1) * DAY_MS;
                     backup.expires_ms = backup.expires_ms.max(Some(now_ms.saturating_add(kept_ms)));
                 }
             }
             (BackupChange::Delete, BackupState::Deleted) => return Err(ArchiveRefusal::NoSuchBackup),
-            // An unfinished system backup may be deleted, because it blocks its table's deletion and the archive may be
-            // lost permanently.
+            // Allow deleting a table's final (system) backup while it is unfinished. Otherwise the table could never be
+            // deleted if the backup storage is permanently lost.
             (BackupChange::Delete, BackupState::Available) if backup.kind == BackupKind::System => {
                 return Err(ArchiveRefusal::SystemBackup { expires_ms: backup.expires_ms.unwrap_or_default() });
             }
@@ -252,14 +255,16 @@ impl Inventory {
         Ok(done_if(is_changed))
     }
 
-    /// Fails the unfinished backups of a broken chain. The final backup of a table that is being deleted restarts on
-    /// another chain instead, because the table has had no writes since and holds the only intact copy of the data.
+    /// Marks the unfinished backups of a failed backup chain as failed. The exception is the final backup of a table
+    /// that is being deleted, which restarts on another chain. That table has had no writes since the backup was
+    /// requested, and it holds the only intact copy of the data.
     pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, format: u32, at: &Stamp) {
         let unfinished = self.backups_of(chain).filter(|backup| backup.state == BackupState::Creating);
         for mut backup in unfinished.map(|backup| Backup::clone(backup)).collect::<Vec<_>>() {
             let later = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms);
-            // If a clock was ahead, older backup chains also have ids after the backup's creation time. For
-            // `ChainChange::Break`, they still count as attempts, to match nodes of cluster format 4.
+            // Each attempt of a backup uses one backup chain, so count the chains whose ids (creation times) are not
+            // before the backup's creation time. If a clock was ahead, older chains are counted too.
+            // `ChainChange::Break` keeps that overcount, to behave like nodes of cluster format 4.
             let attempts = later.filter(|chain| chain.failure.is_some() || !is_damage).count();
             let may_retry = format >= KEEP_BACKUPS_FORMAT || attempts < LAST_BACKUP_ATTEMPTS_MAX;
             if backup.kind == BackupKind::System && may_retry {

@@ -109,8 +109,8 @@ impl Chain {
 /// A state transition of a backup chain. A transition that does not apply to the current state is ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ChainChange {
-    /// Opens the backup chain: all partitions now retain their changes for it and accept no more writes at or before
-    /// `from_ms`.
+    /// Records that the backup chain has started: all partitions now retain their changes for it, and accept no more
+    /// writes with a timestamp at or before `from_ms`.
     Started {
         /// The earliest time that the backup chain covers, in milliseconds since 1970.
         from_ms: u64,
@@ -129,7 +129,7 @@ pub enum ChainChange {
         /// The last time that the backup chain covers, in milliseconds since 1970.
         until_ms: u64,
     },
-    /// Ends the backup chain as failed because changes can no longer be retained for it.
+    /// Ends the backup chain as failed, because the table's changes can no longer be retained until they are archived.
     Break {
         /// The message to store in [`Chain::failure`].
         reason: String,
@@ -204,8 +204,9 @@ impl Inventory {
                 ChainChange::Break { reason } | ChainChange::Damaged { reason },
                 ChainState::Starting | ChainState::Open,
             ) => {
-                // A backup chain without a base snapshot holds no data. Exclude it from point-in-time recovery, so that
-                // it causes no gap in the recovery window while an earlier chain is still recording.
+                // A backup chain without a base snapshot holds no data, so exclude it from point-in-time recovery.
+                // Otherwise its failure would leave a gap in the recovery window, even if an earlier chain is still
+                // recording changes.
                 chain.is_continuous &= chain.has_base_snapshot();
                 (chain.state, chain.failure) = (ChainState::Ended { until_ms: at.now_ms }, Some(reason.clone()));
                 self.chains.insert((table, id), Arc::new(chain));

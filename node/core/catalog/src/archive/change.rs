@@ -17,8 +17,8 @@ use std::{collections::BTreeSet, sync::Arc};
 /// A catalog change that concerns backups, point-in-time recovery or restores.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ArchiveChange {
-    /// Makes the archive with this id the cluster's archive. Ignored while the current archive has files that must be
-    /// kept.
+    /// Records the id of the backup archive that the cluster uses. Ignored while the current archive has files that
+    /// must be kept.
     Claim(u128),
     /// Enables, reconfigures or disables point-in-time recovery (UpdateContinuousBackups).
     Recovery {
@@ -56,9 +56,10 @@ pub enum ArchiveChange {
     Backup(JobId, BackupChange),
     /// Starts, advances or ends a restore.
     Restore(RestoreChange),
-    /// Updates the retention clock or the recorded clock skews.
+    /// Updates the clock that decides when backups expire, or the recorded periods of clock skew.
     Clock(ClockChange),
-    /// Registers a node's running process, so that the archive's lease file lists the process as an allowed writer.
+    /// Registers a node's running process as allowed to write to the backup archive. The archive's lease file lists
+    /// these processes.
     Session {
         /// The node that runs the process.
         node: NodeId,
@@ -179,8 +180,8 @@ impl ArchiveChange {
     }
 }
 
-/// Returns the time at which a retention period starts: the later of `now_ms` and the retention clock, which decides
-/// backup expiry. A wall clock that is behind would otherwise cause early expiry.
+/// Returns the time at which a backup's retention period starts: `now_ms` or the time of the clock that decides backup
+/// expiry, whichever is later. Otherwise a wall clock that is behind would make the backup expire early.
 fn retained_from_ms(catalog: &Catalog, now_ms: u64) -> u64 {
     now_ms.max(catalog.archive_clocks.retention.now_ms)
 }
@@ -249,8 +250,8 @@ fn serving_table(catalog: &Catalog, name: &str) -> Result<Arc<TableDescription>,
     catalog.table(name).filter(serves).cloned().ok_or_else(|| ArchiveRefusal::NoSuchTable(name.to_owned()))
 }
 
-/// Runs after every catalog change. Ensures that each table with point-in-time recovery has an active chain, or a final
-/// backup if the table is being deleted.
+/// Runs after every catalog change. Ensures that each table with point-in-time recovery has a backup chain that records
+/// its changes, or a final backup if the table is being deleted.
 pub(crate) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
     let tables = catalog.archive.recovery_days.keys().filter_map(|table| catalog.tables.get(table));
     let has_continuing_chain = |table: TableId| {
@@ -276,8 +277,8 @@ pub(crate) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
     prune_policies(catalog);
 }
 
-/// Returns whether a restore or export needs changes after `until_ms` from the backup chain. Such a job may have
-/// started while the chain's last changes were being archived, or on a node whose clock is ahead.
+/// Returns whether a restore or export needs the backup chain's changes after `until_ms`. This can happen if the job
+/// started while the chain's last changes were being archived, or if it started on a node whose clock is ahead.
 fn is_read_after(catalog: &Catalog, chain: ChainId, until_ms: u64) -> bool {
     let restored =
         catalog.archive.running_restores().filter_map(|restore| Some((restore.source.chain()?, restore.at_ms)));

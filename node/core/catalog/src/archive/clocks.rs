@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The largest jump of the wall clock, in milliseconds, that the retention clock follows immediately.
+/// The largest jump of the wall clock, in milliseconds, that is accepted immediately when deciding backup expiry.
 pub const JUMP_TOLERANCE_MS: u64 = 15 * 60_000;
 /// The most that a partition's timestamps may be ahead of a node's clock, in milliseconds. Healthy nodes differ by up
 /// to a second.
@@ -18,23 +18,25 @@ const SKEWS_MAX: usize = 16;
 /// Maximum number of recorded forward jumps of the wall clock. Beyond this limit, the oldest is dropped.
 const FORWARD_JUMPS_MAX: usize = 16;
 
-/// The clock that decides when backups and chains expire. It advances with the uptime of the catalog's leader, and
-/// follows a jump of the wall clock only after the jump has persisted for a while. Downtime is treated like a jump.
+/// The clock that decides when backups and backup chains expire. It advances with the uptime of the catalog's leader,
+/// and follows a jump of the wall clock only after the jump has persisted for a while. Downtime is treated like a jump.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetentionClock {
-    /// The retention clock's time, in milliseconds since 1970. 0 while the archive is empty.
+    /// The time used to decide backup expiry, in milliseconds since 1970. 0 while the backup archive is empty.
     pub now_ms: u64,
-    /// The wall clock jump that is not yet accepted: the wall clock minus `now_ms`. 0 if there is none.
+    /// The size of a wall clock jump that this clock has not followed yet: the wall clock minus `now_ms`. 0 if there is
+    /// none.
     pub jump_ms: i64,
-    /// The uptime in milliseconds for which the pending jump has persisted.
+    /// How long the wall clock jump in `jump_ms` has persisted, in milliseconds of uptime.
     pub waited_ms: u64,
     /// The wall clock's reading when `now_ms` was set.
     pub wall_ms: u64,
 }
 
 impl RetentionClock {
-    /// Returns the retention clock after a further `uptime_ms` of uptime, given that the wall clock shows `wall_ms`. A
-    /// jump is accepted once it has persisted for its own length or for `wait_max_ms`, whichever is shorter.
+    /// Returns this clock advanced by `uptime_ms` of uptime. `wall_ms` is the current wall clock time. If the wall
+    /// clock has jumped, this clock follows only after a wait. The wait is as long as the jump itself (one hour for a
+    /// one-hour jump), but at most `wait_max_ms`.
     pub fn advanced(self, wall_ms: u64, uptime_ms: u64, wait_max_ms: u64) -> RetentionClock {
         let expected_ms = self.now_ms.saturating_add(uptime_ms);
         let seen_ms = wall_ms.wrapping_sub(expected_ms) as i64;
@@ -44,8 +46,8 @@ impl RetentionClock {
         if seen_ms.signum() != self.jump_ms.signum() {
             return RetentionClock { now_ms: expected_ms, jump_ms: seen_ms, waited_ms: 0, wall_ms };
         }
-        // Use the smaller of the pending and the observed clock jump, so that a new, larger jump is not accepted early
-        // because of the time already waited.
+        // Use the smaller of the recorded clock jump and the one seen now. Otherwise the time already waited for the
+        // old jump would count towards a new, larger jump, which would be accepted too early.
         let jump_ms = std::cmp::min_by_key(self.jump_ms, seen_ms, |ms| ms.unsigned_abs());
         let waited_ms = self.waited_ms.saturating_add(uptime_ms);
         if waited_ms < jump_ms.unsigned_abs().min(wait_max_ms) {
@@ -82,12 +84,13 @@ pub struct Skew {
     pub until_ms: u64,
     /// Whether the skew period is still ongoing because the clock has not passed `until_ms`.
     pub is_open: bool,
-    /// Whether the archive has a marker file for this skew. Restores that run without the catalog rely on the marker.
+    /// Whether this clock skew period is also recorded in a file in the backup archive. Restores that run without the
+    /// catalog rely on that file.
     pub is_stored: bool,
 }
 
 impl Skew {
-    /// Returns whether `at_ms` lies inside the period. An open period has no upper bound.
+    /// Returns whether `at_ms` lies inside the clock skew period. An ongoing period has no upper bound.
     pub fn contains(&self, at_ms: u64) -> bool {
         self.from_ms < at_ms && (self.is_open || at_ms < self.until_ms)
     }
@@ -101,7 +104,7 @@ impl Skew {
 /// The catalog state that protects the archive from wrong clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Clocks {
-    /// The clock that decides when backups and chains expire.
+    /// The clock that decides when backups and backup chains expire.
     pub retention: RetentionClock,
     /// The clock skew periods of each table, sorted and non-overlapping.
     pub skews: BTreeMap<TableId, Vec<Skew>>,
@@ -132,8 +135,8 @@ impl Clocks {
             return None;
         }
         let is_match = |jump: &ForwardJump| jump.length_ms.abs_diff(length_ms) <= JUMP_TOLERANCE_MS;
-        // Any forward jump of the same length may be the one that this backward jump corrects. To be safe, return the
-        // earliest, and keep it recorded for the next correction.
+        // Several recorded forward jumps may have the same length as this backward jump, and it is unknown which one it
+        // corrects. To be safe, return the start of the earliest one, but remove only the latest one from the list.
         let earliest_ms = jumps.iter().filter(|jump| is_match(jump)).map(|jump| jump.from_ms).min()?;
         let latest = jumps.iter().rposition(is_match)?;
         jumps.remove(latest);
@@ -160,7 +163,8 @@ impl Clocks {
     fn close_skews(&mut self, table: TableId, now_ms: u64) {
         let Some(skews) = self.skews.get_mut(&table) else { return };
         for skew in skews.iter_mut().filter(|skew| skew.is_open && skew.until_ms < now_ms) {
-            // If the clock was behind and has jumped forward, the writes until now have timestamps that are too old.
+            // Extend the clock skew period up to now: if the clock was behind and has just jumped forward, all writes
+            // until now have timestamps that are too old.
             *skew = Skew { until_ms: now_ms, is_open: false, is_stored: false, ..*skew };
         }
         skews.dedup_by(|later, earlier| {
@@ -171,11 +175,13 @@ impl Clocks {
     }
 }
 
-/// A change to the retention clock or to a table's clock skew periods.
+/// A change to the clock that decides backup expiry, or to a table's clock skew periods.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClockChange {
-    /// Sets the retention clock to `to` if it still equals `from`. If a backward jump of the wall clock has corrected a
-    /// forward jump, every table with point-in-time recovery gets a skew period that starts at the forward jump.
+    /// Sets the clock that decides backup expiry to `to`, if it still equals `from`.
+    ///
+    /// If the wall clock has jumped back and so corrected an earlier forward jump, this also records a clock skew
+    /// period for every table with point-in-time recovery. The period starts at the forward jump.
     Advance {
         /// The expected current value.
         from: RetentionClock,
@@ -184,7 +190,7 @@ pub enum ClockChange {
         /// The leader's uptime between `from` and `to`, in milliseconds.
         uptime_ms: u64,
     },
-    /// Records an open skew period, merging it with any periods that it overlaps.
+    /// Records an ongoing clock skew period, merging it with any periods that it overlaps.
     AddSkew {
         /// The affected table.
         table: TableId,
@@ -193,19 +199,19 @@ pub enum ClockChange {
         /// The first time after the period, in milliseconds since 1970.
         until_ms: u64,
     },
-    /// Closes the table's skew periods that ended before `now_ms`.
+    /// Marks the table's clock skew periods that ended before `now_ms` as no longer ongoing.
     CloseSkews {
         /// The affected table.
         table: TableId,
         /// The current time, in milliseconds since 1970.
         now_ms: u64,
     },
-    /// Records that the archive has marker files for these skew periods. A period that has changed since then still
-    /// needs a new marker.
+    /// Records that these clock skew periods have been written to files in the backup archive. A period that has
+    /// changed since then must be written again.
     SkewsStored {
         /// The affected table.
         table: TableId,
-        /// The periods as they were when the markers were written.
+        /// The clock skew periods as they were written to the backup archive.
         skews: Vec<Skew>,
     },
 }
@@ -220,8 +226,8 @@ impl ClockChange {
                 if let Some(jump_ms) = from.wall_jump_ms(to.wall_ms, uptime_ms)
                     && let Some(from_ms) = clocks.record_jump(from.wall_ms, jump_ms)
                 {
-                    // Partitions whose timestamps are in the future will extend the clock skew period. Add a margin, so
-                    // that the period stays open until they have done so.
+                    // Add a margin to the end of the clock skew period. The period must still be open when partitions
+                    // report their future timestamps, because these reports extend it.
                     let until_ms = to.wall_ms.max(from_ms).saturating_add(JUMP_TOLERANCE_MS);
                     for table in catalog.archive.recovery_days.keys() {
                         clocks.add_skew(*table, Skew { from_ms, until_ms, is_open: true, is_stored: false });
@@ -264,8 +270,8 @@ pub fn is_new_skew(catalog: &Catalog, table: TableId, timestamp_ms: u64, now_ms:
     !catalog.archive_clocks.skews_of(table).iter().any(covers)
 }
 
-/// Removes closed skew periods that end before the table's earliest backup chain, and resets the clock state if the
-/// archive is empty.
+/// Removes finished clock skew periods that end before the table's earliest backup chain, and resets the clock state if
+/// the backup archive is empty.
 pub(super) fn prune(catalog: &mut Catalog) {
     let (inventory, clocks) = (&catalog.archive, &mut catalog.archive_clocks);
     if inventory.chains.is_empty() {

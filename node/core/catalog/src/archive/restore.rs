@@ -57,7 +57,7 @@ pub struct RestoreProgress {
 pub struct Restore {
     /// The name of the table that the restore creates.
     pub table_name: String,
-    /// The backup, chain or manifest to read.
+    /// The backup, backup chain or manifest to restore from.
     pub source: RestoreSource,
     /// The name of the table that was archived.
     pub source_table_name: String,
@@ -81,7 +81,7 @@ pub enum RestoreChange {
         /// The initial state of the restore.
         restore: Box<Restore>,
     },
-    /// Saves a checkpoint. Ignored unless it is further than the current one.
+    /// Saves the restore's progress. Ignored unless it is ahead of the saved progress.
     Progress {
         /// The target table.
         table: TableId,

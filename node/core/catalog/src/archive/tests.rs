@@ -1,4 +1,4 @@
-//! Tests of the lifecycles of chains, backups, restores and schedules.
+//! Tests the lifecycles of backups, backup chains, restores and backup schedules.
 
 mod backups;
 mod chains;
@@ -88,7 +88,7 @@ fn daily() -> ArchiveChange {
 }
 
 #[test]
-fn old_backup_chain_ends_when_new_one_has_a_snapshot_and_is_dropped_after_pitr_period() {
+fn replaced_backup_chain_is_kept_until_it_falls_out_of_the_pitr_period() {
     let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(2));
     assert_eq!(fixture.earliest_ms(), None);
@@ -141,7 +141,7 @@ fn backup_chain_failure_fails_its_backups_and_restarts_the_pitr_window() {
 }
 
 #[test]
-fn earliest_restorable_time_advances_after_a_full_pitr_period_or_a_backup_chain_failure() {
+fn earliest_restorable_time_advances_once_the_recovery_period_is_full_or_backups_fail() {
     let mut fixture = Fixture::new();
     let has_moved =
         |fixture: &Fixture, now_ms: u64| fixture.catalog.archive.has_window_start_moved(fixture.table, now_ms);
@@ -171,7 +171,7 @@ fn pitr_is_reported_as_starting_until_a_healthy_backup_chain_is_recording() {
 }
 
 #[test]
-fn backup_keeps_its_backup_chain_from_deletion_and_allows_one_restore_at_a_time() {
+fn backup_files_cannot_be_deleted_while_a_backup_or_restore_needs_them() {
     let mut fixture = Fixture::new();
     let (backup, chain) = (fixture.backup(daily()), fixture.open_latest_chain());
     let source = RestoreSource::Backup(backup);
@@ -263,7 +263,7 @@ fn final_backup_of_deleted_table_is_retried_after_failures_up_to_the_attempt_lim
 }
 
 #[test]
-fn scheduled_backup_is_overdue_until_it_completes_and_the_latest_one_is_kept() {
+fn scheduled_backup_does_not_expire_until_the_next_one_completes() {
     let mut fixture = Fixture::new();
     fixture
         .step(ArchiveChange::Schedule { table: "music".into(), interval_and_retention_ms: Some((1_000, 1_500)) })

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 const DELETED_INDEXES_MAX: usize = 100;
 
 /// Identifies one independently versioned setting of a global table. Changes to different settings never overwrite each
-/// other. `Billing` sorts first, because the indexes must have the table's billing mode.
+/// other. `Billing` sorts first so that it is applied before the index settings, which must match the table's billing
+/// mode.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum SettingName {
     /// The billing mode and throughput.
@@ -150,8 +151,8 @@ pub struct Setting {
 pub struct SharedSettings(pub BTreeMap<SettingName, Setting>);
 
 impl SharedSettings {
-    /// Records the settings that a request changed between `before` and `after`, and returns their new version. `by` is
-    /// the region and time of the request. If `before` is `None`, all settings count as changed.
+    /// Records which replicated settings differ between the table descriptions `before` and `after`, and returns their
+    /// new version. `by` is the region and time of the request. If `before` is `None`, all settings count as changed.
     pub(crate) fn record_changes(
         &mut self,
         before: Option<&TableDescription>,
@@ -267,7 +268,8 @@ impl SharedSettings {
 }
 
 impl SettingName {
-    /// Returns the name of the write scaling setting that belongs to an index setting, or `None` for other settings.
+    /// If this setting is an index, returns the name of the setting for that index's write auto scaling. Otherwise
+    /// returns `None`.
     fn write_scaling(&self) -> Option<SettingName> {
         let SettingName::Index(index) = self else { return None };
         Some(SettingName::WriteScaling(Some(index.clone())))

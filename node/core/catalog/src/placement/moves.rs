@@ -57,11 +57,11 @@ impl ClusterView {
 /// One action that moves a replica or a leader towards the desired placement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Move {
-    /// Change a partition's Raft members. The caller proposes this to the catalog and then executes the resulting
-    /// membership change plan.
+    /// Change a partition's Raft members. The caller first records the change in the catalog and then carries it out in
+    /// the Raft group.
     Members(MembershipProposal),
-    /// Reverse the direction of the partition's pending membership change (roll it back, or forward again), provided
-    /// that the current direction has been attempted.
+    /// Roll back the partition's pending membership change, or resume it if it is being rolled back. This is done only
+    /// after the change or rollback in progress has been attempted.
     Reverse {
         /// The partition whose membership change is reversed.
         partition: PartitionId,
@@ -105,9 +105,9 @@ pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Mov
     moves
 }
 
-/// Returns a move that rolls back a stalled membership change, because that change blocks others and leaves its
-/// partition short of a replica. If the rollback stalls too, the direction may be reversed again. The direction is
-/// never set towards a membership without a live majority, which the Raft group could not reach.
+/// Returns a move that rolls back a stalled membership change. Such a change blocks other changes and leaves its
+/// partition short of a replica. If the rollback stalls too, the original change may be resumed. The move is returned
+/// only if a majority of the resulting members is alive, because otherwise the Raft group could not complete it.
 fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<Move> {
     let (plan, description) = (catalog.plan(partition)?, catalog.partition(partition)?);
     let can_proceed = has_majority(catalog, &plan.members, &view.alive);
@@ -119,8 +119,8 @@ fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Opt
     let timeout = match are_new_nodes_alive {
         false => UNRESPONSIVE_NODE_TIMEOUT,
         true if can_proceed => view.stall_timeout,
-        // A Raft member that the membership change keeps has died. Reverse the change at once, because it would only
-        // prevent operators from removing the dead node.
+        // A voter or learner that would stay in the Raft group has died. Roll back the membership change at once,
+        // because a pending change would prevent operators from removing the dead node.
         true => Duration::ZERO,
     };
     let is_late = view.stalled_for.get(&partition).is_some_and(|stalled| *stalled >= timeout);
@@ -178,8 +178,8 @@ fn better_members(
         taken.insert(node);
         added.push(node);
     }
-    // Remove a voter only if the Raft group will still have as many members as the cluster's size allows, and a live
-    // majority.
+    // Remove a voter only if the Raft group keeps a live majority and still has the target number of replicas for a
+    // cluster of this size.
     let loses_voter = gone.iter().any(is_voter);
     let is_safe =
         taken.len() >= target_count.min(REPLICAS_MAX) && 2 * taken.intersection(&view.alive).count() > taken.len();

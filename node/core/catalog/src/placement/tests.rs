@@ -30,7 +30,7 @@ fn format_members(catalog: &Catalog, partition: u64) -> String {
     members.join(" ")
 }
 
-/// Applies the proposed membership changes until placement proposes no more.
+/// Applies the membership changes that replica placement proposes, until it proposes no more.
 fn converge(catalog: &mut Catalog, view: &ClusterView, moves_max: usize) {
     for _ in 0..1_000 {
         let planned: Vec<MembershipProposal> = moves(catalog, view, moves_max)
@@ -79,7 +79,8 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
     }
     assert!(held.values().all(|count| (2..=3).contains(count)), "{held:?}");
 
-    // Nodes in the `avoid` list are chosen last, and zone diversity takes precedence over a node's replica count.
+    // Nodes in the `avoid` list are chosen last. Spreading replicas over zones matters more than choosing the node with
+    // the fewest replicas.
     let mut catalog = cluster(3);
     done(&mut catalog, Change::AddNode { node: NodeInfo { zone: "zone-2".into(), ..node(4, 1) }, token: None });
     let table = |name: &str, avoid: Vec<u64>| Change::CreateTable {
@@ -367,7 +368,7 @@ proptest! {
                 }
                 2 if alive.len() > 3
                     && alive.contains(&id) => match catalog.step(Change::RemoveNode { id }, &Stamp { now_ms: 1 }) {
-                    // The removal is refused if the node has the only voter of a partition.
+                    // Removing a node is refused if it has the only voter of a partition.
                     Err(refusal) => prop_assert!(matches!(refusal, CatalogRefusal::OnlyVoter { .. }), "{refusal}"),
                     Ok(_) => prop_assert!(alive.remove(&id)),
                 },

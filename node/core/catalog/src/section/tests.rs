@@ -1,4 +1,4 @@
-//! Tests the section mechanism with a section that a new service might add.
+//! Tests how a service adds its own state (a section) to the catalog, using a minimal example service.
 
 use super::*;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 };
 
 #[test]
-fn payload_of_a_new_section_is_encoded_with_its_number_and_length() {
+fn catalog_change_of_a_service_is_encoded_with_the_service_number_and_payload_length() {
     let (at, bytes) = (Stamp { now_ms: 9 }, [10, 43, 255, 1, 5, 9]);
     assert_eq!(encode_change(&bookmark(5), &at), bytes);
     assert_eq!(decode_change(&bytes), Ok((bookmark(5), at)));
@@ -18,7 +18,7 @@ fn payload_of_a_new_section_is_encoded_with_its_number_and_length() {
 }
 
 #[test]
-fn state_and_outcome_of_a_section_survive_a_snapshot() {
+fn service_state_and_change_results_survive_a_catalog_snapshot() {
     let mut catalog = cluster(1);
     let (before, change) = (catalog.clone(), bookmark(5).once(ChangeId(1)));
     assert_eq!(done(&mut catalog, change.clone()).get::<Bookmarks>(), Some(&1));
@@ -30,14 +30,14 @@ fn state_and_outcome_of_a_section_survive_a_snapshot() {
 }
 
 #[test]
-fn refusal_of_a_section_keeps_its_text_and_survives_encoding() {
+fn error_defined_by_a_service_keeps_its_message_and_survives_encoding() {
     let refusal = refused(&mut cluster(1), bookmark(0));
     assert_eq!((refusal.to_string(), refusal.get::<Bookmarks>()), ("no".to_owned(), Some(&"no".to_owned())));
     assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&refusal).unwrap()), Ok(refusal));
 }
 
 #[test]
-fn section_is_notified_of_deletions_and_is_not_stored_once_empty() {
+fn deleting_a_table_or_index_removes_the_data_that_services_store_about_it() {
     let mut catalog = cluster(1);
     let table = active(&mut catalog, TableSpec { global_indexes: vec![plain_index("i", None)], ..spec("t") });
     let index = catalog.tables[&table].global_indexes[0].id;
@@ -55,7 +55,7 @@ fn section_is_notified_of_deletions_and_is_not_stored_once_empty() {
 }
 
 #[test]
-fn declared_system_table_is_created_only_with_a_reserved_name_and_a_sufficient_cluster_format() {
+fn creating_a_system_table_fails_if_its_name_is_not_reserved_or_the_cluster_is_too_old() {
     const QUEUE: SystemTable = SystemTable::declare("stator:queue", true, true, 7);
     let (mut catalog, create) = (cluster(1), |table| Change::CreateSystemTable { table, avoid: Vec::new() });
     assert_eq!(create(QUEUE).format(), 7);
@@ -69,8 +69,9 @@ fn declared_system_table_is_created_only_with_a_reserved_name_and_a_sufficient_c
 }
 
 #[test]
-fn decoding_a_change_of_an_unregistered_section_fails() {
-    // The deletion of event source mapping 1. This crate's tests do not register Lambda's sections.
+fn decoding_a_catalog_change_fails_if_its_service_is_not_registered() {
+    // These bytes encode the deletion of event source mapping 1. They cannot be decoded here, because this crate's
+    // tests do not register Lambda's catalog state.
     let error = decode_change(&[10, 29, 2, 1, 9]).expect_err("the section is not registered");
     assert!(error.to_string().contains("not registered"), "{error}");
     assert!(decode_change(&[10, 43, 254, 1, 5, 9]).is_err());

@@ -67,9 +67,9 @@ pub(super) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
     let Some(CaRotation { step, next, .. }) = catalog.ca.rotation.take() else { return };
     match step {
         CaRotationStep::TrustBoth => {
-            // Revoke join and region secrets, because they contain the fingerprint of the old CA, which nodes will no
-            // longer present. Keep region tokens that were already used, because each records the permissions of the
-            // region that linked with it.
+            // Revoke the secrets for joining nodes and linking regions, because they contain the fingerprint of the old
+            // CA, which nodes will no longer present. Keep the records of linking secrets that were already used,
+            // because they hold the permissions of the linked regions.
             catalog.membership.join_tokens.clear();
             catalog.replication.region_tokens.retain(|_, token| token.cluster_id.is_some());
             start_step(catalog, CaRotationStep::PresentNew, next);

@@ -140,7 +140,7 @@ pub(super) fn update(
     let is_online = |change: &&IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
     let online = update.indexes.iter().filter(is_online).count();
     let in_progress = table.global_indexes.iter().any(|index| !index.is_queryable());
-    // As an exception, an index may be deleted while it is backfilling.
+    // An index may be deleted while it is backfilling, although other index changes must wait.
     let cancels_backfill = online == 1
         && update.indexes.iter().any(|change| {
             let deleted = match change {

@@ -116,7 +116,7 @@ fn update_replicas(
     Ok(Outcome::Table(catalog.put_table(table)))
 }
 
-/// Starts a new replication group for a table that exists only in this region. The new group is unrelated to any group
+/// Turns a single-region table into a new global table with its own id (`group`). It is unrelated to any global table
 /// that the table belonged to earlier.
 fn new_group(catalog: &Catalog, table: TableId, group: u128, (own, name): (RegionId, &str)) -> GlobalTable {
     let mut replicas =
@@ -169,8 +169,8 @@ fn updated_replica(
     Ok((region, replica))
 }
 
-/// Validates a request to disassociate this region's replica, which then leaves the replication group but keeps its
-/// table. Returns this region's id and the replica's new state.
+/// Validates a request to disassociate this region's replica, which then becomes a single-region table. Returns this
+/// region's id and the replica's new state.
 fn disassociated_replica(
     global: &GlobalTable,
     (own, own_name): (RegionId, &str),
@@ -284,7 +284,7 @@ fn disassociate(catalog: &mut Catalog, table: TableId) -> Outcome {
     Outcome::Done
 }
 
-/// Detaches the table from its replication group and keeps it as a single-region table. The other regions no longer
+/// Detaches the table from its global table and keeps it as a single-region table. The other regions no longer
 /// replicate from this region, so they may lack its later writes.
 fn detach_from_group(catalog: &mut Catalog, global: &mut GlobalTable, own: RegionId) {
     if let Some(replica) = global.replicas.get(&own) {
@@ -311,7 +311,8 @@ pub(super) fn start_replica_deletion(catalog: &mut Catalog, table: TableId) -> R
     };
     let others = |status: ReplicaStatus| before.others(own).any(move |(_, other)| other.status == status);
     if others(ReplicaStatus::Creating) && !others(ReplicaStatus::Active) {
-        // This region has the only complete copy, and the new replica is still copying from it.
+        // This region has the only complete copy of the table, and a new replica in another region is still copying
+        // from it.
         return Err(CatalogRefusal::ReplicasBusy);
     }
     const DELETING_HERE: ReplicaStatus = ReplicaStatus::Deleting { is_local_request: true };

@@ -1,4 +1,4 @@
-//! Creates, reverses, drops and completes plans to change a partition's membership.
+//! Starts, reverses, cancels and completes changes of a partition's Raft membership.
 
 use crate::{
     Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription,

@@ -9,7 +9,7 @@ use stator_item::RegionId;
 
 /// First cluster format that supports regions.
 const REGIONS_FORMAT: u32 = 2;
-/// Maximum number of unexpired region tokens.
+/// Maximum number of unexpired tokens for linking regions.
 const REGION_TOKENS_MAX: usize = 100;
 /// Maximum number of unlinked regions to remember. A record is needed only while some other region still advertises the
 /// unlinked one.
@@ -70,7 +70,8 @@ impl LinkedRegion {
     }
 
     /// Returns whether this description of a linked region has information that `catalog` lacks: new contact addresses,
-    /// or a region that is not linked yet. A link that was created before `catalog` unlinked the region does not count.
+    /// or a region that is not linked yet. Stale descriptions, from before this cluster unlinked the region, do not
+    /// count.
     pub fn has_new_info(&self, catalog: &Catalog) -> bool {
         match catalog.replication.regions.get(&self.id) {
             Some(known) => self.contacts.iter().any(|contact| !known.contacts.contains(contact)),
@@ -162,8 +163,8 @@ fn link(
 /// one of them may be a load balancer that the region itself does not know about.
 fn merge_with_known(mut region: LinkedRegion, known: Option<LinkedRegion>) -> Result<LinkedRegion, RegionRefusal> {
     if let Some(mut known) = known {
-        // One CA certificate in common with the stored description is enough, because the region may be rotating its
-        // CA. The region reports its new CA separately.
+        // Accept the region if its reported and its stored CA certificates have at least one in common, because it may
+        // be rotating its CA. The region reports its new CA separately.
         if !share_certificate(&known.ca_pem, &region.ca_pem) {
             return Err(RegionRefusal::CaMismatch(region.name));
         }

@@ -65,7 +65,8 @@ impl Catalog {
         let expires = table.expires();
         let mut table = self.add_table(table.spec(), None, avoid, at)?;
         if expires {
-            // No partition has the table's description yet, so time to live can be added to its first version.
+            // No partition has the table's description yet, so time to live can be enabled without incrementing the
+            // description's version.
             let mut described = TableDescription::clone(&table);
             let (attribute, status) = (SystemTable::EXPIRES.to_owned(), TimeToLiveStatus::Enabling);
             described.time_to_live = Some(TimeToLive { attribute, status, changed_ms: at.now_ms });

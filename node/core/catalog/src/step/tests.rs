@@ -1,5 +1,5 @@
 //! Tests the effect of each catalog change and when it is rejected. Tests with random changes check id assignment,
-//! token range coverage and determinism.
+//! determinism, and that partitions cover the whole hash space.
 
 mod access_keys;
 mod authority;
@@ -170,7 +170,7 @@ fn membership_change_is_validated_and_completes_only_if_reported_members_match_t
 }
 
 #[test]
-fn reversed_membership_change_ignores_completion_reports_for_earlier_epochs() {
+fn late_report_that_a_membership_change_finished_is_ignored_after_its_rollback() {
     for reversals in 0..4 {
         let mut catalog = cluster(1);
         done(&mut catalog, Change::AddNode { node: node(2, 0), token: None });
@@ -252,7 +252,8 @@ fn retried_change_returns_the_outcome_of_the_first_attempt() {
     done(&mut catalog, key);
     again(&mut catalog, 7, Change::DeleteAccessKey { id: "k".into() });
 
-    // The oldest outcomes are eventually evicted. The remaining ones survive encoding and decoding the catalog.
+    // The oldest results kept for deduplicating retries are eventually evicted. The remaining ones survive encoding and
+    // decoding the catalog.
     for number in 0..256 {
         let id = format!("k{number}");
         done(&mut catalog, new_key(&id, "s"));
@@ -340,7 +341,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_changes_are_deterministic_and_preserve_invariants(
+    fn two_catalogs_stay_identical_when_they_apply_the_same_random_changes(
         changes in proptest::collection::vec(changes(), 1..60),
     ) {
         let mut catalog = cluster(1);

@@ -1,15 +1,16 @@
-//! Delivers a table partition's changes to the partitions of a global index (the receivers). A session decides which
-//! delivery goes to which receiver, and when the cursor may advance. The consumer that drives it only sends the
+//! Delivers a table partition's changes to the partitions of a global index. A `Session` decides which changes go to
+//! which index partition, and when the saved change log position (cursor) may advance. Its caller only sends the
 //! deliveries and passes back the replies.
 //!
 //! Guarantees:
-//! - Each delivery to a receiver continues from the previous one.
-//! - The cursor advances only to a position that every receiver has reached, including those without recent changes.
-//! - A backfill page counts only if every receiver of one of its rows accepted it.
-//! - The backfill is done only when the change records have caught up with its last page.
+//! - Each delivery to an index partition continues from the previous one.
+//! - The cursor advances only to a position that every index partition has reached, including those without recent
+//!   changes.
+//! - A backfill page counts as delivered only if every index partition that gets one of its rows accepted it.
+//! - The backfill is done only when all changes made before its last page was read are delivered too.
 //!
-//! One batch is in flight at a time. A session is discarded when its leader is deposed, and the next one starts at the
-//! saved cursor.
+//! One batch is in flight at a time. When the table partition's leader changes, the new leader starts a new `Session`
+//! at the saved cursor.
 
 use crate::global_indexes::{Backfill, Delivery, Feed, FeedStatus, MoveFeed, ReadFeed};
 use stator_catalog::TokenRange;
@@ -18,19 +19,20 @@ use stator_item::{PartitionId, TableId, key};
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeMap;
 
-/// A partition of a global index, as the destination of deliveries.
+/// A partition of a global index, to which a table partition sends changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receiver {
     /// The index partition's id.
     pub partition: PartitionId,
-    /// The tokens of the index rows that the partition holds.
+    /// The range of index key hashes that the index partition owns.
     pub tokens: TokenRange,
 }
 
-/// An error that ends a delivery session. A new session must start at the saved cursor.
+/// An error that stops the delivery of changes to a global index. Delivery must restart from the saved change log
+/// position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SessionError {
-    /// An index partition is missing changes that precede the delivery.
+    /// An index partition lacks changes that precede the batch that it was sent.
     #[error("an index partition is missing changes that precede the batch being sent to it")]
     Gap,
     /// An index row could not be routed to any index partition.
@@ -38,11 +40,12 @@ pub enum SessionError {
     NoReceiver,
 }
 
-/// A batch of deliveries that is in flight.
+/// A batch of changes that was sent to the index partitions and awaits their replies.
 #[derive(Clone, Debug)]
 struct Batch {
     up_to: SequenceNumber,
-    /// The backfill's progress after this batch's page, and the table partition's last record when the page was read.
+    /// Set if this batch has a page of backfilled items. Holds the backfill's progress after that page, and the end of
+    /// the table partition's change log at the time the page was read.
     page: Option<(Backfill, SequenceNumber)>,
     /// The index partitions that have not replied yet, with a summary of the delivery sent to each.
     waiting: BTreeMap<PartitionId, SentDelivery>,
@@ -60,20 +63,21 @@ pub struct Session {
     index: TableId,
     source: TokenRange,
     start_sequence: SequenceNumber,
-    /// The cursor and the backfill progress that are saved in the table partition's state.
+    /// The change log position and the backfill progress that are saved in the table partition's state.
     saved: (SequenceNumber, Backfill),
     /// The change record up to which every index partition has received the changes that belong to it.
     position: SequenceNumber,
     backfill: Backfill,
-    /// The table partition's last record when the last backfill page was read. Set once that page is delivered.
+    /// The table partition's last change log position when the final backfill page was read. Set once that page is
+    /// delivered.
     last_page_at: Option<SequenceNumber>,
-    /// The change log positions beyond the saved cursor that index partitions have confirmed.
+    /// For each index partition, the change log position that it has confirmed, if that is beyond the saved position.
     confirmed: BTreeMap<PartitionId, SequenceNumber>,
     batch: Option<Batch>,
 }
 
 impl Session {
-    /// Starts a session at the cursor and backfill progress that the table partition has saved.
+    /// Starts delivering changes from the change log position and backfill progress that the table partition has saved.
     pub fn new(source: TokenRange, status: FeedStatus) -> Session {
         let FeedStatus { index, cursor, backfill } = status;
         Session {
@@ -94,13 +98,13 @@ impl Session {
         self.position
     }
 
-    /// Returns whether a batch is in flight.
+    /// Returns whether a batch of changes still awaits replies from index partitions.
     pub fn is_waiting(&self) -> bool {
         self.batch.is_some()
     }
 
-    /// Returns the progress of delivered backfill pages. This is `Done` once the last page is delivered, even if the
-    /// change records have not caught up with it.
+    /// Returns how far the backfill's pages have been delivered. This is `Done` once the last page is delivered, even
+    /// if changes made before that page was read are still undelivered.
     pub fn pages_delivered(&self) -> Backfill {
         if self.last_page_at.is_some() { Backfill::Done } else { self.backfill.clone() }
     }
@@ -139,8 +143,8 @@ impl Session {
         Ok(self.send(deliveries, feed.up_to, backfill.map(|backfill| (backfill, feed.last_change))))
     }
 
-    /// Returns empty deliveries for the index partitions that had no recent changes. The deliveries advance those
-    /// partitions' change log positions, so that the saved cursor can advance too.
+    /// Returns empty batches for the index partitions that had no recent changes. Sending them advances those
+    /// partitions' change log positions, so that the position saved in the table partition can advance too.
     pub fn advance_idle_receivers(&mut self, receivers: &[Receiver]) -> Vec<(PartitionId, Delivery)> {
         let up_to = self.position;
         let others = receivers.iter().map(|receiver| receiver.partition);
@@ -175,8 +179,8 @@ impl Session {
         deliveries.into_iter().collect()
     }
 
-    /// Records an index partition's reply to a delivery: it has all changes up to `up_to`. Fails if the reply reveals a
-    /// gap.
+    /// Records that an index partition has confirmed all changes up to `up_to`. Fails if its reply shows that it lacks
+    /// earlier changes.
     pub fn confirm(&mut self, receiver: PartitionId, up_to: SequenceNumber) -> Result<(), SessionError> {
         let Some(batch) = &mut self.batch else { return Ok(()) };
         let Some(sent) = batch.waiting.remove(&receiver) else { return Ok(()) };
@@ -184,8 +188,8 @@ impl Session {
             return Err(SessionError::Gap);
         }
         if sent.has_page && up_to != batch.up_to {
-            // An earlier delivery session had already sent later changes to this index partition, so the partition
-            // ignored the backfill page. The next batch reads the page again.
+            // The index partition ignored the backfill page, because it already has newer changes, which it received
+            // before delivery was restarted. The next batch reads the page again.
             batch.page = None;
         }
         let known = self.confirmed.entry(receiver).or_default();
@@ -208,7 +212,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the session has made progress that the table partition has not saved yet.
+    /// Returns whether delivery to the index has progressed beyond the state saved in the table partition.
     pub fn is_ahead(&self) -> bool {
         (self.position, &self.backfill) != (self.saved.0, &self.saved.1)
     }
@@ -218,8 +222,8 @@ impl Session {
         self.backfill == Backfill::Done && self.saved.1 != Backfill::Done
     }
 
-    /// Returns the command that saves the session's progress. Returns `None` if there is no new progress, a batch is in
-    /// flight, or an index partition has not confirmed the change log position yet (see
+    /// Returns the command that saves how far changes have been delivered to the index. Returns `None` if there is no
+    /// new progress, a batch is in flight, or an index partition has not confirmed the change log position yet (see
     /// [`advance_idle_receivers`](Session::advance_idle_receivers)).
     pub fn save(&self, receivers: &[Receiver]) -> Option<MoveFeed> {
         let has_confirmed = |receiver: &Receiver| self.after(receiver.partition) >= self.position;

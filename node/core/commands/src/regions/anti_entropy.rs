@@ -22,7 +22,7 @@ const POSITION_AT: usize = TOKEN_PREFIX_BYTES - size_of::<u64>();
 /// Maximum number of keys per command. A key takes at most 3 KB, so this many fit in one message to another region.
 pub const KEYS_MAX: usize = 256;
 
-/// A range of positions. A position is a row key without table and index number, so it is the same in all regions,
+/// A range of row keys, without their table id and index number. In this form the range is the same in all regions,
 /// however they partition the table.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KeyRange {
@@ -33,7 +33,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// The token at which the range begins.
+    /// Returns the partition key hash (token) at which the range begins.
     pub fn first_token(&self) -> Token {
         let mut token = [0; 8];
         token.iter_mut().zip(&self.start).for_each(|(to, from)| *to = *from);
@@ -58,7 +58,7 @@ impl KeyRange {
 pub struct ReadDigest {
     /// The range to read. It must start within this partition.
     pub range: KeyRange,
-    /// Items with a version at or after this time are excluded, in milliseconds since 1970.
+    /// The cutoff time for the digest, in milliseconds since 1970. Items with a version at or after it are excluded.
     pub watermark_ms: u64,
     /// Limit on the bytes of rows to read. At least one row is always read.
     pub bytes_max: u64,
@@ -71,8 +71,9 @@ pub struct ReadDigest {
 pub enum Detail {
     /// Only the hash sum of each bucket.
     Sums,
-    /// The bucket sums, plus the tombstones that can be dropped once an anti-entropy pass verifies them. The byte limit
-    /// applies to the tombstones separately.
+    /// The sum of the item hashes in each bucket, plus a list of tombstones. These tombstones can be dropped once
+    /// anti-entropy finds that their key range is equal in all regions. The list has its own size budget, equal to the
+    /// read's byte limit.
     SumsAndTombstones,
     /// The keys and item hashes in the buckets selected by this bit mask.
     Keys(u64),
@@ -87,11 +88,13 @@ pub struct Digest {
     pub sums: Vec<u64>,
     /// The keys in the requested buckets, with their item hashes. Only filled with `Detail::Keys`.
     pub keys: Vec<(Key, u64)>,
-    /// Tombstones that are waiting for verification. Only filled with `Detail::SumsAndTombstones`.
+    /// Tombstones that can be dropped once their range is found equal in all regions. Only filled with
+    /// `Detail::SumsAndTombstones`.
     pub tombstones: Vec<Tombstone>,
-    /// Number of items whose version is below the watermark.
+    /// Number of items that the digest includes, because their version is below its cutoff time (`watermark_ms`).
     pub compared: u64,
-    /// Number of items that were skipped because their version is at or above the watermark.
+    /// Number of items that were skipped because their version is at or above the digest's cutoff time
+    /// (`watermark_ms`).
     pub too_new: u64,
     /// Bytes of rows read, including a fixed overhead per row.
     pub bytes_read: u64,
@@ -138,7 +141,8 @@ pub fn position(row_key: &[u8]) -> &[u8] {
     row_key.get(POSITION_AT..).unwrap_or_default()
 }
 
-/// Hashes the [`position`] of a row. The hash selects the row's bucket in a digest.
+/// Hashes a row key without its table id and index number (see [`position`]). The hash selects the row's bucket in a
+/// digest.
 pub fn key_hash(row_key: &[u8]) -> u64 {
     xxh3_64(position(row_key))
 }
@@ -148,8 +152,8 @@ pub fn item_hash(key_hash: u64, version: Timestamp, encoded_item: &[u8]) -> u64 
     xxh3_64_with_seed(encoded_item, xxh3_64_with_seed(&version.to_bytes(), key_hash))
 }
 
-/// Returns the hash of a sample item, which identifies this build's token function, key encoding and hash function.
-/// Builds with different values must refuse to compare digests, because every range would mismatch.
+/// Returns the hash of a sample item, as a fingerprint of how this build encodes keys and hashes keys and items. Builds
+/// with different fingerprints must refuse to compare digests, because every range would mismatch.
 pub fn digest_scheme() -> u64 {
     let key =
         Key { hash: KeyPart::String("sample".to_owned()), range: Some(KeyPart::Binary(Bytes::from_static(b"1"))) };
@@ -159,8 +163,8 @@ pub fn digest_scheme() -> u64 {
 }
 
 /// Raises the lower bound for new item versions (the floor) to the current time and returns it, in milliseconds
-/// since 1970. Otherwise an idle partition's floor would stay below its last writes, and anti-entropy would never
-/// compare them.
+/// since 1970. Anti-entropy compares only versions below the floor. Without this command, it would never compare the
+/// last writes of an idle partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RaiseFloor;
 
@@ -176,8 +180,8 @@ pub struct Repair {
 pub struct ItemRepair {
     /// The item's primary key.
     pub key: Key,
-    /// The version that the anti-entropy pass saw. [`RepairAction::Resolve`] applies only if the item or its tombstone
-    /// still has this version.
+    /// The item's version when anti-entropy compared the regions. [`RepairAction::Resolve`] applies only if the item or
+    /// its tombstone still has this version.
     pub expected: Timestamp,
     /// The change to make to the item.
     pub action: RepairAction,
@@ -201,12 +205,14 @@ pub enum RepairAction {
 /// The reply to a [`Repair`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RepairReply {
-    /// Indexes of the items to retry, because they have a transaction intent or the log entry was full.
+    /// The positions in the request of the items that must be retried. An item is skipped if a transaction has locked
+    /// it, or if the Raft entry is full.
     pub busy: Vec<u32>,
 }
 
 /// Drops up to [`KEYS_MAX`] tombstones from a range that anti-entropy found equal in all regions, and returns the
-/// number dropped. The watermark condition of [`DropTombstones`](super::DropTombstones) must also hold.
+/// number dropped. As with [`DropTombstones`](super::DropTombstones), a tombstone is kept while an older write may
+/// still arrive or another region lacks the tombstone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropVerifiedTombstones {
     /// The tombstones to drop. Each is dropped only if its version is unchanged.
@@ -251,22 +257,24 @@ impl_ask!(ReadVersions, Versions(Vec<Option<StoredVersion>>));
 /// The result of comparing one key. Regions are given by their indexes in the list that was compared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// All regions have the same item, or none has one, or a write above the watermark will replace them all.
+    /// No repair is needed: all regions have the same item, or none has one, or a write that is too recent to compare
+    /// will replace the item in all of them.
     Equal,
-    /// `source` has the greatest version, which may be a tombstone, and the `stale` regions need it.
+    /// The region `source` has the greatest version of the item, which may be a tombstone, and the `stale` regions need
+    /// that version.
     Repair {
         /// The index of the region with the greatest version, in the list of compared versions.
         source: usize,
         /// The indexes of the regions with an older version.
         stale: Vec<usize>,
     },
-    /// The `holders` have the greatest version, but it cannot be propagated safely. Either the contents stored under
-    /// that version differ, or another region has neither item nor tombstone: that region may have missed the write, or
-    /// the holders may have missed a delete.
+    /// The regions in `holders` have the item's greatest version, but it cannot be copied to the others safely. Either
+    /// they store different contents under that version, or another region has neither item nor tombstone: that region
+    /// may have missed the write, or the `holders` may have missed a delete.
     Undecided {
         /// The indexes of the regions with the greatest version.
         holders: Vec<usize>,
-        /// Whether the holders store different contents under that version.
+        /// Whether the regions that have the greatest version disagree about the item's contents.
         contents_differ: bool,
     },
 }

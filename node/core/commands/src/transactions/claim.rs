@@ -14,14 +14,14 @@ use stator_item::{
     row::{decode_item, item_encoding},
 };
 
-/// Extra time in milliseconds that the claim on a request token is kept beyond the token's retention. It covers the
-/// time from the claim to the transaction's decision (seconds) and the clock skew between nodes (a minute would mean a
-/// broken clock).
+/// Extra time in milliseconds that a `ClientRequestToken` stays reserved (claimed) beyond its retention period. It
+/// covers the time from the reservation to the transaction's commit or abort (seconds) and the clock skew between nodes
+/// (a minute would mean a broken clock).
 const CLAIM_MARGIN_MS: u64 = 60_000;
 
 /// The attribute that holds the hash of the request.
 const PAYLOAD: &str = "p";
-/// The attributes with the fields of [`ClaimedTables`].
+/// The names of the attributes that store the fields of [`ClaimedTables`].
 const HOME: &str = "home";
 const NEWEST: &str = "newest";
 const ATTEMPT: &str = "attempt";
@@ -30,22 +30,22 @@ const HOME_RECREATED: &str = "The table of the first item was deleted and create
                               was first used. The earlier request may have been applied to the other tables: read \
                               their items before you send it with a new token";
 
-/// The tables of a transaction that spans several tables. Only the first item's table (the home table) records that the
-/// request committed. A retry must therefore not reach a recreated home table while one of the other tables is still
-/// the original.
+/// The tables of a multi-table transaction. Only the first item's table (the home table) records that the request
+/// committed, and it loses that record if it is deleted and recreated. A retry must then not run while any of the other
+/// original tables still exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimedTables {
     home: TableId,
     /// The lowest table id. Ids increase with creation time, so this is the oldest table.
     oldest: TableId,
     newest: TableId,
-    /// The `number` in the id of the transaction that claimed the request token.
+    /// The `TransactionId::number` of the attempt that reserved the `ClientRequestToken`.
     attempt: u128,
 }
 
 impl ClaimedTables {
-    /// Summarizes the tables of a transaction. Returns `None` if all `tables` equal `home`, the table of the first
-    /// item.
+    /// Records the lowest and highest id of a transaction's tables. `home` is the table of its first item. Returns
+    /// `None` if the transaction uses no other table.
     pub fn of(
         transaction: TransactionId,
         home: TableId,
@@ -57,8 +57,11 @@ impl ClaimedTables {
 }
 
 impl RequestToken {
-    /// Returns the conditional put that claims (reserves) the request token. The condition fails if a different request
-    /// used the token recently, or if the same request used it when the table of its first item had a different id.
+    /// Returns the conditional put that claims (reserves) the request token. The condition fails in two cases:
+    ///
+    /// - A different request used the token recently.
+    /// - The same request used the token, but the table of its first item had a different id at that time.
+    ///
     /// [`claim_refusal`](RequestToken::claim_refusal) distinguishes the two.
     pub fn claim(&self, tables: Option<ClaimedTables>, now_ms: u64) -> Put {
         let is_missing = |name: &str| Condition::test(Test::NotExists(Path::attribute(name)));
@@ -68,24 +71,26 @@ impl RequestToken {
             let are_all_new = compare(NEWEST, Comparator::Less, number(oldest.0));
             is_same = is_same.and(is_missing(HOME).or(has_same_home).or(are_all_new));
         }
-        // An expired request token claim may not have been deleted yet, so treat it as absent.
+        // Treat an expired reservation of the `ClientRequestToken` as absent, because it may not have been deleted yet.
         let is_expired = compare(SystemTable::EXPIRES, Comparator::Less, number(now_ms / 1_000));
         self.put_claim(tables, now_ms, is_missing(SystemTable::HASH).or(is_same).or(is_expired))
     }
 
-    /// Returns the conditional put that removes the table ids from the request token's claim, unless another attempt
-    /// has claimed the token since. Use it only after a first attempt that had no effect.
+    /// Returns a put that removes the table ids from the item that reserves the `ClientRequestToken`. The put's
+    /// condition fails if another attempt has reserved the token in the meantime. Use it only if the transaction's
+    /// first attempt wrote nothing.
     pub fn reset_claim(&self, tables: ClaimedTables, now_ms: u64) -> Put {
         self.put_claim(None, now_ms, compare(ATTEMPT, Comparator::Equal, binary(tables.attempt)))
     }
 
-    /// Returns the error for a failed attempt to claim the request token. `stored` is the existing claim as an encoded
-    /// item.
+    /// Returns the error for a failed attempt to reserve the `ClientRequestToken`. `stored` is the existing reservation
+    /// as an encoded item.
     pub fn claim_refusal(&self, tables: Option<ClaimedTables>, stored: Option<&[u8]>) -> Refusal {
         let stored = stored.and_then(|item| decode_item(item).ok()).unwrap_or_default();
         let tables = tables.filter(|_| stored.get(PAYLOAD) == Some(&binary(self.payload)));
         match (tables, stored.get(HOME)) {
-            // This node's copy of the catalog is older than that of the earlier attempt.
+            // An earlier attempt of this request used a newer table (one with a higher id), so this node's copy of the
+            // catalog must be outdated.
             (Some(tables), Some(Value::Number(home))) if *home > Number::from_u64(tables.home.0) => {
                 Refusal::NoSuchTable
             }
@@ -132,8 +137,8 @@ fn binary(value: u128) -> Value {
 mod tests {
     use super::*;
 
-    /// Claims one token for each `(payload, now_ms)` in turn and returns whether each claim succeeded. A failed claim
-    /// changes nothing.
+    /// Tries to reserve the same `ClientRequestToken` for each `(payload, now_ms)` in turn, and returns whether each
+    /// attempt succeeded. A failed attempt changes nothing.
     fn claim_results(requests: &[(u128, u64)]) -> Vec<bool> {
         let mut item = Item::new();
         let claim = |&(payload, now_ms): &(u128, u64)| {
@@ -148,16 +153,17 @@ mod tests {
     }
 
     #[test]
-    fn request_token_is_reserved_for_its_first_request_for_ten_minutes() {
+    fn client_request_token_cannot_be_used_for_a_different_request_for_ten_minutes() {
         let over = REQUEST_AGE_MS_MAX + CLAIM_MARGIN_MS + 1_000;
         assert_eq!(claim_results(&[(1, 0), (2, 0), (1, 5), (2, REQUEST_AGE_MS_MAX)]), [true, false, true, false]);
         assert_eq!(claim_results(&[(1, 0), (2, over), (1, over)]), [true, true, false]);
-        // A retry of the same request renews the claim on the request token, because the retry may still be executed.
+        // A retry of the same request extends the reservation of its `ClientRequestToken`, because the retry may still
+        // be executed.
         assert_eq!(claim_results(&[(1, 0), (1, over - 5_000), (2, over), (2, 2 * over)]), [true, true, false, true]);
     }
 
     #[test]
-    fn request_token_claim_stores_its_expiry_in_seconds_as_a_ttl_attribute() {
+    fn request_token_reservation_stores_its_expiry_in_seconds_as_a_ttl_attribute() {
         let put = RequestToken { token: "token".to_owned(), payload: 1 }.claim(None, 5_000);
         let expires = decode_item(&put.item).expect("the claim item decodes").remove(SystemTable::EXPIRES);
         assert_eq!(expires, Some(Value::Number(Number::from_u64(5 + 11 * 60))));
@@ -177,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_cannot_claim_request_token_if_first_table_was_recreated_but_another_was_not() {
+    fn retry_is_rejected_if_only_the_table_of_its_first_item_was_recreated() {
         let first = request(1).claim(tables(1, 8, 9), 0);
         for (payload, home, other, expected) in [
             (1, 8, 9, None),
@@ -197,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn request_token_claim_can_be_reset_for_new_tables_unless_another_attempt_holds_it() {
+    fn request_token_is_reassigned_to_recreated_tables_unless_a_concurrent_retry_took_it() {
         let reset = request(1).reset_claim(tables(1, 8, 9).unwrap(), 0);
         assert!(succeeds_after(&request(1).claim(tables(1, 8, 9), 0), &reset));
         assert!(!succeeds_after(&request(1).claim(tables(2, 8, 9), 0), &reset));

@@ -53,7 +53,8 @@ impl TransactionWrite {
     /// otherwise the key.
     pub fn request_bytes(&self) -> usize {
         match self {
-            // Evaluation reports a corrupt item later, so assume the maximum size here.
+            // If the item is corrupt, assume the maximum size. The error is reported later, when the write is
+            // evaluated.
             TransactionWrite::Put(put) => item_size_encoded(&put.item).unwrap_or(ITEM_BYTES_MAX),
             other => key_size(other.key()),
         }
@@ -98,7 +99,7 @@ impl TransactionWrite {
 /// A transaction's write together with the location of its item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LocatedWrite {
-    /// The table and token of the item, used for routing.
+    /// The item's table and partition key hash, used for routing.
     pub location: ItemLocation,
     /// The action to perform on the item.
     pub write: TransactionWrite,
@@ -122,15 +123,15 @@ impl LocatedWrite {
 /// A transaction's read together with the location of its item.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LocatedGet {
-    /// The table and token of the item, used for routing.
+    /// The item's table and partition key hash, used for routing.
     pub location: ItemLocation,
     /// The key and projection of the read.
     pub get: Get,
 }
 
-/// Applies a transaction's writes to one partition in a single log entry. Either these are all of its writes, or the
-/// other partitions have prepared the rest and this entry also records the commit. If the transaction was already
-/// decided, the reply is that decision.
+/// Applies a transaction's writes to one partition in a single Raft entry. Either the transaction writes to no other
+/// partition, or the other partitions have already prepared and this entry also records the commit. If the transaction
+/// was already committed or aborted, the reply is that decision.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TransactOne {
     /// The writes to items of this partition.
@@ -146,7 +147,7 @@ pub struct TransactOne {
 pub struct PreparedParticipants {
     /// The transaction that was prepared.
     pub transaction: TransactionId,
-    /// The highest prepare timestamp of those partitions.
+    /// The highest timestamp at which any of the participating partitions prepared the transaction.
     pub prepared: Timestamp,
     /// The distinct locations of the prepared items.
     pub participants: Vec<ItemLocation>,
@@ -170,11 +171,11 @@ pub struct Prepare {
     pub home: ItemLocation,
     /// The writes to items of this partition.
     pub writes: Vec<TransactionWrite>,
-    /// The request token, if any. It distinguishes a retry of the same request from a conflicting transaction.
+    /// The `ClientRequestToken`, if any. It distinguishes a retry of the same request from a conflicting transaction.
     pub request: Option<RequestToken>,
 }
 
-/// The decision that a sender proposes for a transaction.
+/// The outcome, commit or abort, that a node proposes for a transaction.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Verdict {
     /// Commits the transaction. Only the coordinator proposes this, after all participants have prepared.
@@ -215,10 +216,11 @@ pub struct Forget {
     pub transactions: Vec<TransactionId>,
 }
 
-/// Drops the request tokens of old transactions.
+/// Drops the stored `ClientRequestToken`s of old transactions.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ForgetRequests {
-    /// Tokens of transactions decided before this wall clock time (milliseconds since 1970) may be dropped.
+    /// The `ClientRequestToken`s of transactions decided before this wall clock time (milliseconds since 1970) may be
+    /// dropped.
     pub before_ms: u64,
 }
 
@@ -312,7 +314,7 @@ impl CancellationReason {
 /// The cancellation reason of each write of a transaction, in request order. `None` for a write that did not fail.
 pub type CancellationReasons = Vec<Option<CancellationReason>>;
 
-/// The reply to a request whose token shows that it has already committed.
+/// The reply to a transaction request whose `ClientRequestToken` shows that the same request has already committed.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct DuplicateRequest {
     /// The original transaction and its commit record, if some participants may not have applied it yet.
@@ -326,8 +328,8 @@ pub struct FinishResult {
     pub has_more: bool,
 }
 
-/// The reply to a strongly consistent read that found an intent. The transaction's decision determines which of the two
-/// values is current.
+/// The reply to a strongly consistent read that found a transaction's write intent. It holds the old and the new item,
+/// and the transaction's outcome determines which is current.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct IntentRead {
     /// The transaction that owns the intent.
@@ -356,14 +358,14 @@ pub enum ItemVersion {
 /// The result of a transactional read of one item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TransactGetResult {
-    /// The item's version, which the second round of reads compares.
+    /// The item's version. TransactGetItems reads it a second time to check that the item has not changed.
     pub version: ItemVersion,
     /// The item that was read. Empty if only versions were requested.
     pub reply: GetReply,
 }
 
-// Some commands accept any reply, because the request may already have been executed or the transaction already
-// decided.
+// Some transaction commands can get replies of several kinds, because the request may already have been executed, or
+// the transaction already committed or aborted. So they accept any `Reply`.
 impl_ask!(TransactOne, any);
 impl_ask!(Prepare, any);
 impl_ask!(Decide, Decided(Decision));

@@ -140,7 +140,8 @@ fn list_append(first: Cow<'_, Value>, second: Cow<'_, Value>) -> Result<Value, U
     match (first.into_owned().into_expanded(), second.into_owned().into_expanded()) {
         (Value::List(mut first), Value::List(second)) => {
             first.extend(second);
-            // Re-encode the list to save memory, because nested calls hold several results at once.
+            // Encode the concatenated list again to save memory, because nested `list_append` calls hold several
+            // results at once.
             Ok(Value::List(first).into_encoded())
         }
         _ => Err(UpdateError::OperandType),

@@ -183,7 +183,7 @@ impl AttributeCondition {
             Operator::Compare(comparator) => Test::Compare(comparator, Operand::Path(path), next()?),
             Operator::Between => Test::Between(Operand::Path(path), next()?, next()?),
             Operator::In => {
-                // The list may have thousands of values, so use a set to avoid a linear search.
+                // The `IN` list may have thousands of values, so use a set to avoid a linear search.
                 let set = Value::set_of(values.collect()).ok_or(LegacyError::ArgumentTypesDiffer)?;
                 Test::Contains(Operand::Value(set), Operand::Path(path))
             }

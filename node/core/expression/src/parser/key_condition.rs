@@ -88,8 +88,8 @@ impl KeyCondition {
         if hash.len() + equal.len() + usize::from(range.is_some()) == self.tests.len() {
             return Ok(ResolvedCompound { hash, equal, range });
         }
-        // A leftover predicate is either on a sort key attribute after the first one without an equality, or on a
-        // non-key attribute.
+        // Some predicate was not matched to the key schema. It is either on a non-key attribute, or on a sort key
+        // attribute that follows one without an equality condition.
         let mut not_equal = range_names.iter().skip(equal.len());
         Err(match not_equal.next() {
             Some(name) if not_equal.any(|later| find(later).is_some()) => {

@@ -43,8 +43,8 @@ impl SearchCondition {
         if self.condition.paths().any(|path| nested(path.name())) {
             return Err(ExpressionError::Invalid { kind: Kind::SearchCondition, problem: Problem::SearchNested });
         }
-        // Check the attributes in expression order now, but report an error only after the partition key has passed its
-        // checks.
+        // Validate the attributes now, while the predicates are still in source order. Report the error later, because
+        // errors about the partition key take precedence.
         let attributes_checked = self.condition.tests().try_for_each(|test| schema.check(test));
         let mut conjuncts = self.condition.into_conjuncts();
         let hash = schema.hash.map(|(name, _)| take_hash(&mut conjuncts, name)).transpose()?;

@@ -10,11 +10,11 @@ use crate::plan::path::Path;
 use crate::plan::update::{Assignment, Update, ValueStep};
 use stator_item::Value;
 
-/// One section of an update expression, or `None` if the parser has not seen it.
+/// One clause (`SET`, `REMOVE`, `ADD` or `DELETE`) of an update expression, or `None` if the parser has not seen it.
 type Section<T> = Option<Actions<T>>;
 
 struct Actions<T> {
-    /// Position of the section's first token.
+    /// Position of the first token of this `SET`, `REMOVE`, `ADD` or `DELETE` clause.
     start: usize,
     actions: Vec<T>,
 }
@@ -40,7 +40,7 @@ impl Update {
 }
 
 impl Sections {
-    /// Rejects overlapping paths, within a section or across sections.
+    /// Rejects overlapping paths, whether they are in the same clause (such as `SET`) or in different ones.
     fn check(&self) -> ParseResult<()> {
         let sets = numbered_paths(&self.sets, |assignment| &assignment.path);
         let operands =
@@ -61,8 +61,8 @@ impl Sections {
     }
 }
 
-/// Returns a section's paths, each with a number that sorts in source order. The numbers of different sections cannot
-/// collide, because a section has no more actions than tokens.
+/// Returns the paths of one clause (such as `SET`), each with a number that sorts in source order. The numbers of
+/// different clauses cannot collide, because a clause has no more actions than tokens.
 fn numbered_paths<'s, T>(
     section: &'s Section<T>,
     path: impl Fn(&'s T) -> &'s Path,
@@ -159,8 +159,8 @@ impl Parser<'_, '_> {
 
     /// Parses an operand of `SET`: a path, a value, a function call, or a sum in parentheses.
     fn set_operand(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<StaticType> {
-        // The operator limit also bounds the depth: each nesting level has an operator or function, unless its
-        // parentheses are redundant.
+        // The limit on the number of operators also bounds the recursion depth: each nesting level has an operator or
+        // function, unless its parentheses are redundant.
         if depth > OPERATORS_MAX {
             return Err(Problem::TooManyOperators { operators_count: depth });
         }

@@ -263,8 +263,8 @@ impl Condition {
                 ConditionStep::Not => open.pop(),
                 ConditionStep::And | ConditionStep::Or => open.pop().and_then(|_| open.pop()),
             };
-            // The start index is missing only in a malformed condition. Such a condition is always false, and so are
-            // its parts.
+            // A subcondition lacks a start index only if the whole condition is malformed. Such a condition always
+            // evaluates to false, and so do the parts that it is split into.
             let start = start.unwrap_or(0);
             open.push(start);
             starts.push(start);

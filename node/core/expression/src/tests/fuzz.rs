@@ -91,7 +91,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn arbitrary_text_gives_deterministic_results(text in ".{0,60}") {
+    fn parsing_and_evaluating_arbitrary_text_twice_gives_the_same_result(text in ".{0,60}") {
         prop_assert_eq!(parse_and_evaluate_all(&text), parse_and_evaluate_all(&text));
     }
 

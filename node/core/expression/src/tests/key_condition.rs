@@ -11,7 +11,7 @@ fn resolve_to_string(text: &str, range_name: Option<&str>) -> String {
 }
 
 #[test]
-fn key_condition_yields_partition_key_and_range_or_an_error_for_table_with_sort_key() {
+fn key_condition_is_resolved_against_a_table_with_a_sort_key() {
     check_lines(
         r#"pk = :a => String("a") None
            :a = pk => String("a") None
@@ -54,7 +54,7 @@ fn key_condition_yields_partition_key_and_range_or_an_error_for_table_with_sort_
 }
 
 #[test]
-fn key_condition_yields_partition_key_or_an_error_for_table_without_sort_key() {
+fn key_condition_is_resolved_against_a_table_without_a_sort_key() {
     check_lines(
         r#"pk = :a => String("a") None
            pk = :a AND sk = :b => The number of query conditions (2) exceeds the number of key attributes defined in \
@@ -74,7 +74,7 @@ fn matching_an_unusual_hand_built_key_condition_to_a_key_schema_does_not_panic()
 }
 
 #[test]
-fn key_condition_yields_key_values_and_range_or_an_error_for_multi_attribute_key() {
+fn key_condition_is_resolved_against_a_multi_attribute_key() {
     let resolve_compound_to_string = |text: &str| {
         let resolved = with_placeholders(|placeholders| {
             KeyCondition::parse(text, placeholders)?.resolve_compound(&["h1", "h2"], &["r1", "r2", "r3"])

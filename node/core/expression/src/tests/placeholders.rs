@@ -74,7 +74,7 @@ fn empty_oversized_or_invalid_placeholder_map_is_rejected() {
     assert_eq!(check_values(&large, &none, Expressions::Present), Ok(()));
     let too_large = item(&format!(r#"{{":v": {{"S": "{}"}}}}"#, "x".repeat(2 * 1024 * 1024 - 1)));
     assert!(check_values(&too_large, &none, Expressions::Present).is_err());
-    // Names and values share one size limit.
+    // `ExpressionAttributeNames` and `ExpressionAttributeValues` share one size limit.
     let name = BTreeMap::from([("#n".to_owned(), "n".to_owned())]);
     assert_eq!(check_names(&name, Expressions::Present), Ok(()));
     assert!(check_values(&large, &name, Expressions::Present).is_err());

@@ -43,7 +43,7 @@ fn deserializing_too_deep_path_fails() {
 }
 
 #[test]
-fn hand_built_conditions_evaluate_correctly() {
+fn conditions_built_in_code_with_and_or_and_not_evaluate_correctly() {
     let exists = |name: &str| Condition::test(Test::Exists(Path::attribute(name)));
     let item = item(r#"{"a": {"S": "x"}}"#);
     assert!(exists("a").and(exists("b").not()).evaluate(&item));
@@ -114,7 +114,7 @@ fn update_exceeding_nesting_limit_is_rejected() {
 }
 
 #[test]
-fn condition_is_split_into_conjuncts_only_at_top_level_and_operators() {
+fn condition_is_split_into_conjuncts_only_at_the_top_level() {
     let exists = |name: &str| Condition::test(Test::Exists(Path::attribute(name)));
     let parts = |condition: Condition| -> Vec<Vec<String>> {
         let names = |part: &Condition| part.attribute_names().into_iter().map(str::to_owned).collect();

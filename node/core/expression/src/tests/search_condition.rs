@@ -213,7 +213,7 @@ fn search_condition_reports_the_first_invalid_attribute_in_the_expression() {
 }
 
 #[test]
-fn search_condition_reports_expression_errors_then_partition_key_errors_then_attribute_errors() {
+fn search_condition_is_checked_for_syntax_then_partition_key_then_unknown_attributes() {
     check(
         Some(("cat", KeyType::String)),
         "color = :a AND brand.x = :a => ! SearchConditionExpression cannot have conditions on nested attributes

@@ -33,7 +33,7 @@ pub fn write_string(text: &str, out: &mut Vec<u8>) {
     write_text(text.into(), out);
 }
 
-/// Like [`write_string`], for a string that is already classified as plain or not.
+/// Like [`write_string`], for a string that has already been checked for characters that need escaping.
 pub(super) fn write_text(text: Text<'_>, out: &mut Vec<u8>) {
     write_text_between(b"\"", text, b"\"", out);
 }

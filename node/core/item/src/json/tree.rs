@@ -88,7 +88,8 @@ impl<'a> Json<'a> {
 impl<'a> Entries<'a> {
     fn new(mut entries: Vec<(Cow<'a, str>, Json<'a>)>) -> Entries<'a> {
         if !entries.is_sorted_by(|(name, _), (next, _)| name < next) {
-            // The last duplicate must win. Reverse first, because the sort is stable and `dedup_by` keeps the first.
+            // Of members with the same name, the last must win. Reverse first, because the sort is stable and
+            // `dedup_by` keeps the first.
             entries.reverse();
             entries.sort_by(|(name, _), (other, _)| name.cmp(other));
             entries.dedup_by(|(name, _), (kept, _)| name == kept);
@@ -256,7 +257,7 @@ mod tests {
     fn check(text: &[u8]) {
         let expected = serde_json::from_slice::<Value>(text).ok();
         assert_eq!(Json::parse(text).as_ref().map(to_serde_value), expected, "{}", String::from_utf8_lossy(text));
-        // Both types sort members by name, so their debug output must match too.
+        // `Json` and `serde_json::Value` both sort members by name, so their debug output must match too.
         let order = |json: &Json<'_>| format!("{:?}", to_serde_value(json));
         assert_eq!(Json::parse(text).as_ref().map(order), expected.map(|value| format!("{value:?}")));
     }

@@ -1,5 +1,5 @@
-//! The layout of row keys: `table id (8 bytes) | index number (2) | token (8) | partition key | sort key`. Integers are
-//! big-endian.
+//! The layout of row keys: `table id (8 bytes) | index number (2) | token (8) | partition key | sort key`. The token is
+//! the hash of the partition key. Integers are big-endian.
 //!
 //! With this layout, a partition's rows are contiguous within each index number, an item collection's rows are
 //! contiguous and sorted, and a sort key condition is a range of row keys. Range starts are inclusive and ends are
@@ -11,7 +11,7 @@ use crate::id::{IndexNumber, TableId};
 /// A range of row keys: an inclusive start and an exclusive end. An end of `None` means unbounded.
 pub type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
-/// Length in bytes of a row key's fixed prefix: table ID, index number and token.
+/// Length in bytes of a row key's fixed prefix: table ID, index number and partition key hash (token).
 pub const TOKEN_PREFIX_BYTES: usize = 8 + 2 + 8;
 
 /// Returns the row key of an item.
@@ -40,7 +40,8 @@ pub fn hash_prefix(table: TableId, index: IndexNumber, hash: &KeyPart) -> Vec<u8
     encode(table, index, &[hash])
 }
 
-/// Returns the row key of an entry in a global secondary index. The token is the hash of all partition key parts.
+/// Returns the row key of an entry in a global secondary index. Its hash (token) covers all attributes of the partition
+/// key.
 pub fn compound_row_key(table: TableId, hash: &[KeyPart], rest: &[&KeyPart]) -> Vec<u8> {
     let mut out = compound_hash_prefix(table, hash);
     rest.iter().for_each(|part| part.encode_into(&mut out));
@@ -58,7 +59,7 @@ pub fn compound_hash_prefix(table: TableId, hash: &[KeyPart]) -> Vec<u8> {
     out
 }
 
-/// Reads the table ID and the token from a row key, without verifying the token.
+/// Reads the table ID and the partition key hash (token) from a row key, without verifying the hash.
 pub fn row_key_token(row_key: &[u8]) -> Result<(TableId, Token), KeyError> {
     let mut rest = row_key;
     let table = TableId(u64::from_be_bytes(take(&mut rest)?));
@@ -93,7 +94,7 @@ fn write_prefix(table: TableId, index: IndexNumber, token: Token, out: &mut Vec<
     out.extend_from_slice(&token.0.to_be_bytes());
 }
 
-/// Returns the key range of the rows with tokens from `first` to `last`, both inclusive.
+/// Returns the key range of the rows with partition key hashes from `first` to `last`, both inclusive.
 pub fn token_bounds(table: TableId, index: IndexNumber, first: Token, last: Token) -> Bounds {
     let (mut start, mut end) = (Vec::with_capacity(TOKEN_PREFIX_BYTES), Vec::with_capacity(TOKEN_PREFIX_BYTES));
     write_prefix(table, index, first, &mut start);
@@ -142,12 +143,13 @@ pub struct RowKey {
     pub parts: Vec<KeyPart>,
 }
 
-/// Decodes a row key whose parts have the given `types`. Validates the whole key, including the token.
+/// Decodes a row key whose attribute values have the given `types`. Validates the whole key, including the partition
+/// key hash.
 pub fn decode_row_key(row_key: &[u8], types: &[KeyType]) -> Result<RowKey, KeyError> {
     decode_compound_row_key(row_key, types, 1)
 }
 
-/// Like [`decode_row_key`], for a partition key that consists of the first `hash_parts` parts.
+/// Like [`decode_row_key`], for a partition key that consists of the first `hash_parts` attribute values.
 pub fn decode_compound_row_key(row_key: &[u8], types: &[KeyType], hash_parts: usize) -> Result<RowKey, KeyError> {
     let mut rest = row_key;
     let table = TableId(u64::from_be_bytes(take(&mut rest)?));

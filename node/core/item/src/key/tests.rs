@@ -50,7 +50,7 @@ proptest! {
     }
 
     #[test]
-    fn key_part_encoding_round_trips(part in arbitrary::key_part(), tail in prop::collection::vec(any::<u8>(), 0..4)) {
+    fn key_value_round_trips(part in arbitrary::key_part(), tail in prop::collection::vec(any::<u8>(), 0..4)) {
         let bytes = [encoded(&part), tail.clone()].concat();
         let mut input = bytes.as_slice();
         prop_assert_eq!(KeyPart::decode(part.key_type(), &mut input), Ok(part.clone()));
@@ -105,13 +105,13 @@ fn end_of_a_prefix_range_skips_trailing_0xff_bytes_and_is_unbounded_if_all_bytes
     assert_eq!(prefix_end(&[]), None);
     assert_eq!(prefix_end(&[1, 0xff, 0xff]), Some(vec![2]));
     assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));
-    // The range up to the highest token ends where the next index number starts.
+    // A row key range that includes the highest partition key hash ends where the rows of the next index start.
     let (_, end) = token_bounds(TABLE, IndexNumber(1), Token::MIN, Token::MAX);
     assert_eq!(end, Some([&7_u64.to_be_bytes()[..], &[0, 2]].concat()));
 }
 
 #[test]
-fn successor_is_smallest_greater_key() {
+fn successor_of_a_row_key_is_the_smallest_key_greater_than_it() {
     assert!(successor(b"a").as_slice() > b"a".as_slice());
     assert!(successor(b"a").as_slice() <= b"a\0".as_slice());
 }
@@ -121,7 +121,7 @@ fn decoding_row_key_without_partition_key_fails() {
     assert_eq!(decode_row_key(&[0; 18], &[]), Err(KeyError::NoParts));
 }
 
-/// Tokens and row keys are persisted, so changing these expected bytes requires a new format version.
+/// Partition key hashes and row keys are persisted, so changing these expected bytes requires a new format version.
 #[test]
 fn row_key_encoding_is_stable() {
     let hash = KeyPart::String("a\0b".to_owned());

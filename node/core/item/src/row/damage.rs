@@ -21,43 +21,45 @@ pub enum Damage {
     #[error("it is truncated")]
     Truncated,
     /// The bytes end in the middle of the header.
-    #[error("its header is truncated")]
+    #[error("the stored row ends in the middle of its header")]
     TruncatedHeader,
     /// The stored item size differs from the actual size.
-    #[error("the size in its header does not match its item")]
+    #[error("the item size recorded in the row header differs from the actual size")]
     WrongSize,
     /// Bytes remain after a standalone value.
-    #[error("it has trailing bytes after its value")]
+    #[error("a stored value is followed by extra bytes")]
     BytesAfterValue,
     /// Bytes remain after the last element of an item or collection.
-    #[error("it has trailing bytes after its last element")]
+    #[error(
+        "the stored item has extra bytes after the last element of a list, map or set, or after its last attribute"
+    )]
     BytesAfterElements,
     /// Lists and maps are nested beyond the decoder's limit.
-    #[error("it is nested too deeply")]
+    #[error("the stored item has lists or maps that are nested too deeply")]
     TooDeep,
     /// A varint has redundant trailing zero bytes.
-    #[error("a length is not in its shortest form")]
+    #[error("a length field in the stored item has unexpected padding bytes")]
     PaddedLength,
     /// A varint is longer than five bytes.
-    #[error("a length is out of range")]
+    #[error("a length field in the stored item is too long")]
     LengthOutOfRange,
     /// A value has an unknown type tag.
-    #[error("a value has an unknown type tag")]
+    #[error("a stored value has an unknown attribute type")]
     UnknownType,
     /// A number is not a canonical encoding.
-    #[error("a number is not in normal form")]
+    #[error("a stored number is incorrectly encoded")]
     Number,
     /// A string or attribute name is not valid UTF-8.
     #[error("a string is not UTF-8")]
     Utf8,
     /// A string's tag is wrong about whether the string is plain (ASCII that needs no JSON escaping). The JSON writer
     /// trusts this tag.
-    #[error("a string's type tag does not match its content")]
+    #[error("a stored string is wrongly marked as needing, or not needing, JSON escaping")]
     WrongTag,
     /// The members of a set are not strictly ascending.
-    #[error("the members of a set are not sorted")]
+    #[error("a stored set has elements that are out of order or repeated")]
     SetOrder,
     /// The attribute names are not strictly ascending.
-    #[error("the attributes are not sorted by name")]
+    #[error("the stored item has attribute names that are out of order or repeated")]
     AttributeOrder,
 }

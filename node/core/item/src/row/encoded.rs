@@ -286,7 +286,7 @@ mod tests {
         }
 
         #[test]
-        fn decoding_that_leaves_collections_encoded_accepts_the_same_bytes_as_full_decoding(
+        fn shallow_and_full_decoding_give_the_same_result_for_valid_and_corrupted_items(
             item in arbitrary::item(), at: prop::sample::Index, byte: u8,
         ) {
             let mut bytes = item_encoding(&item);

@@ -162,8 +162,8 @@ impl<'a> Elements<'a> {
     pub(crate) fn of(bytes: &'a [u8]) -> Result<Elements<'a>, RowError> {
         let mut reader = Reader { rest: bytes };
         let left = reader.varint()?;
-        // Each element takes at least one byte. This check stops a forged count from causing an allocation beyond the
-        // input length.
+        // Each element takes at least one byte, so reject an element count above the input length. Otherwise a forged
+        // count could cause a huge allocation.
         if left > reader.rest.len() {
             return Err(TRUNCATED);
         }

@@ -19,8 +19,8 @@ use stator_rows::{
     items::{Image, item_row_key, written_rows},
 };
 
-/// Maximum size in bytes of the effects of a [`Fill`] with several items. The command's size does not bound its
-/// effects, because they include the replaced items.
+/// Maximum size in bytes of the changes that a [`Fill`] with several items adds to a Raft entry. The command's own size
+/// does not bound these changes, because they include the replaced items.
 const EFFECTS_BYTES_MAX: usize = 8 << 20;
 
 impl Write for Seal {

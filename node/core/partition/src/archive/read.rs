@@ -21,7 +21,7 @@ use stator_rows::{
 };
 use std::ops::ControlFlow;
 
-/// Length in bytes of the row key prefix before the token: the table id and the index number.
+/// Length in bytes of the row key prefix before the partition key hash: the table id and the index number.
 const BEFORE_TOKEN_BYTES: usize = key::TOKEN_PREFIX_BYTES - size_of::<u64>();
 
 impl Read for ReadBaseSnapshot {
@@ -88,10 +88,12 @@ fn item_change(record: ChangeRecord, table: &TableDescription, state: &ReadState
 
 /// Returns the time of a change for the archive, in milliseconds since the Unix epoch.
 ///
-/// Normally this is the write's version, so that all items of a transaction have the time of its commit decision. In a
-/// global table, some versions only order conflicting writes and may be much older than the change: expiries, backdated
-/// writes and writes of other regions. These changes are dated when they are applied. A version that was raised above a
-/// version in the future is later than the decision, so a restore may contain only part of its transaction (see
+/// Normally this is the write's version timestamp, so that all items of a transaction have the time of its commit
+/// decision. In a global table, the versions of expiries, backdated writes and writes from other regions only order
+/// conflicting writes, and may be much older than the change. These changes get the time at which they were applied.
+///
+/// If a write replaces an item whose version is in the future, the write gets an even higher version. That version is
+/// later than the commit decision, so a restore may contain only part of the write's transaction (see
 /// `docs/design/archive.md`).
 fn change_time_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
     if is_foreign(record.timestamp, state)
@@ -123,8 +125,9 @@ impl Read for ShowArchive {
             return Ok(Err(refusal));
         }
         let mut status = state.parts.archive.clone().unwrap_or_default();
-        // Use the most advanced backup chain, preferring chains with a complete base snapshot: a new chain starts at
-        // the last change, but has stored nothing yet.
+        // Use the backup chain (a base snapshot plus later changes) that has archived the most recent change. Prefer
+        // chains whose snapshot is complete: a new chain has archived nothing yet, but its change log position already
+        // starts at the latest change.
         let positions =
             status.chains.values().map(|cursor| (cursor.snapshot_consistent_at().is_some(), cursor.log.up_to));
         if let Some((_, stored)) = positions.max() {

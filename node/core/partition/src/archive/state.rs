@@ -1,4 +1,4 @@
-//! The progress of each backup chain in a partition.
+//! The progress of each backup chain (a base snapshot plus the later changes) in a partition.
 //!
 //! The state stays small: a table has only a few chains at a time, and a base snapshot has one file per several
 //! megabytes of the partition.
@@ -27,7 +27,7 @@ pub struct Archive {
     last: ChainId,
     /// The progress of each active backup chain.
     pub chains: BTreeMap<ChainId, ChainCursor>,
-    /// Time of the latest backup barrier, in milliseconds since the Unix epoch.
+    /// The latest point in time that a backup has fixed with a barrier command, in milliseconds since the Unix epoch.
     pub barrier_ms: u64,
     pub(super) is_sealed: bool,
 }
@@ -35,9 +35,10 @@ pub struct Archive {
 /// A replicated change to a partition's [`Archive`] state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ArchiveChange {
-    /// Starts and ends backup chains.
+    /// Starts and ends backup chains, each of which is a base snapshot plus the later changes.
     Keep(KeepChains),
-    /// Records a backup barrier at this time, in milliseconds since the Unix epoch.
+    /// Fixes a point in time for a backup, so that new writes get later timestamps. In milliseconds since the Unix
+    /// epoch.
     Barrier(u64),
     /// Saves a backup chain's progress.
     Move(MoveChain),
@@ -47,8 +48,8 @@ pub enum ArchiveChange {
 
 first_version!(1, Archive => "partition's archive state", ArchiveChange => "change of a partition's archive state");
 
-/// The latest unapplied Raft entry that may start a backup chain, and the latest one that completes a restore or
-/// import.
+/// Tracks two Raft entries that are proposed but not applied yet: the latest that may start a backup chain, and the
+/// latest that completes a restore or import.
 #[derive(Debug, Default)]
 pub struct ArchiveInFlight {
     pub(super) keeps: Option<EntryNumber>,
@@ -117,7 +118,7 @@ impl Part for Archive {
     const TAGS: &'static [u8] = &[tag::ARCHIVE];
     type Change = ArchiveChange;
     type InFlight = ArchiveInFlight;
-    /// Filled in only for a `ShowArchive` read, and `None` for all other reads.
+    /// The partition's backup progress for a `ShowArchive` read, and `None` for all other reads.
     type Read = Option<Box<ArchiveStatus>>;
 
     fn load_row(&mut self, _tag: u8, _rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
@@ -158,8 +159,8 @@ impl Part for Archive {
         })
     }
 
-    /// Both halves of a split start without backup chains and need a new chain, because a chain's manifest has a fixed
-    /// list of partitions.
+    /// After a split, both partitions must start a new backup chain (a base snapshot plus later changes), because a
+    /// chain's manifest has a fixed list of partitions.
     fn split(&self, _at: &Split) -> (Archive, Archive) {
         let half = Archive { chains: BTreeMap::new(), ..*self };
         (half.clone(), half)

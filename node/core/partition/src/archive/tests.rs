@@ -38,7 +38,7 @@ fn fill_of(items: impl IntoIterator<Item = impl std::fmt::Display>) -> Fill {
 }
 
 #[test]
-fn delayed_list_of_backup_chains_neither_ends_nor_restarts_a_chain() {
+fn delayed_message_neither_stops_a_newer_backup_chain_nor_restarts_a_stopped_one() {
     let mut leader = Leader::of(table(false, false));
     for (message, expected) in [
         (keep(5, &[5]), vec![5]),
@@ -69,7 +69,7 @@ fn changes_after_a_backup_chain_starts_are_retained_until_archived() {
     let (chain, from) = (ChainId(1), LogProgress::default());
     let to = LogProgress { up_to: SequenceNumber(1), ..from };
     leader.write(&MoveChain::Log { chain, from, to }.into()).unwrap();
-    // A stale progress update from a deposed leader must be ignored.
+    // A deposed leader's outdated update of the backup progress must be ignored.
     leader.write(&MoveChain::Log { chain, from, to: LogProgress { up_to: SequenceNumber(2), ..to } }.into()).unwrap();
     assert_eq!(leader.replica.state.changes(), Some((SequenceNumber(2), SequenceNumber(2))));
     assert_eq!(leader.read(&ReadChanges { after: SequenceNumber(0), bytes_max: 1 }.into()), Err(Refusal::Trimmed));
@@ -101,7 +101,7 @@ fn only_already_prepared_transactions_can_commit_with_a_timestamp_before_a_backu
 }
 
 #[test]
-fn restore_writes_snapshot_items_to_another_table_only_until_marked_complete() {
+fn restore_can_write_snapshot_items_to_a_table_until_the_restore_is_marked_complete() {
     let (mut source, mut target) = (Leader::of(table(true, false)), Leader::of(table(true, false)));
     (0..5).for_each(|number| drop(source.write(&command(&format!("put a={number} r=1 n={number}")))));
     let (mut rows, mut after) = (Vec::new(), Bytes::new());

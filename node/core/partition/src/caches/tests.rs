@@ -34,7 +34,7 @@ fn load(leader: &Leader, command: Command) -> LoadReply {
 }
 
 #[test]
-fn each_write_invalidates_its_item_once() {
+fn each_write_invalidates_its_cached_item_once() {
     let mut leader = Leader::of(table(false, false));
     assert_eq!(invalidated_keys(&mut leader, &command("put a=1 n=5")), [row_key(1)]);
     assert_eq!(invalidated_keys(&mut leader, &command("update a=2 SET n = :7")), [row_key(2)]);
@@ -42,7 +42,7 @@ fn each_write_invalidates_its_item_once() {
 }
 
 #[test]
-fn transaction_invalidates_its_items_on_prepare_and_on_finish() {
+fn transaction_invalidates_cached_items_both_at_prepare_and_at_commit() {
     let mut leader = Leader::of(table(false, false));
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let Command::Put(put) = command("put a=1 n=5") else { panic!("expected a put") };
@@ -71,7 +71,7 @@ fn read_for_a_cache_reports_the_last_applied_raft_entry() {
 }
 
 #[test]
-fn invalidations_include_all_written_items_but_no_auxiliary_rows() {
+fn transaction_invalidates_exactly_the_cache_entries_of_the_items_that_it_writes() {
     let mut leader = Leader::of(rich_table());
     let keys = ["a=1 r=1", "a=1 r=2"];
     let writes = keys.map(|key| match command(&format!("put {key} n=5 t=9")) {

@@ -1,8 +1,9 @@
-//! Gaps in the change log: records that belong to no stream, and that all other consumers have processed.
+//! Deletes unneeded records from the middle of the change log. A *gap* is a range of records that belong to no stream,
+//! and that all other consumers have processed.
 //!
-//! A disabled stream keeps its records for a day, while new records are written for indexes, other regions and the
-//! archive. Trimming the start of the log cannot delete the newer records, so the leader deletes them with
-//! [`TrimGaps`].
+//! A disabled stream keeps its records for a day. Meanwhile new records are written for indexes, other regions and the
+//! archive. They come after the stream's records, so trimming the start of the log cannot delete them. The leader
+//! deletes them with [`TrimGaps`] instead.
 //!
 //! Guarantees: before [`contiguous_from`], the log contains exactly the records of listed stream shards. From there on,
 //! it contains all records.
@@ -34,7 +35,8 @@ impl PartitionState {
 }
 
 impl Write for TrimGaps {
-    /// The gaps are computed again when the entry is applied, because in-flight entries may add consumers.
+    /// Only check whether any change record can be deleted. The ranges to delete are computed again at apply time,
+    /// because Raft entries that are not applied yet may add consumers of the change log.
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let is_due = reader.state().has_gaps_to_trim();
         let effects = is_due.then(|| Effects { state: Some(StateChange::TrimGaps), ..Effects::default() });

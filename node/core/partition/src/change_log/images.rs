@@ -47,9 +47,9 @@ impl Consumers<'_> {
         let (needs_whole_old, needs_whole_new) = self.whole_images();
         if !needs_whole_old && let Some(old) = &record.old_image {
             let reduced = self.indexed_attributes(old)?;
-            // An index with the projection `ALL` skips a record whose old and new images are equal. So keep the whole
-            // old image if dropping its unused attributes would make the images equal. This happens when the write
-            // removed all those attributes.
+            // Keep the whole old image if its reduced form equals the new image. That happens when the write removed
+            // all attributes that no index uses. An index with the projection `ALL` would otherwise skip this change
+            // record, because its old and new images would be equal.
             if record.new_image.as_ref() != Some(&reduced) || self.full_indexes().next().is_none() {
                 record.old_image = Some(reduced);
             }
@@ -79,7 +79,8 @@ impl Consumers<'_> {
             .filter(|index| index.is_maintained() && index.projection == IndexProjection::All)
     }
 
-    /// Reduces an encoded item to the table's key and the attributes that a global index names.
+    /// Removes all attributes from an encoded item except the table's key attributes and those listed in the definition
+    /// of a global index.
     fn indexed_attributes(self, image: &Bytes) -> Result<Bytes, ReadError> {
         let key = &self.table.key;
         let mut names: Vec<&String> = [&key.hash].into_iter().chain(&key.range).map(|part| &part.name).collect();

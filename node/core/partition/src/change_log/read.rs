@@ -1,4 +1,5 @@
-//! Reads change records in sequence order. Only trimmed records before the first returned one may be missing.
+//! Reads change records in sequence order. The returned records have no gaps, but records before the first one may have
+//! been trimmed.
 
 use crate::{
     keys::{change_key, change_sequence, changes_bounds},

@@ -3,7 +3,8 @@
 use stator_changelog::SequenceNumber;
 use std::collections::BTreeMap;
 
-/// Minimum bytes of change records between two size marks. Reported log sizes may be too large by about this much.
+/// Minimum bytes of change records between two samples of the log's cumulative size (size marks). Reported log sizes
+/// may be too large by about this much.
 const MARK_INTERVAL_BYTES: u64 = 1024 * 1024;
 
 /// Tracks the size of a change log with sparse size marks. A mark maps a record to the total bytes written before it.
@@ -13,7 +14,8 @@ pub struct LogSize {
 }
 
 impl LogSize {
-    /// Registers a new record, given the total bytes written before it. Returns a size mark to store, if one is due.
+    /// Registers a new change record, given the total bytes written before it. Returns a sample of the log's cumulative
+    /// size to store, if one is due.
     pub(crate) fn write(&mut self, record: SequenceNumber, written_bytes: u64) -> Option<(SequenceNumber, u64)> {
         let due = self.marks.last_key_value().is_none_or(|(_, marked)| written_bytes - marked >= MARK_INTERVAL_BYTES);
         due.then(|| {
@@ -22,8 +24,8 @@ impl LogSize {
         })
     }
 
-    /// Removes and returns the size marks that are obsolete once the records before `first_kept` are deleted. If no
-    /// record is retained, `first_kept` is greater than `last`, the log's last record.
+    /// Removes and returns the samples of the log's cumulative size that are obsolete once the records before
+    /// `first_kept` are deleted. If no record is retained, `first_kept` is greater than `last`, the log's last record.
     pub(crate) fn trim(&mut self, first_kept: SequenceNumber, last: SequenceNumber) -> Vec<SequenceNumber> {
         if first_kept > last {
             return std::mem::take(&mut self.marks).into_keys().collect();
@@ -33,8 +35,9 @@ impl LogSize {
         std::mem::replace(&mut self.marks, kept).into_keys().collect()
     }
 
-    /// Removes and returns the size marks that are obsolete once the records from `first` to `last` are deleted. The
-    /// two outermost marks in the range stay, because they bound the sizes of the adjacent records.
+    /// Removes and returns the size samples that become obsolete when the records from `first` to `last` are deleted. A
+    /// sample holds the log's cumulative size at one record. The first and last samples in the range are kept, because
+    /// they are needed to estimate the sizes of the records before and after the range.
     pub(crate) fn trim_gap(&mut self, first: SequenceNumber, last: SequenceNumber) -> Vec<SequenceNumber> {
         let mut inner: Vec<SequenceNumber> =
             self.marks.range(first..=last).skip(1).map(|(record, _)| *record).collect();
@@ -45,8 +48,8 @@ impl LogSize {
         inner
     }
 
-    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by one mark interval at each
-    /// end.
+    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by about `MARK_INTERVAL_BYTES`
+    /// at each end.
     pub(crate) fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber, written_bytes: u64) -> u64 {
         let end = self.marks.range(last.next()..).next().map_or(written_bytes, |(_, before)| *before);
         let start = self.marks.range(..=first).next_back().or(self.marks.first_key_value());
@@ -58,14 +61,14 @@ impl LogSize {
         self.marks.first_key_value().map_or(0, |(_, before)| written_bytes - before)
     }
 
-    /// Returns the size in bytes of the records after `record`. May overestimate by one mark interval.
+    /// Returns the size in bytes of the records after `record`. May overestimate by about `MARK_INTERVAL_BYTES`.
     pub(crate) fn bytes_after(&self, record: SequenceNumber, written_bytes: u64) -> u64 {
         let before = self.marks.range(..=record.next()).next_back().or(self.marks.first_key_value());
         before.map_or(0, |(_, before)| written_bytes - before)
     }
 
-    /// Estimates the size in bytes of the records after `record`, up to `last`. Assumes that all records between two
-    /// size marks are equally large.
+    /// Estimates the size in bytes of the records after `record`, up to `last`, by linear interpolation between samples
+    /// of the log's cumulative size.
     pub(crate) fn estimate_after(&self, record: SequenceNumber, (last, written_bytes): (SequenceNumber, u64)) -> u64 {
         let (first, end) = (record.next(), last.next());
         let Some((from, before)) = self.marks.range(..=first).next_back().filter(|_| first < end) else {
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn change_log_size_is_exact_if_every_record_is_sampled() {
+    fn change_log_size_estimate_is_exact_if_no_record_is_smaller_than_the_sampling_interval() {
         let sizes = [1, 3, 1, 2, 5].map(|marks| marks * MARK_INTERVAL_BYTES);
         let (mut size, written, last) = (LogSize::default(), sizes.iter().sum(), SequenceNumber(5));
         for record in 0..5 {

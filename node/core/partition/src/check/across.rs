@@ -29,8 +29,8 @@ use stator_rows::{
 use std::{collections::BTreeMap, ops::ControlFlow};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Maximum number of items with undelivered changes in one table partition. With more, the partition is not compared
-/// with the index.
+/// Maximum number of items in one table partition whose changes have not reached the global index yet. With more, the
+/// partition is not compared with the index.
 const PENDING_ITEMS_MAX: usize = if cfg!(test) { 64 } else { 1 << 18 };
 
 /// A partition's state together with its stored rows.
@@ -60,7 +60,8 @@ struct Source<'s> {
     /// For each index partition, the last change record that it has received, or `None` if the two partitions cannot be
     /// compared.
     positions: Vec<Option<SequenceNumber>>,
-    /// The last change record of each item that changed after the lowest of `positions`, by the hash of its row key.
+    /// Maps the hash of an item's row key to the item's last change record. Contains only items that changed after the
+    /// lowest of `positions`.
     pending_items: BTreeMap<u64, SequenceNumber>,
 }
 
@@ -218,8 +219,8 @@ fn check_entry(
         return Ok(());
     };
     let item = item_row_key(source.table, &item_key);
-    // Until this table replica has recorded a backfill page as done, that page's index entries may be newer than the
-    // replica's items.
+    // Also skip the item if, according to this replica of the table, the backfill has not reached it yet. Its index
+    // entry may then be newer than the item stored in this replica.
     if !source.must_agree(receiver, &item) || !source.is_backfilled(&item) {
         return Ok(());
     }

@@ -27,7 +27,7 @@ fn findings(replica: &Replica) -> Vec<String> {
     check(&replica.state, &replica.store).expect("reading the in-memory store cannot fail").findings
 }
 
-/// Returns the key of the first row under an index number.
+/// Returns the key of the first row of the given index.
 fn first(replica: &Replica, index: IndexNumber) -> Vec<u8> {
     let (start, _) = key::prefix_bounds([&TABLE.0.to_be_bytes()[..], &index.0.to_be_bytes()].concat());
     let found = replica.store.family(FamilyKind::Items).find(|(row_key, _)| row_key.starts_with(&start));

@@ -37,7 +37,7 @@ fn transactions(writes: Vec<TransactionWrite>, request: Option<RequestToken>) ->
 }
 
 #[test]
-fn write_counts_as_adding_data_regardless_of_whether_it_is_in_a_transaction() {
+fn put_and_update_count_as_adding_data_both_inside_and_outside_a_transaction() {
     for (line, adds) in [("put a=1", true), ("update a=1 ADD n :1", true), ("delete a=1", false)] {
         let [one, prepare] = transactions(vec![write("delete a=2"), write(line)], None);
         for command in [command(line), one, prepare] {
@@ -67,7 +67,7 @@ fn transaction_reports_whether_it_has_a_request_token() {
 }
 
 #[test]
-fn change_record_identifies_the_writer() {
+fn change_record_shows_that_a_lambda_function_made_the_write() {
     let by = ChangedBy::Function { hops: 2 };
     for line in ["put a=1 n=2", "update a=1 ADD n :1", "delete a=1"] {
         let (mut alone, mut within) = (command(line), write(line));
@@ -92,7 +92,7 @@ fn accessed_key(text: &str) -> AccessedKey {
 }
 
 #[test]
-fn only_client_writes_consume_write_capacity_and_report_keys() {
+fn only_client_writes_use_write_capacity_and_count_in_contributor_insights() {
     let lines = ["put a=1 r=2", "update a=1 r=2 ADD n :1", "delete a=1 r=2"];
     let singles = lines.map(|line| (command(line), vec![accessed_key("a=1 r=2")]));
     let both = transactions(vec![write("put a=1"), write("delete a=2")], None);
@@ -123,7 +123,7 @@ fn only_client_writes_consume_write_capacity_and_report_keys() {
 }
 
 #[test]
-fn each_read_reports_leader_requirement_capacity_kind_and_keys() {
+fn read_commands_declare_their_keys_and_whether_they_need_the_leader_or_use_capacity() {
     let (hash, get) = (key_of("a=1").hash, Get { key: key_of("a=1 r=2"), projection: None });
     let query = page(0, PageRange::Hash { hash: hash.clone(), range: None });
     let parts = AccessedKey { hash: vec![hash.clone(), key_of("a=2").hash], range: Vec::new() };
@@ -149,7 +149,7 @@ fn each_read_reports_leader_requirement_capacity_kind_and_keys() {
 }
 
 #[test]
-fn reply_of_the_wrong_type_becomes_unavailable_refusal() {
+fn reply_of_the_wrong_type_is_reported_as_an_unavailable_error() {
     assert_eq!(Close::parse_outcome(Ok(Reply::Done)), Ok(()));
     assert_eq!(Close::parse_outcome(Err(Refusal::TooOld)), Err(Refusal::TooOld));
     assert!(matches!(Close::parse_outcome(Ok(Reply::Undecided)), Err(Refusal::Unavailable(_))));
@@ -157,7 +157,7 @@ fn reply_of_the_wrong_type_becomes_unavailable_refusal() {
 }
 
 #[test]
-fn expression_memory_is_counted_for_queries_wrapped_in_other_read_commands() {
+fn wrapping_a_scan_in_another_command_does_not_change_the_size_of_its_expressions() {
     let (names, values) = (std::collections::BTreeMap::new(), stator_item::Item::new());
     let placeholders = stator_expression::Placeholders::new(&names, &values);
     let projection = Some(Projection::parse("a, b", &placeholders).expect("the projection should be valid"));

@@ -1,5 +1,5 @@
-//! Tests that the size estimate of effects is close to their encoded size, because the estimate limits the size of Raft
-//! entries.
+//! Tests that the estimated size of a command's changes (`Effects`) is close to their encoded size, because the
+//! estimate limits the size of Raft entries.
 
 use super::*;
 use crate::{
@@ -69,7 +69,7 @@ fn large_effects() -> Vec<Effects> {
 }
 
 #[test]
-fn size_estimate_of_effects_is_close_to_encoded_size() {
+fn estimated_size_of_a_commands_changes_is_close_to_their_encoded_size() {
     for (case, effects) in large_effects().into_iter().enumerate() {
         let (estimated, number) = (effects.bytes(), EntryNumber(1));
         let entry = Entry { term: 1, number, after: number, timestamp: Timestamp::MIN, effects: vec![effects] };

@@ -1,5 +1,5 @@
-//! Reads the applied state and rows through the overlay during one evaluation, and tracks the newest in-flight entry
-//! that was read.
+//! Gives one write command a view of the partition that includes the changes not applied yet, and tracks the newest
+//! unapplied Raft entry that the command has read from.
 
 use super::Base;
 use crate::{parts::PartsInFlight, state::PartitionState, streams::stream_quota_used};
@@ -10,7 +10,8 @@ use stator_item::{Timestamp, Token};
 use stator_rows::{ReadError, RowWrite};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// One command's view of the partition: the applied state and rows, plus the effects of in-flight entries.
+/// One command's view of the partition: the applied state and rows, plus the changes of Raft entries that are not
+/// applied yet.
 pub struct EvalReader<'a> {
     base: &'a Base<'a>,
     based_on: Option<EntryNumber>,
@@ -26,7 +27,7 @@ impl<'a> EvalReader<'a> {
         EvalReader { base, based_on: None, regions_ms, written: BTreeMap::new() }
     }
 
-    /// Returns the newest in-flight entry that this command has read from, if any.
+    /// Returns the newest unapplied Raft entry that this command has read from, if any.
     pub fn based_on(&self) -> Option<EntryNumber> {
         self.based_on
     }
@@ -37,8 +38,8 @@ impl<'a> EvalReader<'a> {
         self.base.state
     }
 
-    /// Reads an `Items` row, including in-flight writes and this command's own. Fails if the row exceeds the size
-    /// limit.
+    /// Reads a row of the `Items` column family, including unapplied writes and this command's own. Fails if the row
+    /// exceeds the size limit.
     pub fn row(&mut self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         if let Some(written) = self.written.get(key) {
             return Ok(written.clone());
@@ -78,7 +79,8 @@ impl<'a> EvalReader<'a> {
         decoded.map_err(|error| ReadError::damaged("reply", error))
     }
 
-    /// Returns the low-water mark, including in-flight advances, in milliseconds since the Unix epoch.
+    /// Returns the time before which commands are rejected as too old (the low-water mark), including changes to it
+    /// that are not applied yet. In milliseconds since the Unix epoch.
     pub fn low_water_mark_ms(&mut self) -> u64 {
         match self.base.overlay.low_water_mark_ms() {
             Some((low_water_mark_ms, entry)) if low_water_mark_ms > self.base.state.progress.low_water_mark_ms => {
@@ -89,7 +91,8 @@ impl<'a> EvalReader<'a> {
         }
     }
 
-    /// Returns whether the partition is closed, or an in-flight entry closes it.
+    /// Returns whether the partition is closed because its table was deleted, even if that Raft entry is not applied
+    /// yet.
     pub fn is_closed(&mut self) -> bool {
         if let Some(entry) = self.base.overlay.closed() {
             self.depend_on(entry);
@@ -109,7 +112,8 @@ impl<'a> EvalReader<'a> {
         }
     }
 
-    /// Returns the table description, or a refusal if items with this token cannot be written to this partition.
+    /// Returns the table description, or a refusal if items with this partition key hash cannot be written to this
+    /// partition.
     pub fn table_for(&mut self, token: Token) -> Result<&'a TableDescription, Refusal> {
         if self.is_closed() {
             return Err(Refusal::NoSuchTable);
@@ -136,13 +140,13 @@ impl<'a> EvalReader<'a> {
         self.base.overlay.last_timestamp().max(self.base.state.last_timestamp())
     }
 
-    /// Returns the in-flight changes to per-feature state. A caller that uses one must pass its entry to
-    /// [`EvalReader::depend_on`].
+    /// Returns the unapplied changes to the partition's subsystems, such as transactions. A caller that uses such a
+    /// change must pass its Raft entry to [`EvalReader::depend_on`].
     pub fn in_flight(&self) -> &'a PartsInFlight {
         &self.base.overlay.parts
     }
 
-    /// Records that the command's outcome depends on an in-flight entry.
+    /// Records that the command's outcome depends on a Raft entry that is not applied yet.
     pub fn depend_on(&mut self, entry: EntryNumber) {
         self.based_on = self.based_on.max(Some(entry));
     }

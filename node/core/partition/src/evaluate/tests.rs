@@ -1,4 +1,4 @@
-//! Tests of the effects and replies of item commands.
+//! Tests of the changes and replies that item commands produce.
 
 mod model;
 mod retries;
@@ -15,7 +15,7 @@ use stator_item::{IndexNumber, KeyPart, Number, key, row};
 use stator_rows::{FamilyKind, items::COLLECTION_SIZES};
 
 #[test]
-fn writes_check_conditions_and_produce_change_records() {
+fn write_is_applied_and_added_to_the_change_log_only_if_its_condition_holds() {
     check_partition(
         &mut Leader::of(table(false, true)),
         "put a=1 n=5                              -> ok log insert
@@ -129,7 +129,7 @@ fn local_indexes_reflect_puts_updates_and_deletes() {
 }
 
 #[test]
-fn only_changed_index_entries_are_written_and_reported() {
+fn update_rewrites_only_the_index_entries_that_it_changes() {
     let mut leader = Leader::of(table(true, false));
     leader.write(&command("put a=1 r=1 n=5 s=x i=1 y=8")).unwrap();
     let evaluated = leader.evaluate(&command("update a=1 r=1 SET y = :9"));
@@ -212,7 +212,7 @@ fn write_above_maximum_item_size_is_rejected() {
 }
 
 #[test]
-fn key_outside_the_token_range_is_rejected_with_stale_epoch() {
+fn key_of_another_partition_is_rejected_with_a_stale_routing_error() {
     let mut leader = Leader::of(table(false, false));
     let Command::Put(put) = command("put a=1") else { panic!("expected a put") };
     let token = put.key.token();
@@ -232,7 +232,7 @@ fn table_description_is_applied_only_if_its_version_is_newer() {
     for (version, stream, is_accepted) in [(1, true, false), (3, true, true), (2, false, false), (3, false, false)] {
         assert_eq!(leader.evaluate(&described(version, stream)).effects.is_some(), is_accepted, "{version}");
     }
-    // The in-flight description already applies to this put, so the put writes a stream record.
+    // The new table description is not applied yet, but this put already sees it and so writes a stream record.
     let evaluated = leader.evaluate(&command("put a=1"));
     assert!(evaluated.effects.expect("a put has effects").change.is_some());
     let entry = leader.propose().expect("there should be effects to propose");
@@ -241,7 +241,7 @@ fn table_description_is_applied_only_if_its_version_is_newer() {
 }
 
 #[test]
-fn closed_partition_deletes_its_items_and_rejects_requests() {
+fn partition_of_a_deleted_table_deletes_its_items_and_rejects_requests() {
     let mut leader = Leader::of(table(true, true));
     leader.write(&command("put a=1 r=1 n=5 s=x")).unwrap();
     assert!(leader.evaluate(&Command::Close(Close)).effects.is_some());

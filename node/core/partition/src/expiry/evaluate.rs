@@ -31,7 +31,7 @@ use stator_rows::{
 };
 use std::collections::BTreeMap;
 
-/// An `Expire` command stops deleting items once its effects reach this size in bytes.
+/// An `Expire` command stops deleting items once its changes reach this size in bytes.
 const EFFECTS_BYTES_FULL: usize = 1 << 20;
 
 /// An item that has expired.
@@ -99,7 +99,8 @@ fn expire(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, expire: &Expire) -
                 bytes += item_effects.bytes();
                 effects.items.push(item_effects.into());
             }
-            // A refusal means that the change log is full, which applies to all remaining items too.
+            // The delete was refused because the change log is full. The deletes of all remaining items would be
+            // refused too.
             Err(WriteError::Refused(refusal)) if effects.items.is_empty() => return Ok(ctx.refused(refusal)),
             Err(WriteError::Refused(_)) => break,
             Err(WriteError::Failed(error)) => return Err(error),
@@ -126,7 +127,8 @@ fn find_expired_item(
     let Some(key) = key_of_row(table, &row_key) else { return Ok(None) };
     let is_here =
         key::row_key_token(&row_key).is_ok_and(|(of, token)| of == table.id && reader.state().tokens().contains(token));
-    // Skip an item with an intent until its transaction is decided. Its expiry row stays due, so it is tried again.
+    // Skip an item that a transaction has locked with an intent. Its row stays in the TTL index, so the deletion is
+    // tried again later.
     if !is_here || reader.intent(&row_key).is_some() {
         return Ok(None);
     }
@@ -151,7 +153,8 @@ fn index(
         Err(refusal) => return Ok(ctx.refused(refusal)),
     };
     if table.expiry_attribute() != Some(&page.attribute) {
-        // The page is stale: TTL has since been disabled, or enabled on another attribute, which restarts the backfill.
+        // This page of the TTL backfill is outdated: TTL has since been disabled, or enabled on another attribute,
+        // which restarts the backfill.
         return Ok((None, ctx.timestamp, Ok(Reply::Done)));
     }
     let tokens = reader.state().tokens();

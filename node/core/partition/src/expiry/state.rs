@@ -34,7 +34,8 @@ pub struct ExpiryIndex {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Expiries(Option<Arc<ExpiryIndex>>);
 
-// `ExpiryIndex` is both the stored state and the replicated change that saves the backfill's new progress.
+// `ExpiryIndex` has two uses: it is the stored TTL state, and Raft entries carry it to update the progress of the TTL
+// backfill.
 first_version!(1, ExpiryIndex => "expiry index state");
 
 impl Read for ShowExpiries {
@@ -86,7 +87,8 @@ impl Part for Expiries {
     }
 
     fn apply(&mut self, change: ExpiryIndex, at: &mut ApplyContext<'_>) {
-        // TTL may have been disabled, or moved to another attribute, since this change was evaluated.
+        // TTL may have been disabled, or moved to another attribute, since the leader proposed this update of the
+        // backfill's progress.
         let Some(expiry_index) = self.expiry_index().filter(|expiry_index| expiry_index.attribute == change.attribute)
         else {
             return;

@@ -185,7 +185,7 @@ fn item_whose_ttl_was_extended_after_the_scan_is_not_deleted() {
     let window = Window::at(leader.now_ms);
     let due = find_due(&leader, window, 10).row_keys;
     assert_eq!(due.len(), 4);
-    // The last of these writes is still in flight when `Expire` is evaluated. The others are applied.
+    // The last of these writes is not applied yet when the `Expire` command is evaluated. The others are applied.
     write(&mut leader, "update a=1 SET n = :1577836801");
     write(&mut leader, "update a=2 REMOVE n");
     write(&mut leader, "delete a=4");
@@ -221,7 +221,7 @@ fn expired_item_locked_by_a_transaction_is_deleted_only_after_the_transaction_en
 }
 
 #[test]
-fn expiry_index_follows_enabling_changing_and_disabling_ttl() {
+fn ttl_index_is_updated_when_ttl_is_enabled_changed_or_disabled() {
     let mut leader = Leader::with(Replica::new(), described(1, None, false));
     leader.now_ms = NOW_S * 1_000 + 1;
     let status = |leader: &Leader| match leader.read(&Command::ShowExpiries(ShowExpiries)) {
@@ -239,7 +239,8 @@ fn expiry_index_follows_enabling_changing_and_disabling_ttl() {
         panic!("expected a backfill page")
     };
     assert_eq!(page.row_keys.len(), INDEX_ITEMS_MAX);
-    // An item written ahead of the backfill gets its expiry row at once. The backfill later writes the same row again.
+    // An item that the TTL backfill has not reached yet gets its row in the TTL index as soon as it is written. The
+    // backfill later writes the same row again.
     write(&mut leader, "put a=77 n=9 i=1");
     assert_intact(&leader);
     assert!(!fill(&mut leader));
@@ -288,7 +289,7 @@ fn expiry_scan_limits_total_size_of_returned_keys() {
 }
 
 #[test]
-fn expiry_scan_divides_its_limit_among_token_ranges_and_returns_oldest_items_first() {
+fn expiry_scan_divides_its_limit_among_key_hash_ranges_and_returns_oldest_items_first() {
     let mut leader = leader(false);
     for number in 0..300 {
         write(&mut leader, &format!("put a={number} n={}", NOW_S - number % 7));
@@ -304,7 +305,7 @@ fn expiry_scan_divides_its_limit_among_token_ranges_and_returns_oldest_items_fir
 }
 
 #[test]
-fn ttl_index_subranges_stay_within_the_partitions_token_range() {
+fn ttl_index_subranges_stay_within_the_partitions_key_hash_range() {
     for count in [1, 3, 7, 64, 200] {
         for number in 0..count {
             let tokens = TokenRange::slice(number, count);
@@ -401,8 +402,8 @@ proptest! {
                     if filled {
                         seen.extend(model.keys());
                     } else {
-                        // During the backfill, some expiry rows are missing, so only the items that were found can be
-                        // deleted.
+                        // During the TTL backfill, some items are missing from the TTL index, so only the items that
+                        // the scan found can be deleted.
                         let table = leader.replica.state.description().cloned().expect("the table has a description");
                         for (_, item) in found.iter().filter_map(|row_key| item_of(row_key)) {
                             let KeyPart::Number(number) = key_of_row(&table, &item).expect("a key").hash else {
@@ -413,7 +414,8 @@ proptest! {
                     }
                     if let Some((key, n)) = between.filter(|(key, _)| is_here(*key) && model.contains_key(key)) {
                         let n = NOW_S + u64::from(n);
-                        // Leave this update in flight, so that the evaluation of `Expire` sees it in the overlay.
+                        // Do not apply this update yet, so that the `Expire` command has to see it among the leader's
+                        // unapplied writes.
                         leader.evaluate(&command(&format!("update {} SET n = :{n}", name(key))));
                         let was_due = |item: &(Option<u64>, u64)| match attribute {
                             Some("n") => item.0.is_some_and(|second| window.contains(second)),
@@ -474,7 +476,7 @@ fn ttl_backfill_page_ends_at_the_byte_limit() {
 }
 
 #[test]
-fn ttl_backfill_ignores_items_of_other_partitions() {
+fn ttl_backfill_of_a_partition_skips_items_of_other_partitions_in_the_same_store() {
     let (mut whole, mut half) = (leader(false), leader_of(TokenRange::slice(0, 2), false));
     (0..20).for_each(|a| write(&mut whole, &format!("put a={a} n=1")));
     let rows = whole.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| row_key[8..10] == [0, 0]);

@@ -92,7 +92,7 @@ fn check(delivery: &Delivery, reader: &mut EvalReader<'_>) -> Result<(), Refusal
 }
 
 /// Returns the change in entry count and bytes that these rows cause, and the write capacity that `changes` consume.
-/// Both are computed from the rows stored in this partition, not from the source's view of them.
+/// Both are computed from the rows stored in this index partition, not from what the sending table partition assumes.
 fn count(
     changes: &[&IndexRow],
     page: &[IndexRow],

@@ -48,7 +48,8 @@ fn read(
     let Some(feed) = state.parts.feeds.get(index.id) else { return Ok(Err(not_fed())) };
     let after = request.after.unwrap_or(feed.cursor);
     if after < feed.cursor || after.next() < state.contiguous_from {
-        // The requested change log position dates from an earlier leader, and the saved cursor is already past it.
+        // The requested change log position is stale and comes from an earlier leader. The index is known to have
+        // received later changes already.
         return Ok(Err(Refusal::Invalid("the index's cursor is already past the requested position".to_owned())));
     }
     let records = changes_after(after, request.bytes_max, state, rows)?;
@@ -108,7 +109,8 @@ fn page(
         let mut item_bytes = row_key.len() + stored.len();
         match global_index::row_of_item(table, index, sequence, stored)? {
             BackfillEntry::Entry(row) => {
-                // An index row repeats its keys, so it can be larger than its item.
+                // Count the larger of the item's size and the index row's size. The index row can be larger because it
+                // stores its keys twice.
                 item_bytes = item_bytes.max(row.bytes());
                 page.push(row);
             }

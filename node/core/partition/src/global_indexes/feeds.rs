@@ -49,7 +49,8 @@ first_version!(1, IndexFeed => "index feed");
 
 impl Write for MoveFeed {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        // The command's sender has seen only applied change records, so the applied state is enough to validate it.
+        // Validate the new cursor against the applied state only. That is enough, because it can only refer to change
+        // records that are already applied.
         let state = reader.state();
         let refused = |reason: &str| Ok(ctx.refused(Refusal::Invalid(reason.to_owned())));
         let Some(feed) = state.parts.feeds.get(self.index) else {
@@ -111,7 +112,7 @@ impl Part for Feeds {
     }
 
     fn apply(&mut self, change: MoveFeed, at: &mut ApplyContext<'_>) {
-        // The index may have been deleted since this change was evaluated.
+        // The global index may have been deleted since the leader proposed this update of its cursor.
         let Some(feed) = self.get(change.index) else { return };
         let moved = IndexFeed {
             start_sequence: feed.start_sequence,
@@ -162,8 +163,8 @@ impl Part for Feeds {
         }
     }
 
-    /// After a split, each half continues the backfill for its own items. The parent partition delivers the changes
-    /// that were made before the split.
+    /// After a partition split, each new partition continues the index backfill for its own items. The parent partition
+    /// delivers the changes that were made before the split.
     fn split(&self, at: &Split) -> (Feeds, Feeds) {
         let start_sequence = at.progress.last_change;
         let half = |backfill: &dyn Fn(&Backfill) -> Backfill| {

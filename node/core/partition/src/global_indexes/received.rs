@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// A state change that advances an index partition's position in the change log of one table partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeliveryReceipt {
-    /// The table partition's token range.
+    /// The table partition's range of partition key hashes.
     pub source: TokenRange,
     /// The last change record that the index partition has received from that table partition.
     pub up_to: SequenceNumber,
@@ -26,22 +26,25 @@ pub struct DeliveryReceipt {
 
 first_version!(1, DeliveryReceipt => "delivery receipt", ReceivedUpTo => "position of a source");
 
-/// An index partition's position in the change log of each table partition, by that partition's token range.
+/// An index partition's position in the change log of each table partition. Table partitions are identified by their
+/// range of partition key hashes (tokens).
 ///
 /// Guarantees: ranges do not overlap, and a position never decreases. When a table partition splits, each new range
 /// starts at the position of the old range.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SourcePositions {
-    /// Maps the first token of each range to its last token and its position.
+    /// One entry for each table partition, keyed by the start of its hash range. The value holds the end of that range
+    /// and the last change record received from the partition.
     by_first: BTreeMap<Token, ReceivedUpTo>,
 }
 
-/// The stored change log position for one table partition's token range. The first token is in the row key.
+/// The stored position in one table partition's change log. The row key holds the first partition key hash (token) of
+/// that partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReceivedUpTo {
-    /// The last token of the range.
+    /// The last partition key hash of the table partition.
     pub last: Token,
-    /// The last change record received from the range.
+    /// The last change record received from the table partition.
     pub up_to: SequenceNumber,
 }
 
@@ -52,8 +55,8 @@ impl SourcePositions {
         (source.last <= known.last).then_some(known.up_to)
     }
 
-    /// Advances the position in a table partition's change log. Returns the token ranges whose stored position changed,
-    /// by their first token.
+    /// Records that the changes of the table partition with the hash range `source` have been received up to `up_to`.
+    /// Returns each hash range whose stored position changed, identified by its first partition key hash (token).
     fn receive(&mut self, source: TokenRange, up_to: SequenceNumber) -> Vec<(Token, ReceivedUpTo)> {
         let around = self.by_first.range(..=source.first).next_back().map(|(first, known)| (*first, *known));
         let mut changed = vec![(source.first, ReceivedUpTo { last: source.last, up_to })];
@@ -68,7 +71,7 @@ impl SourcePositions {
         changed
     }
 
-    /// Returns whether no delivery has been received from any table partition.
+    /// Returns whether no batch of changes has been received from any table partition.
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }
@@ -98,14 +101,14 @@ impl Part for SourcePositions {
         self.by_first.clear();
     }
 
-    /// Both halves of a split index partition keep all change log positions, because the token ranges belong to the
-    /// table's partitions, which this split does not affect.
+    /// Both halves of a split index partition keep all change log positions, because the positions refer to the table's
+    /// partitions, which this split does not affect.
     fn split(&self, _at: &Split) -> (SourcePositions, SourcePositions) {
         (self.clone(), self.clone())
     }
 }
 
-/// The deliveries that are evaluated but not yet applied, in entry order.
+/// The batches of index changes that the leader has accepted but not yet applied, in Raft log order.
 #[derive(Debug, Default)]
 pub struct InFlight(VecDeque<(EntryNumber, DeliveryReceipt)>);
 
@@ -120,8 +123,8 @@ impl parts::InFlight<DeliveryReceipt> for InFlight {
 }
 
 impl InFlight {
-    /// Returns the change log position and the Raft entry of the newest unapplied delivery from a table partition or
-    /// from its parent before a split.
+    /// Returns the change log position and the Raft entry of the newest unapplied batch of changes from a table
+    /// partition, or from its parent before a split.
     fn position(&self, source: TokenRange) -> Option<(SequenceNumber, EntryNumber)> {
         let covers = |range: &TokenRange| range.first <= source.first && source.last <= range.last;
         let (entry, newest) = self.0.iter().rev().find(|(_, received)| covers(&received.source))?;
@@ -130,7 +133,7 @@ impl InFlight {
 }
 
 impl EvalReader<'_> {
-    /// Returns the last change record received from a table partition, including in-flight deliveries.
+    /// Returns the last change record received from a table partition, including batches that are not applied yet.
     pub fn received(&mut self, source: TokenRange) -> Option<SequenceNumber> {
         match self.in_flight().received.position(source) {
             Some((up_to, entry)) => {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_of_a_split_table_partition_inherit_its_index_delivery_position() {
+    fn index_remembers_which_changes_it_received_after_the_table_partition_splits() {
         let mut received = SourcePositions::default();
         assert_eq!(received.position(range(0, 99)), None);
         assert_eq!(received.receive(range(0, 99), SequenceNumber(5)).len(), 1);

@@ -101,7 +101,8 @@ fn index_of(table: &TableDescription, index: TableId) -> Leader {
     Leader::with(Replica::of(PartitionId(9), index, TokenRange::ALL), table.clone())
 }
 
-/// Delivers all changes after the source's cursor to a single-partition index, without advancing the cursor.
+/// Delivers all of the table partition's pending changes to a single-partition index, without saving the progress in
+/// the table partition.
 fn deliver_all(source: &Leader, receiver: &mut Leader) {
     let (index, tokens) = (receiver.replica.state.table(), source.replica.state.tokens());
     let feed = ask(source, ReadFeed { index, after: None, backfill: None, bytes_max: u64::MAX });
@@ -142,10 +143,11 @@ fn entry(index: &GlobalIndex, stored: &[u8]) -> Item {
     item
 }
 
-/// A delivery in transit to an index partition. It may arrive late, twice or never.
+/// A batch of changes in transit to an index partition. It may arrive late, twice or never.
 #[derive(Clone)]
 struct Message {
-    /// The number of the session that sent the delivery. Other sessions must ignore the reply.
+    /// Identifies the sender (`Session`) of this batch of index changes. A sender that has replaced it must ignore the
+    /// reply.
     session: u64,
     source: usize,
     index: TableId,
@@ -213,7 +215,7 @@ impl Cluster {
         };
         let token = key.token();
         let source = self.sources.iter_mut().find(|source| source.replica.state.tokens().contains(token));
-        // Ignore refusals: the index must match the items whether or not the write succeeds.
+        // Ignore a rejected write: the index must match the items whether or not the write succeeds.
         let _ = source.expect("every token has a source").write(&command);
     }
 
@@ -222,10 +224,10 @@ impl Cluster {
         of_index.map(|(id, (_, leader))| Receiver { partition: *id, tokens: leader.replica.state.tokens() }).collect()
     }
 
-    /// Returns the delivery session for an index at a source, with its number. Starts a new session if the leader was
-    /// deposed.
+    /// Returns the `Session` that sends a table partition's changes to an index, with its number. Starts a new one if
+    /// the leader was deposed.
     fn session(&mut self, source: usize, index: TableId) -> Option<(u64, Session)> {
-        // A session that is still waiting for replies is treated as timed out, and is replaced.
+        // If the sender of index changes is still waiting for replies, treat it as timed out and replace it.
         if let Some(session) = self.sessions.get(&(source, index)).filter(|(_, session)| !session.is_waiting()) {
             return Some(session.clone());
         }
@@ -242,12 +244,14 @@ impl Cluster {
         }
     }
 
-    /// Runs one step of the consumer: reads the next batch and sends it. A deposed leader can read like a current one.
+    /// Reads the next batch of changes from a table partition and sends it to the index. A deposed leader can read like
+    /// a current one.
     fn feed(&mut self, source: usize, index: TableId, bytes_max: u64) {
         let Some((number, mut session)) = self.session(source, index) else { return };
         let feed = match self.sources[source].read(&session.read(bytes_max).into()) {
             Ok(Reply::Feed(feed)) => *feed,
-            // The read was refused, because the session's change log position dates from an earlier leader.
+            // The partition refused the read of index changes, because the sender obtained its change log position from
+            // an earlier leader.
             _ => {
                 self.sessions.remove(&(source, index));
                 return;
@@ -317,7 +321,7 @@ impl Cluster {
         }
     }
 
-    /// Runs the consumers without faults until every index has caught up.
+    /// Delivers changes without faults until every index has caught up.
     fn catch_up(&mut self) {
         self.messages.clear();
         self.sessions.clear();

@@ -28,8 +28,8 @@ impl Read for Get {
 
 impl ReadState {
     /// Reads the item from rows that may be newer than this state. The reply is valid only if the state [is still
-    /// current](ReadState::is_current) afterwards, which proves that no entry has moved or removed the partition's rows
-    /// in between.
+    /// current](ReadState::is_current) afterwards, which proves that no Raft entry has moved or removed the partition's
+    /// rows in between.
     pub fn get_live(&self, get: &Get, rows: &dyn ReadRow) -> Answer {
         match self.table_with([&get.key]) {
             Ok(table) => get_with_intent(get, table, self, rows).map(Ok),
@@ -46,8 +46,8 @@ fn get_with_intent(
     rows: &dyn ReadRow,
 ) -> Result<Reply, ReadError> {
     let old = self::get(get, table, rows)?;
-    // The rows may be newer than the intents. This is safe because any newer value was current at some point during
-    // this read.
+    // The stored item may be newer than this read's copy of the transaction intents. This is safe because any newer
+    // value was current at some point during this read.
     let intent = if state.parts.transactions.intents.is_empty() {
         None
     } else {

@@ -205,7 +205,8 @@ fn item_collection_above_its_size_limit_can_shrink() {
     set_collection_bytes(&mut leader, 2 * COLLECTION_BYTES_MAX);
     check_partition(
         &mut leader,
-        "put a=1 r=1 x=words -> refuse the item collection is full
+        "put a=1 r=1 x=words -> refuse the item collection has reached its size limit: \
+             delete or shrink items with this partition key
          put a=1 r=1 x=verb  -> ok
          put a=1 r=1 x=w     -> ok",
     );
@@ -312,7 +313,7 @@ fn put_to_an_index_partition_is_refused() {
 }
 
 #[test]
-fn global_table_item_versions_use_the_time_agreed_between_regions_and_always_increase() {
+fn global_table_item_version_increases_even_if_the_clock_is_corrected_backwards() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&replicate()).unwrap();
     leader.now_ms = 90_000;

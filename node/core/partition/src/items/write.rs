@@ -1,8 +1,8 @@
 //! The common evaluation path of put, update and delete, from the old item to the new one.
 //!
-//! Guarantees: a write is either refused, or its effects contain all of its changes (row, index entries, collection
-//! size, counters, change record). A write that leaves the item unchanged has no effects, except in a global table. The
-//! new row's version is greater than the old one's.
+//! Guarantees: a write is either refused, or all of its changes are made together (row, index entries, collection size,
+//! counters, change record). A write that leaves the item unchanged writes nothing, except in a global table. The new
+//! row's version is greater than the old one's.
 
 pub(crate) use super::change::Change;
 
@@ -62,14 +62,14 @@ pub(crate) struct Target<'a> {
     pub is_accepted: bool,
 }
 
-/// The effects of a write, and the details needed for its reply.
+/// The changes that a write makes, and the details needed for its reply.
 pub(crate) struct WriteEffects {
     pub effects: Effects,
     changed: Vec<IndexChange>,
     collection_bytes: Option<u64>,
 }
 
-/// The reason why evaluating a write stopped without producing effects.
+/// The reason why evaluating a write stopped without producing any changes.
 pub(crate) enum WriteError {
     Refused(Refusal),
     Failed(ReadError),
@@ -129,7 +129,7 @@ pub(crate) fn plan<'c, 't>(
     Ok(PlannedWrite { change, table, row_key, replaced, images: Images { old, new } })
 }
 
-/// Returns the item's current version and image, including the effects of earlier commands that are not applied yet.
+/// Returns the item's current version and contents, including the changes of earlier commands that are not applied yet.
 pub(crate) fn old_image(reader: &mut EvalReader<'_>, row_key: &[u8]) -> Result<(Timestamp, Option<Image>), ReadError> {
     Ok(match reader.row(row_key)? {
         Some(stored) => {
@@ -148,7 +148,7 @@ impl PlannedWrite<'_, '_> {
         self.images.are_equal() && !(is_write && reader.region().is_some())
     }
 
-    /// Returns the write's effects at timestamp `now`, and its reply. The effects are `None` for a no-op.
+    /// Returns the changes that the write makes at timestamp `now`, and its reply. The changes are `None` for a no-op.
     pub fn effects_of(
         &self,
         reader: &mut EvalReader<'_>,
@@ -206,7 +206,7 @@ fn index_writes(change: &IndexChange, header: &RowHeader) -> Vec<RowWrite> {
 }
 
 impl Images {
-    /// Builds the effects that replace the old item with the new one: row, index entries, counters, collection size and
+    /// Builds the changes that replace the old item with the new one: row, index entries, counters, collection size and
     /// change record.
     pub fn effects_of(&self, target: Target<'_>, reader: &mut EvalReader<'_>) -> Result<WriteEffects, WriteError> {
         let Target { table, key, row_key, replaced, version, options, is_accepted } = target;
@@ -235,8 +235,9 @@ impl Images {
         let consumers = Consumers { table, is_global, is_archived: reader.is_archived() };
         let record = consumers.exist().then(|| self.change_record((table, key), version, options.by)).flatten();
         effects.change = record.map(|record| consumers.reduce(record)).transpose()?;
-        // Checking only the applied size of the change log is enough, because unapplied and already accepted writes add
-        // only a bounded number of bytes.
+        // The check of the change log's size limit ignores writes that are not applied yet, and those that a
+        // transaction or another region has already accepted. This is safe because they add only a bounded number of
+        // bytes.
         if !is_accepted && effects.change.is_some() {
             reader.check_change_log_quota()?;
         }
@@ -244,7 +245,7 @@ impl Images {
     }
 
     pub fn are_equal(&self) -> bool {
-        // Equal items have equal encodings.
+        // Compare the bytes, because equal items have equal encodings.
         self.old.as_ref().map(Image::encoded) == self.new.as_ref().map(Image::encoded)
     }
 
@@ -269,7 +270,8 @@ impl Images {
         }
         let image = |image: &Option<Image>| image.as_ref().map(|image| image.encoded().clone());
         let (kind, old_image) = match ChangeKind::between(self.old.as_ref(), self.new.as_ref()) {
-            // Store the key as the old image, so that other regions can identify the item.
+            // The item exists neither before nor after the write. Store its key as the old image, so that other regions
+            // can identify the item.
             None => (ChangeKind::Touch, Some(row::item_encoding(&key_item(table, key)).into())),
             Some(ChangeKind::Modify) if self.are_equal() => (ChangeKind::Touch, image(&self.old)),
             Some(kind) => (kind, image(&self.old)),

@@ -1,4 +1,4 @@
-//! Tests the overlay with in-flight log entries, including entries that are lost or arrive late.
+//! Tests how the leader tracks the changes of unapplied Raft entries, including entries that are lost or arrive late.
 
 use crate::{
     Outcome, Overlay, Pack,
@@ -64,7 +64,7 @@ fn entry_that_follows_a_lost_entry_has_no_effect() {
 }
 
 #[test]
-fn abandoned_raft_entry_that_commits_late_voids_the_entries_proposed_in_its_place() {
+fn if_an_abandoned_raft_entry_commits_late_the_entries_that_replaced_it_have_no_effect() {
     let mut leader = Leader::of(table(false, true));
     increment(&mut leader);
     let late = leader.propose().unwrap();
@@ -125,7 +125,7 @@ fn raft_entry_accepts_no_more_commands_once_it_reaches_the_size_limit() {
 }
 
 #[test]
-fn overlay_of_unapplied_writes_stays_full_until_entries_are_applied() {
+fn buffer_of_unapplied_writes_stays_full_until_raft_entries_are_applied() {
     let mut leader = Leader::of(table(false, true));
     let row = RowWrite { key: Bytes::new(), value: Some(vec![0; OVERLAY_BYTES_MAX / 64].into()) };
     let entries = [0, 1].map(|_| {
@@ -155,7 +155,7 @@ fn overlay_of_unapplied_writes_stays_full_until_entries_are_applied() {
 }
 
 #[test]
-fn overlay_drops_the_writes_of_all_entries_up_to_the_applied_one() {
+fn leader_discards_its_buffered_writes_once_their_raft_entries_are_applied() {
     let mut leader = Leader::of(table(false, true));
     for line in ["put a=1", "put a=2"] {
         leader.evaluate(&command(line));
@@ -168,7 +168,7 @@ fn overlay_drops_the_writes_of_all_entries_up_to_the_applied_one() {
 }
 
 #[test]
-fn new_overlay_continues_after_the_last_applied_entry() {
+fn new_leader_numbers_its_first_entry_after_the_last_applied_entry() {
     let mut leader = Leader::of(table(false, true));
     let applied = leader.replica.state.last_entry();
     leader.overlay = Overlay::new(9, &leader.replica.state, EntryNumber(0));

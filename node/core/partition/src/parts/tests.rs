@@ -1,4 +1,5 @@
-//! Tests partition splits: each child keeps the feature state for its own items, and none for the other child's.
+//! Tests partition splits: each child keeps the state, such as transaction intents, for its own items and none for the
+//! other child's.
 
 use super::*;
 use crate::testing::{Leader, PARTITION, STREAM, TABLE, command, table};
@@ -22,7 +23,8 @@ fn id(number: u128) -> TransactionId {
     TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
 }
 
-/// Returns the feature state that a restart would load from the rows written at the end of the next log entry.
+/// Returns the state of a subsystem, such as transactions, as a restart would load it from the rows written at the end
+/// of the next Raft entry.
 fn reloaded<P: Part>(part: &mut P, progress: &Progress) -> P {
     let mut writes = RowWrites::default();
     part.end_entry(
@@ -77,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn split_preserves_whether_an_item_was_backfilled(up_to in 0..50, item in 0..50, token in any::<u64>()) {
+    fn partition_split_does_not_change_which_items_a_backfill_has_already_processed(up_to in 0..50, item in 0..50, token in any::<u64>()) {
         let row_key = |a: i32| match command(&format!("get a={a}")) {
             Command::Get(get) => item_row_key(&table(false, false), &get.key),
             other => panic!("{other:?}"),

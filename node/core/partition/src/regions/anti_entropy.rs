@@ -9,8 +9,8 @@ mod versions;
 
 use stator_commands::Refusal;
 
-/// Returns a retryable refusal for a partition that is not replicated yet. The catalog learns of a new replica before
-/// the partition does.
+/// Returns a retryable refusal for a partition that does not know yet that its table is global. The catalog learns of a
+/// replica in another region before the partition does.
 fn not_replicated() -> Refusal {
     Refusal::Unavailable("the partition is not replicated to other regions yet".to_owned())
 }

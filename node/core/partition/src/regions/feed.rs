@@ -28,7 +28,7 @@ use stator_rows::{
 };
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// Maximum stored bytes in one page of a table copy. The request may set a lower limit.
+/// Maximum stored bytes in one page when the table is copied to another region. The request may set a lower limit.
 const PAGE_BYTES_MAX: u64 = 256 * 1024;
 
 impl Read for ReadRegionFeed {
@@ -54,8 +54,8 @@ fn read(
     let (Some(own), Some(sent)) = (regions.region(), regions.sent_to(request.region)) else {
         return Ok(Err(no_such_feed()));
     };
-    // The requested change log position may come from a previous leader, and so precede the saved cursor or the
-    // retained records.
+    // Never start before the region's saved position in the change log. The requested position may come from a previous
+    // leader, and its records may already be deleted.
     let after = request.after.unwrap_or(sent.cursor).max(sent.cursor);
     let records = changes_after(after, request.bytes_max, state, rows)?;
     let up_to = records.last().map_or(after, |record| record.sequence);
@@ -69,8 +69,8 @@ fn read(
         Backfill::Done => Backfill::Done,
     };
     let more = up_to < state.progress.last_change || copied != Backfill::Done;
-    // A transaction's writes take their version from its decision time, which may be in the past, so open intents hold
-    // back the watermark.
+    // While a transaction has intents in this partition, send no watermark (the time up to which the other region has
+    // all writes). The transaction's writes will be versioned with its commit time, which may be in the past.
     let is_resolved = !more && !state.parts.transactions.has_intents;
     Ok(Ok(RegionFeed {
         items,
@@ -84,9 +84,9 @@ fn read(
     }))
 }
 
-/// Returns the newest version of each item in `records` that no other region will send: local writes, and writes of
-/// regions that have left the global table. A region's departure starts a table copy, but its writes can still arrive
-/// after that copy.
+/// Returns the newest version of each item in `records` that this region must replicate: its own writes, and the writes
+/// of regions that have left the global table. No other region will send those. The table is copied to the remaining
+/// regions when a region leaves, but that is not enough: the departed region's writes can still arrive after the copy.
 fn items_to_send(
     (own, regions): (RegionId, &Regions),
     table: &TableDescription,
@@ -96,15 +96,16 @@ fn items_to_send(
     let mut items = BTreeMap::new();
     for record in records {
         let version = version_of(own, record.timestamp);
-        // Keep only the writer's count of nested function invocations. A local TTL deletion therefore appears in other
-        // regions as an ordinary delete.
+        // Replicate only one fact about who made the write: the number of Lambda invocations that led to it. A local
+        // TTL deletion therefore appears in other regions as an ordinary delete.
         let by = ChangedBy::from_hops(record.by.hops());
         if is_written_by(own, version) {
             let key = key_of_record(table, record)?;
             items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
         } else if is_orphaned(own, regions, version) {
-            // The replication watermark does not cover writes of a region that has left, so send this write only if it
-            // is still the item's current version. An outdated version could resurrect a deleted item.
+            // Forward a write of a region that has left the global table only if it is still the item's current
+            // version. Tombstones may be dropped before such a write arrives, so an outdated version could resurrect a
+            // deleted item.
             let current = current_version(own, table, &key_of_record(table, record)?, rows)?;
             if let Some(item) = current.filter(|item| item.version == version) {
                 items.insert(item.key.clone(), ItemVersion { by, ..item });
@@ -136,8 +137,8 @@ fn current_version(
     Ok(None)
 }
 
-/// Appends the next page of a table copy to `items`, covering items first and then tombstones. Returns the new
-/// progress.
+/// While the table is being copied to another region, appends the next page to `items`: items first, then tombstones.
+/// Returns the new progress.
 fn copy(
     (own, sent): (RegionId, &RegionCursor),
     table: &TableDescription,
@@ -162,8 +163,8 @@ fn copy(
         }
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             let item = item_of_row(own, table, row_key, stored)?;
-            // Always send tombstones: a TTL deletion keeps the version time of the expired item, so that time does not
-            // show whether the tombstone was already sent.
+            // Always send tombstones, because a tombstone's timestamp does not show whether it was already sent. When
+            // TTL deletes an item, the tombstone keeps the timestamp of the item's version.
             let may_be_unsent = item.item.is_none() || item.version.wall_ms >= sent.copied_from_ms;
             let is_sent_here = is_written_by(own, item.version) && may_be_unsent
                 || is_orphaned(own, &state.parts.regions, item.version);

@@ -23,12 +23,16 @@ use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal, Reply,
     global_indexes::Backfill,
-    regions::{LOG_BYTES_MAX, MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, ShowRegionFeeds, Watermark},
+    regions::{MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, ShowRegionFeeds, Watermark},
 };
 use stator_format::{Record, first_version};
 use stator_item::{IndexNumber, RegionId};
 use stator_rows::{ReadError, ReadRows, items::TOMBSTONES, tombstones};
 use std::{collections::BTreeMap, sync::Arc};
+
+/// Maximum bytes of change records retained for a lagging region. Beyond this, the region catches up through a scan of
+/// the partition instead.
+pub(super) const LOG_BYTES_MAX: u64 = if cfg!(test) { 2 } else { 256 } * 1024 * 1024;
 
 /// The progress of replication from this partition to one region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,12 +41,12 @@ pub struct RegionCursor {
     pub cursor: SequenceNumber,
     /// The region has all local writes with a version before this time, in milliseconds since 1970.
     pub watermark_ms: u64,
-    /// The id of the current table copy, which distinguishes it from earlier copies.
+    /// The id of the current copy of the table's items to this region, which distinguishes it from earlier copies.
     pub copy: u64,
-    /// The progress of the table copy, which runs concurrently with the change records.
+    /// The progress of copying the table's items to this region. New changes are sent concurrently.
     pub copied: Backfill,
-    /// The table copy skips local writes older than this time in milliseconds, because they were already sent. If 0,
-    /// the copy includes all items, even those written by other regions.
+    /// A cutoff time for copying the table to this region, in milliseconds. The copy skips older local writes, because
+    /// they were already sent. If it is 0, all items are copied, even those written by other regions.
     pub copied_from_ms: u64,
 }
 
@@ -62,7 +66,7 @@ struct RegionsState {
     is_fenced: bool,
 }
 
-/// The stored format before cluster format 5, which added `is_fenced`.
+/// The stored replication state before cluster format 5, which added `is_fenced`.
 #[derive(Clone, Serialize, Deserialize)]
 struct WithoutFence {
     version: u64,
@@ -72,7 +76,8 @@ struct WithoutFence {
     floor_ms: u64,
 }
 
-/// The first stored format, from when versions always used the partition's own time.
+/// Version 1 of the stored replication state. It has no `floor_ms`, because item versions then always came from the
+/// partition's own clock.
 #[derive(Serialize, Deserialize)]
 struct WithoutFloor {
     version: u64,
@@ -118,9 +123,10 @@ pub enum RegionsChange {
     Replicate(Replicate),
     /// Saves the progress of replication to one region.
     Move(MoveRegionFeed),
-    /// Starts a table copy for the region, replacing the change records that it has not received.
+    /// Starts copying the table's items to the region, instead of sending it the change records that it has not
+    /// received.
     Copy(RegionId),
-    /// Records a watermark received from another region.
+    /// Records another region's promise that it has sent all its writes up to a given time (its watermark).
     RecordWatermark(Watermark),
     /// Raises the lower bound for new item versions to this time, in milliseconds since 1970.
     RaiseFloor(u64),
@@ -169,7 +175,8 @@ impl Write for MoveRegionFeed {
         let moves = sent.cursor < self.to
             || Some(sent.watermark_ms) < self.watermark_ms
             || sent.copy == self.copy && sent.copied < self.copied;
-        // Do not rely on the local clock alone: if it is ahead, all later versions would be ahead too.
+        // New item versions have a lower bound. Raise it only to a time that the regions agree on, because a local
+        // clock that is ahead would otherwise push all later versions ahead too.
         let floor = ctx.now.regions_ms.map(|ms| RegionsChange::RaiseFloor(ms.min(ctx.timestamp.wall_ms)));
         let parts = [RegionsChange::Move(self.clone())].into_iter().chain(floor).map(PartChange::Regions).collect();
         Ok((moves.then(|| Effects { parts, ..Effects::default() }), ctx.timestamp, Ok(Reply::Done)))
@@ -220,7 +227,8 @@ impl Regions {
         self.0.as_ref().map_or(0, |regions| regions.floor_ms)
     }
 
-    /// Returns the version time below which tombstones are no longer needed, in milliseconds since 1970.
+    /// Returns a cutoff time in milliseconds since 1970. Tombstones whose version is older than that are no longer
+    /// needed.
     pub(super) fn needed_from_ms(&self, tokens: TokenRange) -> u64 {
         self.0.as_ref().map_or(0, |regions| watermarks::needed_from_ms(&regions.sent, &regions.watermarks, tokens))
     }
@@ -230,7 +238,8 @@ impl Regions {
         self.0 = Some(Arc::new(regions));
     }
 
-    /// Updates the progress of one region. Does nothing if the region has left since the change was evaluated.
+    /// Updates the progress of replication to one region. Does nothing if the region has left the global table since
+    /// the update was proposed.
     fn change(&mut self, region: RegionId, at: &mut ApplyContext<'_>, change: impl FnOnce(&mut RegionCursor)) {
         let Some(mut regions) = self.0.as_deref().cloned() else { return };
         if let Some(sent) = regions.sent.get_mut(&region) {
@@ -240,8 +249,8 @@ impl Regions {
     }
 
     fn fence_permanently(&mut self, at: &mut ApplyContext<'_>) {
-        // A table that never had replicas has no replication state yet. The dummy `own` region is never read, because
-        // `sent` stays empty.
+        // A table that never had replicas in other regions has no replication state yet, so create an empty one. `own`,
+        // the local region's id, is a placeholder. It is never read, because `sent` lists no other regions.
         let regions = self.0.as_deref().cloned().unwrap_or_else(|| RegionsState {
             version: 0,
             own: RegionId(0),
@@ -263,7 +272,8 @@ impl Regions {
             copied: nothing_copied(),
             copied_from_ms: 0,
         };
-        // Forget the watermarks of removed regions, so that a region that rejoins starts from scratch.
+        // Forget how far the writes of removed regions have been received, so that a region that rejoins starts from
+        // scratch.
         watermarks.retain(|region, _| to.contains(region));
         let is_lost = |region: &RegionId| lost.contains(region) && !to.contains(region);
         let needs_full_copy = known.keys().any(is_lost);
@@ -290,7 +300,8 @@ impl RegionCursor {
     fn advance(&mut self, to: MoveRegionFeed) {
         self.cursor = self.cursor.max(to.to);
         self.watermark_ms = self.watermark_ms.max(to.watermark_ms.unwrap_or(0));
-        // Ignore progress from an earlier table copy, because a restarted copy must start from the beginning.
+        // Ignore the progress of an earlier attempt to copy the table to this region, because a restarted copy must
+        // start from the beginning.
         if self.copy == to.copy {
             self.copied = self.copied.clone().max(to.copied);
         }
@@ -307,7 +318,8 @@ impl RegionCursor {
 /// The changes to the replication state that are evaluated but not yet applied.
 #[derive(Debug, Default)]
 pub struct RegionsInFlight {
-    /// The local region, or an inner `None` if the table is no longer replicated.
+    /// The id of the local region as an unapplied log entry sets it, with that entry's number. The id is `None` if the
+    /// entry ends the table's replication.
     region: Option<(Option<RegionId>, EntryNumber)>,
     /// The version of the latest in-flight [`Replicate`].
     version: Option<(u64, EntryNumber)>,
@@ -408,9 +420,9 @@ impl Part for Regions {
         self.region().map(|_| TOMBSTONES)
     }
 
-    /// Both children of a split resume a table copy at the same row key, each within its own token range. A child whose
-    /// items are all copied may still have tombstones to copy. The parent partition sends the changes made before the
-    /// split.
+    /// After a partition split, both children resume copying the table to another region at the same row key, each
+    /// within its own key range. A child whose items are all copied may still have tombstones to copy. The parent
+    /// partition sends the changes made before the split.
     fn split(&self, at: &Split) -> (Regions, Regions) {
         let mut half = self.clone();
         for sent in half.0.iter_mut().flat_map(|regions| Arc::make_mut(regions).sent.values_mut()) {
@@ -421,7 +433,8 @@ impl Part for Regions {
 }
 
 impl PartitionState {
-    /// Returns the regions that this partition replicates to, each with the id of its latest table copy.
+    /// Returns the regions that this partition replicates to. Each comes with the id of the latest backfill (a full
+    /// transfer of the items) to that region.
     pub fn regions(&self) -> impl Iterator<Item = (RegionId, u64)> {
         self.parts.regions.0.iter().flat_map(|regions| &regions.sent).map(|(region, sent)| (*region, sent.copy))
     }

@@ -1,6 +1,6 @@
-//! Blocks client writes to a table or replica that is being deleted. Otherwise, a node with a stale catalog could
-//! acknowledge writes after the final backup's barrier, or after the final check that the other regions have all
-//! writes.
+//! Blocks client writes to a table or global table replica that is being deleted. Otherwise, a node with a stale
+//! catalog could acknowledge writes that the final backup misses, or that come after the final check that the other
+//! regions have all writes.
 
 use super::RegionsChange;
 use crate::{
@@ -12,7 +12,8 @@ use crate::{
 use stator_commands::{Refusal, Reply, regions::FenceWrites};
 use stator_rows::ReadError;
 
-/// No `Replicate` is newer than this version, so none can lift a permanent fence.
+/// The highest version of a table's region list. No `Replicate` command can be newer, so none can lift a permanent
+/// block on writes.
 pub(super) const FINAL_VERSION: u64 = u64::MAX;
 
 impl Write for FenceWrites {

@@ -52,8 +52,8 @@ fn merge(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, merge: &Merge) -> R
         let (replaced, old) = write::old_image(reader, &row_key)?;
         let current = version_of(region, replaced);
         if incoming.version <= current && !is(Mutant::MergeByArrival) {
-            // Report a conflict if the newer version is a local write, which was made before the incoming write
-            // arrived.
+            // The incoming write loses. Report a conflict if it loses to a local write, because that write was made
+            // without seeing the incoming one.
             if incoming.version != current && current.node == region.0 {
                 merged.conflicts.push(Conflict { item: index, winner: current });
             }

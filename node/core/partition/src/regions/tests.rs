@@ -266,7 +266,7 @@ fn tombstones_are_dropped_once_all_regions_have_caught_up() {
         fixture.drop_tombstones(region);
         assert_eq!(fixture.rows(region).len(), 1, "the tombstone must stay while an older write may be in flight");
     }
-    // Run several rounds, because each region's knowledge of the other regions' watermarks lags by one round.
+    // Run several rounds of replication, because each region learns of the other regions' progress one round late.
     for _ in 0..3 {
         fixture.0.iter_mut().for_each(|leader| leader.now_ms += 10);
         for region in 0..3 {
@@ -363,7 +363,8 @@ fn replicated_write_waits_for_the_transaction_on_its_item() {
 
 #[test]
 fn ttl_renewal_wins_over_expiry_in_another_region() {
-    // The clock of the region that extends the TTL is ahead of, equal to, or behind the time of the expiring write.
+    // The clock of the region that extends the TTL is ahead of, equal to, or behind the time of the write that set the
+    // original TTL.
     for (writer, renewed_ms) in [(0, 99_000), (1, 5_000), (2, 4_000)] {
         for expiring in [0, 2] {
             let time_to_live =
@@ -390,7 +391,7 @@ fn ttl_renewal_wins_over_expiry_in_another_region() {
 }
 
 #[test]
-fn lagging_region_catches_up_by_copying_recent_items_so_the_change_log_can_be_trimmed() {
+fn region_that_lags_too_far_is_sent_a_copy_of_recent_items_instead_of_the_change_log() {
     let mut fixture = Fixture::of(&table(false, false));
     let text = "x".repeat(300_000);
     fixture.write(0, &format!("put a=1 x={text}"));
@@ -467,13 +468,13 @@ fn region_with_a_fast_clock_stops_winning_conflicts_once_the_skew_is_known() {
 }
 
 #[test]
-fn new_versions_are_never_below_the_announced_watermark() {
+fn new_write_is_never_timestamped_before_a_time_already_reported_as_replicated() {
     let mut fixture = Fixture::of(&table(false, false));
     fixture.0[0].now_ms = 9_000;
     let RegionFeed { up_to, copy, copied, watermark_ms, .. } = fixture.feed(0, 1);
     fixture.0[0].evaluate(&MoveRegionFeed { region: REGIONS[1], to: up_to, watermark_ms, copy, copied }.into());
-    // The other regions' clocks are set back. The raised floor is in flight during the first write, and applied before
-    // the second.
+    // Set the other regions' clocks back. The Raft entry that raises the minimum item version is still unapplied during
+    // the first write, and is applied before the second.
     fixture.0[0].ahead_ms = Some(5_000);
     fixture.write(0, "put a=1 x=1");
     fixture.write(0, "put a=2 x=1");

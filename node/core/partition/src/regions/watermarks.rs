@@ -25,11 +25,12 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 const DROPPED_MAX: usize = 512;
 /// Maximum number of tombstones that one read scans.
 const SCANNED_MAX: usize = 20_000;
-/// Maximum number of token ranges stored per region. There can be many, because the region may partition the table
-/// differently and split its partitions.
+/// Maximum number of key ranges for which another region's replication progress is stored. There can be many, because
+/// that region may partition the table differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
 
-/// The watermarks received from each region, in milliseconds since 1970 per token range.
+/// For each other region and range of partition key hashes, the time before which all its writes have been received, in
+/// milliseconds since 1970.
 pub(super) type Watermarks = BTreeMap<RegionId, Vec<(TokenRange, u64)>>;
 
 impl Write for Watermark {
@@ -41,7 +42,8 @@ impl Write for Watermark {
     }
 }
 
-/// Records a region's watermark for a token range, replacing the earlier watermarks that the new one covers.
+/// Records the time before which all of a region's writes to a key range have been received (its watermark). Replaces
+/// the earlier watermarks that the new one covers.
 pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, tokens, up_to_ms }: Watermark) {
     let of_region = watermarks.entry(region).or_default();
     let is_covered = |range: &TokenRange, ms: u64| tokens.intersection(range) == Some(*range) && ms <= up_to_ms;
@@ -51,15 +53,16 @@ pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, tokens, up
     }
 }
 
-/// Returns the time before which all of a region's writes to `tokens` have been received, or 0 if any token has no
-/// watermark.
+/// Returns the time before which all of a region's writes to the key range `tokens` have been received, or 0 if that is
+/// unknown for any part of the range.
 fn received_up_to_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64 {
     let mut starts = vec![tokens.first];
     for (range, _) in of_region {
         let next = range.last.0.checked_add(1).map(Token);
         starts.extend([Some(range.first), next].into_iter().flatten().filter(|start| tokens.contains(*start)));
     }
-    // The watermark is constant between two of these start tokens, because no range begins or ends there.
+    // It is enough to check the replication progress at the key hashes in `starts`, because no range begins or ends
+    // between them.
     let watermark_at = |start: &Token| {
         let there = of_region.iter().filter(|(range, _)| range.contains(*start));
         there.map(|(_, ms)| *ms).max().unwrap_or(0)
@@ -67,7 +70,7 @@ fn received_up_to_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64
     starts.iter().map(watermark_at).min().unwrap_or(0)
 }
 
-/// Returns the version time below which tombstones are no longer needed, in milliseconds since 1970.
+/// Returns a cutoff time in milliseconds since 1970. Tombstones whose version is older than that are no longer needed.
 pub(super) fn needed_from_ms(
     sent: &BTreeMap<RegionId, RegionCursor>,
     watermarks: &Watermarks,

@@ -16,7 +16,8 @@ const BUCKETS: usize = 1_024;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastDeletes(Vec<EntryNumber>);
 
-/// Always equal, because the buckets are local to a replica and not part of the replicated state.
+/// Any two values are equal, because this record of recent deletes is local to a replica and not part of the replicated
+/// state.
 impl PartialEq for LastDeletes {
     fn eq(&self, _other: &LastDeletes) -> bool {
         true
@@ -33,7 +34,7 @@ impl PartitionState {
         self.last_deletes.0[bucket(row_key)] = entry;
     }
 
-    /// Returns an entry number that is at or after the last delete of the item.
+    /// Returns an upper bound on the number of the Raft entry that last deleted the item.
     pub(crate) fn last_delete(&self, row_key: &[u8]) -> EntryNumber {
         self.last_deletes.0.get(bucket(row_key)).copied().unwrap_or(self.progress.last_delete)
     }
@@ -46,7 +47,7 @@ mod tests {
     use stator_rows::items::item_row_key;
 
     #[test]
-    fn missing_item_version_changes_only_when_that_item_is_deleted() {
+    fn version_of_a_nonexistent_item_is_unaffected_by_deletes_of_other_items() {
         let mut leader = Leader::of(table(false, false));
         let Command::Get(get) = command("get a=1") else { panic!("expected a get command") };
         let row_key = item_row_key(&table(false, false), &get.key);

@@ -11,12 +11,14 @@ use stator_format::first_version;
 use stator_item::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of remembered command ids above which the low-water mark should advance.
+/// Maximum number of command ids kept for deduplication. Above it, the oldest should be dropped by advancing the
+/// low-water mark.
 pub const REMEMBERED_COUNT_MAX: usize = 65_536;
-/// The total size in bytes of remembered outcomes above which the low-water mark should advance.
+/// Maximum total size in bytes of the outcomes kept for deduplication. Above it, the oldest should be dropped by
+/// advancing the low-water mark.
 pub const REMEMBERED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Minimum time in milliseconds that a command id is remembered, unless the count or size limit is exceeded. Far longer
-/// than any request deadline. The low-water mark should advance once an id is twice this old.
+/// Minimum time in milliseconds that a command id is kept for deduplication, unless the count or size limit is
+/// exceeded. Far longer than any request deadline. Cleanup of old ids is due when the oldest id reaches twice this age.
 pub const REMEMBERED_AGE_MS_MAX: u64 = 120_000;
 
 /// The stored form of the command ids of one log entry.
@@ -35,7 +37,7 @@ pub struct RememberedIds {
     outcomes_bytes: usize,
     /// The entry number of each stored row, with the latest start time (in milliseconds) of the commands in that row.
     rows: VecDeque<(EntryNumber, u64)>,
-    /// Ids of the entry that is being applied.
+    /// The deduplication records of the Raft entry that is being applied.
     open_row: Vec<DedupRecord>,
 }
 
@@ -71,7 +73,8 @@ impl RememberedIds {
         }
     }
 
-    /// Ends the row of the entry just applied and returns the ids to store in it, or `None` if the entry had no ids.
+    /// Called after a Raft entry is applied. Returns its deduplication records, to be stored in one row, or `None` if
+    /// it had none.
     pub(crate) fn close_row(&mut self, entry: EntryNumber) -> Option<IdsOfEntry> {
         let ids = std::mem::take(&mut self.open_row);
         let latest = latest_start_ms(&ids)?;
@@ -82,14 +85,14 @@ impl RememberedIds {
     /// Loads a stored row. Rows must be loaded in entry order.
     pub(crate) fn load_row(&mut self, entry: EntryNumber, IdsOfEntry(ids): IdsOfEntry, low_water_mark_ms: u64) {
         self.rows.extend(latest_start_ms(&ids).map(|latest| (entry, latest)));
-        // A row is kept until its latest id expires, so it may also contain ids below the low-water mark.
+        // A row is kept until its newest command id expires, so it may also contain ids that have already expired.
         ids.into_iter()
             .filter(|remembered| remembered.start_ts.wall_ms >= low_water_mark_ms)
             .for_each(|id| self.keep(id));
     }
 
-    /// Drops all ids of commands that started before `start_ms`. Returns the last entry whose row can now be deleted,
-    /// along with all earlier rows.
+    /// Drops the ids of all commands that started before `start_ms`. The ids are stored in one row per Raft entry.
+    /// Returns the Raft entry up to which (inclusive) these rows can now be deleted.
     pub(crate) fn forget_below(&mut self, start_ms: u64) -> Option<EntryNumber> {
         let mark = Timestamp { wall_ms: start_ms, counter: 0, node: 0 };
         let kept = self.outcomes.split_off(&(mark, CommandId(0)));
@@ -102,8 +105,10 @@ impl RememberedIds {
         last
     }
 
-    /// Returns the new low-water mark if one is needed. If the remembered ids exceed their count or size limit, the new
-    /// mark reduces them to three quarters of the limits. Otherwise it drops the ids that are too old.
+    /// Returns a new low-water mark if one is needed. The ids of commands that started before the mark are dropped.
+    ///
+    /// If the stored ids exceed their count or size limit, the mark is chosen to reduce them to three quarters of the
+    /// limits. Otherwise it is chosen to drop only the ids that are too old.
     pub(crate) fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
         if self.outcomes.len() > REMEMBERED_COUNT_MAX || self.outcomes_bytes > REMEMBERED_BYTES_MAX {
             let (mut count, mut bytes) = (self.outcomes.len(), self.outcomes_bytes);

@@ -101,7 +101,7 @@ fn replica_metadata_keys_are_outside_the_state_key_range() {
 }
 
 #[test]
-fn row_of_command_ids_is_kept_until_all_its_ids_are_dropped() {
+fn stored_batch_of_deduplication_ids_is_deleted_only_after_all_its_ids_expire() {
     let id = |number: u64, wall_ms| DedupRecord {
         start_ts: Timestamp { wall_ms, counter: 0, node: 0 },
         id: CommandId(number.into()),
@@ -132,7 +132,7 @@ fn row_of_command_ids_is_kept_until_all_its_ids_are_dropped() {
 }
 
 #[test]
-fn low_water_mark_is_due_to_advance_when_a_command_id_reaches_twice_the_retention() {
+fn command_ids_are_cleaned_up_when_the_oldest_is_twice_as_old_as_the_retention_period() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&command("put a=1")).unwrap();
     let now_ms = leader.now_ms + 2 * REMEMBERED_AGE_MS_MAX;
@@ -140,7 +140,7 @@ fn low_water_mark_is_due_to_advance_when_a_command_id_reaches_twice_the_retentio
 }
 
 #[test]
-fn state_copied_for_reads_is_stale_after_table_update_partition_close_or_epoch_change() {
+fn cached_partition_state_is_invalidated_by_metadata_changes_but_not_by_item_writes() {
     let described = |version| Command::from(TableDescription { version, ..table(false, false) });
     let mut leader = leader_on(Replica::new(), 1_000);
     for (command, is_current) in

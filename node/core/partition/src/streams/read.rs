@@ -153,7 +153,7 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> Answer<S
     if read.from < shard.starting {
         return Ok(Err(Refusal::Trimmed));
     }
-    // The table description is still available after the table is deleted.
+    // Use the table description even if the table is deleted, because its stream stays readable.
     let table = state.description.as_deref();
     let Some((table, view)) = table.and_then(|table| Some((table, table.stream_labelled(read.stream)?.view))) else {
         return Ok(Err(Refusal::NoSuchShard));

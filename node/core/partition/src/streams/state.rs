@@ -34,7 +34,8 @@ struct StoredLineage(Lineage);
 first_version!(1, StoredLineage => "shard lineage");
 
 impl Write for KeepStreams {
-    /// Only checks whether any shard is due. The shards to roll over or drop are selected when the entry is applied.
+    /// Only checks whether any shard is old enough to roll over or drop. The shards themselves are selected when the
+    /// Raft entry is applied.
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let is_anything_due = reading.state().are_streams_due(self.roll_before_ms, self.drop_before_ms);
         Ok(ctx.done(Ok(is_anything_due.then_some(PartChange::Streams(*self)))))
@@ -200,7 +201,7 @@ fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64)
 
 fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    // The child's id must sort after its parent's, even if the parent was opened in the same millisecond.
+    // The child shard's id must sort after its parent's, even if the parent was opened in the same millisecond.
     let child = (shard_id(at.partition, at.now_ms.max(shard.id.created_ms + 1)), ending.next());
     let closed = ShardClose { ending, at_ms: at.now_ms };
     lineage.split(shard.id, closed, &[child]).expect("the child shard starts after its parent's last record");

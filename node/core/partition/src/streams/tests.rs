@@ -121,7 +121,7 @@ fn stream_records_contain_only_the_images_of_the_view_type() {
 }
 
 #[test]
-fn shard_rolls_over_only_if_it_has_records_and_is_then_closed() {
+fn stream_shard_is_closed_and_replaced_by_a_child_shard_only_if_it_has_records() {
     let mut leader = Leader::of(table(false, true));
     maintain_streams(&mut leader, 0);
     assert_eq!(shards(&leader, STREAM).len(), 1, "an empty shard must not roll over");

@@ -1,5 +1,5 @@
-//! Helpers for tests that span features: tables with several features enabled, and access to the rows that writes
-//! produce.
+//! Helpers for tests that combine table features (indexes, streams, time to live): test tables, and access to the rows
+//! that writes produce.
 
 use super::{Leader, PARTITION, Replica, TERM, command, item, table};
 use crate::{Overlay, Pack, PartitionState, change_log::record, items::encode_collection_size};
@@ -63,7 +63,7 @@ pub(crate) fn keep_chain() -> Command {
 /// Returns a new leader on `replica` that has no unapplied changes.
 pub(crate) fn leader_on(replica: Replica, now_ms: u64) -> Leader {
     let overlay = Overlay::new(TERM, &replica.state, EntryNumber(0));
-    // Start the command ids above those of all previous leaders.
+    // Start the new leader's command ids above those of all previous leaders.
     let commands_count = replica.state.last_entry().0 << 16;
     Leader { replica, overlay, pack: Pack::default(), now_ms, ahead_ms: Some(0), commands_count }
 }

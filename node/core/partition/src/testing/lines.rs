@@ -155,7 +155,8 @@ fn show_change(record: &ChangeRecord) -> String {
     output
 }
 
-/// Executes one line. Returns the formatted reply, followed by the change records that the command produced.
+/// Executes one command given in the test text syntax. Returns the formatted reply, followed by the change records that
+/// the command produced.
 fn run(leader: &mut Leader, line: &str) -> String {
     let command = command(line);
     if !command.is_write() {

@@ -1,8 +1,8 @@
-//! Evaluates transaction commands. A single-partition transaction runs in one step. Any other is prepared, decided and
-//! finished.
+//! Evaluates transaction commands. A single-partition transaction runs in one step. Any other uses two-phase commit: it
+//! is prepared, decided, and then finished by applying or discarding its intents.
 //!
-//! Guarantees: within a partition, either all writes of a transaction produce effects or intents, or none does. A
-//! recorded decision is never replaced. Only the transaction that owns an intent can write its item.
+//! Guarantees: within a partition, either all writes of a transaction produce row changes or intents, or none does. A
+//! recorded commit or abort decision is never replaced. Only the transaction that owns an intent can write its item.
 
 use super::{IntendedChange, Intent, RememberedRequest, ReplacedItem, TransactionChange};
 use crate::{
@@ -52,7 +52,7 @@ impl From<CancellationReasons> for WriteError {
     }
 }
 
-/// The planned writes of a transaction in this partition, all of which passed their conditions.
+/// The evaluated writes of a transaction in this partition, all of which passed their condition checks.
 struct Batch<'c, 't> {
     planned: Vec<PlannedWrite<'c, 't>>,
 }
@@ -113,7 +113,8 @@ fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactO
     Ok((has_effects.then_some(effects), timestamp, Ok(Reply::Transacted(transacted))))
 }
 
-/// Returns the transaction's existing decision, if any. Fails if there is none and it is too late to commit.
+/// Returns the transaction's recorded commit or abort decision, if any. Fails if there is none and the transaction can
+/// no longer commit.
 fn existing_decision(reading: &mut EvalReader<'_>, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
     let existing = reading.decision(transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
     if existing.is_none() && is_too_late(reading, transaction) {
@@ -122,8 +123,8 @@ fn existing_decision(reading: &mut EvalReader<'_>, transaction: TransactionId) -
     Ok(existing)
 }
 
-/// Returns whether the transaction can never commit, because the partition is closed or the transaction started before
-/// the low-water mark. It then needs no abort record.
+/// Returns whether the transaction can never commit, because the partition is closed or the transaction is too old (it
+/// started before the partition's low-water mark). Such a transaction needs no abort record.
 fn is_too_late(reading: &mut EvalReader<'_>, transaction: TransactionId) -> bool {
     reading.is_closed() || transaction.start_ts.wall_ms < reading.low_water_mark_ms()
 }
@@ -172,8 +173,8 @@ fn prepare_intents(
     Ok((Some(effects), timestamp, Ok(Reply::Prepared(prepared))))
 }
 
-/// Returns the reply for a retry if the request token has already committed. Fails if the token was used for a
-/// different request, or if it is new and the token limit is reached.
+/// If a transaction with this `ClientRequestToken` has already committed, returns the reply for the retry. Fails if the
+/// token was used for a different request, or if it is new and the partition cannot store more tokens.
 fn check_request_token(
     reading: &mut EvalReader<'_>,
     request: Option<&RequestToken>,
@@ -193,8 +194,8 @@ fn check_request_token(
     Ok(Some(DuplicateRequest { unfinished }))
 }
 
-/// Plans all writes and collects the cancellation reason of every one that fails. Stops early if the resulting items
-/// are too large for one command.
+/// Evaluates all writes of the transaction and collects the cancellation reason of every one that fails. Stops early if
+/// the resulting items are too large for one command.
 fn plan_all<'c, 't>(
     reading: &mut EvalReader<'t>,
     writes: &'c [TransactionWrite],
@@ -280,7 +281,7 @@ impl Write for Decide {
     }
 }
 
-/// Records the proposed decision, unless the transaction already has one.
+/// Records the proposed commit or abort decision, unless the transaction is already decided.
 fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) -> Outcome {
     let existing = reading.decision(decide.transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
     if let Some(decision) = existing {
@@ -386,7 +387,8 @@ impl Write for Forget {
 }
 
 fn forget(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, transactions: &[TransactionId]) -> Outcome {
-    // Only commit records are dropped here. Abort records are dropped when the low-water mark passes them.
+    // Only commit records are dropped here. Abort records are dropped by age, once their transactions are too old to
+    // commit.
     let mut is_kept =
         |transaction: &TransactionId| matches!(reading.decision(*transaction), Some(Decision::Committed(_)));
     let kept = transactions.iter().copied().filter(|transaction| is_kept(transaction));
@@ -398,8 +400,8 @@ fn forget(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, transactions: &[T
 
 impl Write for ForgetRequests {
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        // The sender saw only request tokens that are already applied. Lower the cutoff to keep the unapplied ones,
-        // which are new even if a clock jump makes them look old.
+        // The cutoff `before_ms` was chosen without the request tokens in unapplied log entries. Lower it so that those
+        // tokens are kept: they are new, even if a clock jump makes them look old.
         let in_flight = reading.in_flight().transactions.requests_decided_ms();
         let change = TransactionChange::ForgetRequests { before_ms: in_flight.fold(self.before_ms, u64::min) };
         Ok(ctx.done(Ok(Some(PartChange::Transactions(change)))))

@@ -1,4 +1,4 @@
-//! The transaction state in the leader's overlay: changes that are evaluated but not yet applied.
+//! Changes to transaction state that the leader has evaluated but not yet applied.
 
 use super::{Intent, RememberedRequest, ReplacedItem, TransactionChange};
 use crate::parts;
@@ -16,7 +16,8 @@ type InFlight<T> = (T, EntryNumber);
 /// storage again.
 const REPLACED_BYTES_MAX: usize = 16 << 20;
 
-/// Transaction changes that are evaluated but not yet applied. Stays small, because applied changes are released.
+/// Changes to transaction state that the leader has evaluated but not yet applied. Stays small, because each change is
+/// dropped once it is applied.
 #[derive(Debug, Default)]
 pub struct TransactionsInFlight {
     /// Intents by row key. `None` means that the intent is being removed.
@@ -25,8 +26,8 @@ pub struct TransactionsInFlight {
     committed: BTreeMap<TransactionId, InFlight<Option<CommitRecord>>>,
     aborted: BTreeMap<TransactionId, EntryNumber>,
     requests: BTreeMap<String, InFlight<RememberedRequest>>,
-    /// The current values of the items on which this leader prepared intents. Kept even after the intent is applied, so
-    /// that finishing needs no second read.
+    /// The current values of the items on which this leader prepared intents. Kept even after the prepare is applied,
+    /// so that committing the intent needs no second read.
     replaced: BTreeMap<Bytes, ReplacedItem>,
     replaced_bytes: usize,
 }
@@ -59,7 +60,8 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
             TransactionChange::Remember { token, request } => {
                 self.requests.insert(token.clone(), (request.clone(), entry));
             }
-            // Ignore the removal of request tokens here, because they stay valid until it is applied.
+            // Ignore the removal of request tokens here, because the tokens stay valid until the log entry that removes
+            // them is applied.
             TransactionChange::ForgetRequests { .. } => {}
         }
     }
@@ -109,7 +111,7 @@ impl TransactionsInFlight {
         self.requests.get(token)
     }
 
-    /// Returns the commit time of each unapplied request token, in milliseconds since 1970.
+    /// Returns the commit time of each request token whose log entry is not yet applied, in milliseconds since 1970.
     pub fn requests_decided_ms(&self) -> impl Iterator<Item = u64> {
         self.requests.values().map(|(request, _)| request.decided_ms)
     }

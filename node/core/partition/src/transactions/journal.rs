@@ -28,7 +28,8 @@ use std::{
     sync::Arc,
 };
 
-/// Maximum number of rows in the transaction journal. At this limit, the oldest row's live records move to the new row.
+/// Maximum number of rows in the transaction journal. When a row is added at this limit, it takes over the oldest row's
+/// live records, and the oldest row is deleted.
 pub(crate) const ROWS_MAX: usize = 1024;
 /// An upper bound on the log entries that a leader has in flight. Each may add a row to the transaction journal before
 /// the current command is applied.
@@ -62,10 +63,10 @@ first_version!(1, StoredRow => "transaction journal row");
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Journal {
-    /// The stored rows, oldest first, each with the records that it added. The last record listed for the first row is
-    /// always live.
+    /// The stored journal rows, oldest first, each with the intents and commit records that it added. The last record
+    /// listed for the oldest row is always live (not yet removed).
     rows: VecDeque<(EntryNumber, Vec<RecordId>)>,
-    /// The records added by the entry that is being applied.
+    /// The intents and commit records added by the log entry that is being applied.
     added: Vec<RecordId>,
     removed: Vec<RecordId>,
 }
@@ -83,7 +84,7 @@ impl LiveRecords {
     /// Returns the encoded size in bytes of the intents in `records` that are still live.
     fn bytes_of(&self, records: &[RecordId]) -> usize {
         let bytes_of = |record: &RecordId| match record {
-            // The key is stored twice: as the row key and in the intent.
+            // Count the item's key twice, because it is stored both as the row key and inside the intent.
             RecordId::Intent(_, row_key) if self.contains(record) => {
                 self.intents.get(row_key).map_or(0, |intent| 2 * row_key.len() + intent.bytes())
             }
@@ -110,7 +111,8 @@ impl Journal {
     /// rows.
     pub fn has_capacity(&self, open: &LiveRecords, bytes: usize) -> bool {
         let mergeable = (self.rows.len() + ENTRIES_AHEAD_MAX).saturating_sub(ROWS_MAX);
-        // Earlier commands of the same entry take less than `ENTRY_BYTES_FULL`.
+        // Leave room for earlier commands in the same log entry, which together take less than `ENTRY_BYTES_FULL`
+        // bytes.
         let fits = |records: &[RecordId]| open.bytes_of(records) + ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX;
         self.rows.iter().take(mergeable).all(|(_, records)| fits(records))
     }
@@ -133,7 +135,7 @@ impl Journal {
         added.retain(|record| open.contains(record));
         // Sort intents before commit records, to match their order in the stored row.
         added.sort_by_key(|record| matches!(record, RecordId::Commit(_)));
-        // No row is needed, because the removed records were added in rows that are already deleted.
+        // Write no journal row: nothing was added, and the rows that held the removed records are already deleted.
         if added.is_empty() && self.rows.is_empty() {
             return;
         }
@@ -141,7 +143,8 @@ impl Journal {
         self.rows.push_back((entry, added));
     }
 
-    /// Removes leading rows that have no live record, and calls the callback with the entry number of each.
+    /// Removes the oldest journal rows as long as all their records have been removed. Calls the callback with each
+    /// row's log entry number.
     fn trim(&mut self, open: &LiveRecords, mut on_removed: impl FnMut(EntryNumber)) {
         while let Some((entry, added)) = self.rows.front_mut() {
             while added.pop_if(|record| !open.contains(record)).is_some() {}
@@ -153,17 +156,18 @@ impl Journal {
         }
     }
 
-    /// Loads a stored row. Rows must be loaded in entry order.
+    /// Loads one stored journal row. Rows must be loaded in the order of their log entries.
     pub fn load_row(&mut self, entry: EntryNumber, added: Vec<RecordId>) {
         self.rows.push_back((entry, added));
     }
 
-    /// Completes loading. Call it after the last stored row.
+    /// Completes loading the journal. Call it after the last stored row is loaded.
     pub fn loaded(&mut self, open: &LiveRecords) {
         self.trim(open, |_| {});
     }
 
-    /// Resets the journal when it has no stored rows. All live records are written again in the current entry's row.
+    /// Resets a journal that has no stored rows. All remaining intents and commit records are written again in the row
+    /// of the current log entry.
     pub fn reset(&mut self, open: &LiveRecords) {
         let intents =
             open.intents.iter().map(|(row_key, intent)| RecordId::Intent(intent.transaction, row_key.clone()));
@@ -202,7 +206,7 @@ mod tests {
 
     const LARGE: usize = ENTRY_BYTES_MAX * 2 / 3;
 
-    /// Applies an entry that adds one intent of size `bytes`, which is never removed.
+    /// Applies a log entry that adds one intent of size `bytes`. The intent is never removed.
     fn add_row(journal: &mut Journal, open: &mut LiveRecords, at: &mut ApplyContext<'_>, bytes: usize) {
         let number = open.intents.len() as u64;
         let (change, key) = (IntendedChange::Put(vec![0; bytes].into()), key_of("a=1"));
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn large_prepare_is_rejected_only_if_it_may_share_a_journal_row_with_old_large_intents() {
+    fn large_prepare_is_rejected_while_the_journal_is_about_to_merge_an_older_large_row() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
         let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
@@ -230,7 +234,7 @@ mod tests {
 
     /// Journal rows must be merged exactly as in cluster format 5, or replicas would diverge during an upgrade.
     #[test]
-    fn full_transaction_journal_moves_oldest_row_into_the_newest_regardless_of_size() {
+    fn full_transaction_journal_merges_its_oldest_row_into_a_new_row_even_if_both_are_large() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
         let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };

@@ -1,4 +1,4 @@
-//! Reads that take intents and decisions into account, so that they never observe a partly applied transaction.
+//! Reads that take intents and commit decisions into account, so that they never observe a partly applied transaction.
 
 use super::{IntendedChange, Intent};
 use crate::{
@@ -22,11 +22,11 @@ use std::{collections::BTreeMap, sync::Arc};
 pub struct ReadTransactions {
     /// The intents on the requested items, by row key.
     pub intents: BTreeMap<Vec<u8>, Arc<Intent>>,
-    /// The decision of the requested transaction, if it has one.
+    /// The commit or abort decision of the transaction that the read asks about, if it is decided.
     pub decision: Option<Decision>,
-    /// Whether the partition has any intent. Set only for reads that need to know.
+    /// Whether the partition has any intent. Set only for the kinds of reads that use this flag.
     pub has_intents: bool,
-    /// The version to report for each requested item if it does not exist, by row key.
+    /// For each requested item, by row key: the version to report if the item does not exist.
     pub last_deletes: BTreeMap<Vec<u8>, EntryNumber>,
 }
 
@@ -51,7 +51,8 @@ impl Read for ShowDecision {
         read.parts.transactions.decision = committed.or(aborted);
     }
 
-    /// Also succeeds after the table is deleted, because other partitions may still need the decision.
+    /// Reads a transaction's commit or abort decision. Also succeeds after the table is deleted, because other
+    /// partitions may still need that decision.
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {
         let decision = state.parts.transactions.decision.clone();
         Ok(Ok(decision.map_or(Reply::Undecided, Reply::Decided)))
@@ -103,7 +104,8 @@ fn get(command: &TransactGet, table: &TableDescription, state: &ReadState, rows:
     for get in &command.gets {
         let item = one(get)?;
         bytes += item.as_ref().map_or(0, |item| item.reply.read_bytes);
-        // Check the size here, because the coordinator would only reject the result after up to 40 MB were in memory.
+        // Check the result's size in the partition, because the transaction coordinator could reject it only after
+        // loading up to 40 MB into memory.
         if bytes > TRANSACTION_BYTES_MAX {
             return Ok(Err(Refusal::TransactionTooLarge));
         }

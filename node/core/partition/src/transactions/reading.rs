@@ -1,4 +1,5 @@
-//! The transaction state as command evaluation sees it: the applied state, overlaid with the changes in flight.
+//! The transaction state that the leader evaluates commands against: the applied state plus the changes in log entries
+//! that are not yet applied.
 
 use super::{Intent, RememberedRequest, ReplacedItem};
 use crate::evaluate::EvalReader;

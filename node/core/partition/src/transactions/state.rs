@@ -1,8 +1,9 @@
-//! The intents, decisions and request tokens of one partition.
+//! The intents, commit and abort records, and request tokens of one partition.
 //!
 //! Bounds: intents are limited by size ([`INTENTS_BYTES_MAX`]) and request tokens by count ([`REQUESTS_MAX`]). Both
-//! limits are checked before more are accepted. The low-water mark limits abort records by age and count. Commit
-//! records are limited by the intents that they belong to.
+//! limits are checked before more are accepted. Abort records are limited by age and count: the oldest are dropped by
+//! advancing the low-water mark, the start time before which transactions are rejected. Commit records are limited by
+//! the intents that they belong to.
 
 #[cfg(test)]
 mod tests;
@@ -43,8 +44,8 @@ pub(crate) const REQUESTS_MAX: usize = 1 << 19;
 /// A transaction that has state in this partition and still has to be completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum UnfinishedTransaction {
-    /// The transaction has intents in this partition. `location` locates one of their items, and `home` locates the
-    /// decision.
+    /// The transaction has intents in this partition. `location` identifies one item with an intent, and `home`
+    /// identifies the item whose partition stores the commit or abort decision.
     Intent {
         /// The transaction's id.
         transaction: TransactionId,
@@ -71,7 +72,7 @@ impl UnfinishedTransaction {
         }
     }
 
-    /// Returns the locations whose partitions must respond before the transaction can be completed.
+    /// Returns the locations of the items whose partitions must respond before the transaction can be completed.
     pub fn waits_for(&self) -> &[ItemLocation] {
         match self {
             UnfinishedTransaction::Intent { home, .. } => std::slice::from_ref(home),
@@ -181,14 +182,15 @@ impl Transactions {
     pub fn requests_due(&self, now_ms: u64) -> Option<u64> {
         let (oldest_ms, _) = self.requests_by_age.first()?;
         let before_ms = now_ms.checked_sub(REQUEST_AGE_MS_MAX)?;
-        // Wait until the oldest token is 10 seconds overdue, so that tokens are dropped in batches.
+        // Wait until the oldest request token has been expired for 10 seconds, so that tokens are dropped in batches.
         let is_due = oldest_ms.saturating_add(REQUEST_AGE_MS_MAX / 60) < before_ms;
         is_due.then_some(before_ms)
     }
 
     fn load_journal(&mut self, entry: EntryNumber, row: StoredRow) -> Result<(), ReadError> {
         let StoredRow { removed, intents, committed } = row;
-        // A removed record may be unknown here, because the row that added it may already be deleted.
+        // The intent or commit record to remove may be unknown, because the journal row that added it may already be
+        // deleted.
         for name in removed {
             match name {
                 RecordId::Intent(_, row_key) => drop(self.remove_intent(&row_key)),
@@ -316,8 +318,8 @@ impl Part for Transactions {
         }
     }
 
-    /// Drops intents and request tokens when the table is deleted. Keeps decisions, because other partitions may still
-    /// need them.
+    /// Drops intents and request tokens when the table is deleted. Keeps commit and abort records, because other
+    /// partitions may still need them.
     fn close(&mut self, at: &mut ApplyContext<'_>) {
         at.delete_below(tag::JOURNAL, None);
         at.delete_below(tag::REQUEST, None);
@@ -342,12 +344,13 @@ impl Part for Transactions {
         self.journal.close_row(entry, &self.open, at);
     }
 
-    /// Returns `None`, because transactions have their own records and do not need the change log.
+    /// Returns `None`, because transactions do not read the partition's change log and so need none of it retained.
     fn consumed_up_to(&self) -> Option<SequenceNumber> {
         None
     }
 
-    /// Returns the time to which the low-water mark should advance if abort records are too many or too old.
+    /// If abort records are too many or too old, returns a new low-water mark: the start time before which transactions
+    /// are rejected and their abort records dropped.
     fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
         if self.aborted.len() > REMEMBERED_COUNT_MAX {
             let middle = self.aborted.iter().nth(self.aborted.len() / 4);
@@ -384,9 +387,9 @@ impl Part for Transactions {
         Ok(())
     }
 
-    /// On a partition split, moves each intent to the half that owns its item. Decisions and request tokens are copied
-    /// to both halves and expire as usual. They belong with the transaction's first item, but do not store that item's
-    /// hash.
+    /// On a partition split, moves each intent to the half that owns its item. Commit records, abort records and
+    /// request tokens are copied to both halves and expire as usual, because they do not store the key hash that would
+    /// determine their half.
     fn split(&self, at: &Split) -> (Transactions, Transactions) {
         let half = |owns_row: &dyn Fn(&Bytes) -> bool| {
             let mut half = Transactions {

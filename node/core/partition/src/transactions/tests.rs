@@ -232,7 +232,7 @@ fn intent_blocks_other_writes_until_its_transaction_is_finished() {
 }
 
 #[test]
-fn unapplied_intent_blocks_writes_unless_its_raft_proposal_is_lost() {
+fn prepared_transaction_blocks_writes_to_its_item_even_before_its_raft_entry_is_applied() {
     let mut leader = Leader::of(table(false, true));
     let first = leader.evaluate(&prepare(1, writes(&["put a=1"]), None));
     assert!(first.effects.is_some());
@@ -250,7 +250,7 @@ fn unapplied_intent_blocks_writes_unless_its_raft_proposal_is_lost() {
 }
 
 #[test]
-fn strong_read_of_an_item_with_an_intent_returns_old_and_new_value() {
+fn strong_read_of_an_item_locked_by_a_transaction_returns_its_old_and_new_values() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=1")).unwrap();
     prepared(&mut leader, 1, &["update a=1 ADD n :1", "put a=2 n=9", "check a=3 if attribute_not_exists(a)"]);
@@ -290,7 +290,7 @@ fn missing_item_gets_a_new_version_each_time_it_is_deleted() {
 }
 
 #[test]
-fn first_decision_of_a_transaction_is_final() {
+fn first_commit_or_abort_decision_of_a_transaction_is_final() {
     let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &["put a=1"]);
     let decided = committed(leader.write(&commit(1, timestamp, None)));
@@ -300,7 +300,8 @@ fn first_decision_of_a_transaction_is_final() {
     assert_eq!(leader.write(&commit(2, timestamp, None)), Ok(Reply::Decided(Decision::Aborted)));
 }
 
-/// Returns a command that applies `lines` and commits a transaction that other partitions prepared at `prepared`.
+/// Returns a command that executes the writes in `lines` and commits a transaction that other partitions prepared at
+/// the timestamp `prepared`.
 fn decide_with(number: u128, lines: &[&str], prepared: Timestamp, request: Option<RequestToken>) -> Command {
     let participants = vec![ItemLocation { token: Token(7), ..HOME }];
     let others = Some(PreparedParticipants { transaction: id(number), prepared, participants });
@@ -308,7 +309,7 @@ fn decide_with(number: u128, lines: &[&str], prepared: Timestamp, request: Optio
 }
 
 #[test]
-fn deciding_partition_applies_its_own_writes_together_with_the_commit() {
+fn partition_that_decides_a_transaction_commits_and_applies_its_writes_in_one_command() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=1")).unwrap();
     let prepared = Timestamp { wall_ms: 9_000_000, counter: 3, node: 1 };
@@ -329,7 +330,7 @@ fn deciding_partition_applies_its_own_writes_together_with_the_commit() {
 }
 
 #[test]
-fn failed_condition_in_the_deciding_partition_records_no_decision() {
+fn failed_condition_in_the_commit_step_records_neither_commit_nor_abort() {
     let mut leader = Leader::of(table(false, true));
     let nothing = Timestamp::MIN;
     let failing = decide_with(1, &["put a=1", "check a=2 if attribute_exists(a)"], nothing, None);
@@ -363,7 +364,7 @@ fn aborted_transaction_cannot_commit_after_its_abort_record_is_dropped() {
     assert_eq!(send(&mut leader, 1_008, &with_writes), Err(Refusal::TooOld));
     assert_eq!(send(&mut leader, 1_003, &abort(2)), Ok(Reply::Decided(Decision::Aborted)), "too old to commit");
     assert_eq!(send(&mut leader, 1_004, &prepare(4, writes(&["put a=4"]), None)), Err(Refusal::TooOld));
-    // A commit record is kept until the transaction is finished, regardless of its age.
+    // A commit record is kept, regardless of its age, until all participants have applied the transaction.
     assert_eq!(committed(send(&mut leader, 1_005, &abort(1))), decided);
     assert_eq!(send(&mut leader, 1_006, &finish(1, Some(decided))), FINISHED);
     check_partition(&mut leader, "get a=1 -> a=1");
@@ -410,7 +411,7 @@ fn closing_a_partition_is_rejected_until_committed_transactions_are_finished() {
 }
 
 #[test]
-fn unfinished_transactions_lists_intents_and_commit_records() {
+fn partition_lists_prepared_and_committed_transactions_as_unfinished() {
     let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &["put a=1", "put a=2"]);
     prepared(&mut leader, 2, &["put a=3"]);

@@ -1,4 +1,4 @@
-//! The positions of event source mappings in a partition's state.
+//! The stream checkpoints of event source mappings, as stored in a partition's state.
 
 use crate::{
     command::{Answer, Read, Write},
@@ -17,7 +17,7 @@ use stator_commands::{
 use stator_rows::{ReadError, ReadRows};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Maximum number of event source mappings per partition. The catalog's own limit is lower.
+/// Maximum number of event source mappings per partition. The limit that the cluster's catalog enforces is lower.
 const TRIGGERS_MAX: usize = 10_000;
 
 /// The event source mappings that read the streams of a partition.
@@ -33,8 +33,8 @@ impl Write for BeginTrigger {
     }
 }
 
-/// Returns the position at which a new mapping starts. `LATEST` is the current end of the open shard. Child shards are
-/// later read from their start.
+/// Returns the stream position at which a new event source mapping starts. `LATEST` is the current end of the open
+/// shard. Child shards are later read from their start.
 fn start_position(state: &PartitionState, stream: StreamLabel, starting: StartingPosition) -> TriggerPosition {
     let shards = state.parts.streams.get(stream).map(|lineage| lineage.shards()).unwrap_or_default();
     match starting {
@@ -68,7 +68,7 @@ impl Triggers {
     }
 
     /// Validates `change` and returns whether it would modify the state. Unapplied log entries can be ignored here,
-    /// because a delivery session only sees applied stream records.
+    /// because the task that delivers stream records sees only applied ones.
     fn validate(&self, change: &TriggerChange, last_change: SequenceNumber) -> Result<bool, Refusal> {
         let known = self.0.get(&change.mapping());
         let unknown = || Refusal::Invalid("the event source mapping is not registered in the partition".to_owned());
@@ -126,8 +126,8 @@ impl Part for Triggers {
             (TriggerChange::Open { session, .. }, Some(trigger)) => {
                 Trigger { session, is_disabled: false, ..trigger.clone() }
             }
-            // Check the delivery session again, because another one may have been opened since the leader evaluated
-            // this change.
+            // Check again that this change comes from the mapping's current delivery task (session), because a newer
+            // one may have started since the leader evaluated the change.
             (TriggerChange::Move { session, position, .. }, Some(trigger))
                 if trigger.session == session && position.follows(&trigger.position) =>
             {
@@ -146,10 +146,11 @@ impl Part for Triggers {
         Arc::make_mut(&mut self.0).insert(mapping, changed);
     }
 
-    /// Keeps all mappings when the table is deleted, because the records left in its streams are still delivered.
+    /// Keeps all event source mappings when the table is deleted, because the records left in its streams are still
+    /// delivered.
     fn close(&mut self, _at: &mut ApplyContext<'_>) {}
 
-    /// Returns whether any enabled mapping has unprocessed records.
+    /// Returns whether any enabled event source mapping has unprocessed stream records.
     fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
         self.0.values().any(|trigger| {
             let position = &trigger.position;
@@ -157,8 +158,8 @@ impl Part for Triggers {
         })
     }
 
-    /// On a partition split, starts each mapping at the first shard of both new partitions. The old partition still
-    /// delivers the records of the parent shards.
+    /// Divides the event source mappings' state when the partition splits. In each new partition, every mapping starts
+    /// at that partition's first shard. The old partition still delivers the records of the parent shards.
     fn split(&self, at: &Split) -> (Triggers, Triggers) {
         let half = |partition| {
             let for_child = |trigger: &Trigger| {

@@ -1,4 +1,5 @@
-//! Tests of trigger positions: which records count as processed, and which session may move a position.
+//! Tests of the checkpoints of event source mappings: which stream records count as processed, and which delivery task
+//! may move a checkpoint.
 
 mod changes;
 
@@ -47,7 +48,7 @@ fn leader_with_records(count: u64) -> Leader {
 }
 
 #[test]
-fn mapping_starts_at_its_starting_position_and_ignores_a_repeated_start() {
+fn event_source_mapping_keeps_its_starting_position_when_registered_again() {
     for (starting, done) in [(StartingPosition::TrimHorizon, 0), (StartingPosition::Latest, 3)] {
         let mut leader = leader_with_records(3);
         begin(&mut leader, starting);
@@ -65,7 +66,7 @@ fn mapping_starts_at_its_starting_position_and_ignores_a_repeated_start() {
 }
 
 #[test]
-fn only_the_latest_delivery_session_can_advance_the_trigger_checkpoint() {
+fn only_the_latest_delivery_task_can_advance_the_trigger_checkpoint() {
     let mut leader = leader_with_records(5);
     begin(&mut leader, StartingPosition::TrimHorizon);
     let initial = stored_trigger(&leader).expect("the mapping exists").position;
@@ -83,7 +84,7 @@ fn only_the_latest_delivery_session_can_advance_the_trigger_checkpoint() {
 }
 
 #[test]
-fn in_flight_checkpoint_update_from_a_replaced_delivery_session_has_no_effect() {
+fn event_source_mapping_ignores_a_late_checkpoint_from_its_previous_poller() {
     let mut leader = leader_with_records(5);
     begin(&mut leader, StartingPosition::TrimHorizon);
     change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("the session opens");
@@ -135,7 +136,7 @@ fn trigger_checkpoint_with_oversized_tumbling_window_state_is_rejected() {
 
 proptest! {
     #[test]
-    fn trigger_checkpoint_marks_all_read_records_as_processed_except_pending_ones(
+    fn stream_record_counts_as_processed_if_the_checkpoint_covers_it_and_it_is_not_pending(
         open in proptest::collection::btree_set(1..40_u64, 0..20),
         more in 0..5_u64,
     ) {

@@ -1,5 +1,5 @@
-//! Runs one page of a vector search over a token range of an index partition, or over one value of the index's hash
-//! key.
+//! Runs one page of a vector search over a range of key hashes in an index partition, or over one value of the index's
+//! hash key.
 //!
 //! An item is decoded only if its vector is near enough to enter the result.
 
@@ -127,8 +127,9 @@ impl VectorScan<'_> {
             neighbour.item = project_entry(&neighbour.item, self.schema, self.search.projection.as_ref())?;
             bytes += neighbour.item.len();
             result.nearest.push(neighbour);
-            // Omit farther neighbours. If the merged result includes this one, it is too large anyway. If not, it
-            // includes no farther one either.
+            // The size limit is exceeded, so omit all neighbours that are farther away than this one. This is safe. If
+            // the merged result of all partitions includes this neighbour, it exceeds the limit anyway. If it does not,
+            // it cannot include a farther neighbour either.
             if bytes > SEARCH_BYTES_MAX {
                 break;
             }

@@ -1,4 +1,4 @@
-//! Finds expired items by scanning each slice of the expiry index, oldest first.
+//! Finds expired items by scanning each key hash range (slice) of the expiry index, oldest first.
 
 use crate::{
     access::{Direction, FamilyKind, ReadError, ReadRows},
@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 /// An item that expired more than this many seconds ago (five years) is not deleted. "The item must have an expiration
 /// of no more than five years in the past" (Developer Guide, Using time to live: "avoid accidental deletion").
 const EXPIRED_FOR_S_MAX: u64 = 5 * 365 * 24 * 60 * 60;
-/// Limit on counting expired items. Items beyond the returned ones are counted only until the total reaches it.
+/// The scan stops counting expired items at this number. It counts more only if it also returns more items.
 const COUNTED_MAX: u64 = 10_000;
 /// Approximate limit in bytes on the total size of the returned row keys. Most keys are short, but one can have 3,000
 /// bytes.
@@ -47,9 +47,10 @@ impl Window {
 /// The expired items found in a partition, and the earliest expiry time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DueItems {
-    /// Expiry index keys of expired items, oldest first. Each slice of the index contributes at most an equal share.
+    /// The row keys of expired items in the expiry index, oldest first. The index is divided into key hash ranges
+    /// (slices), and the limit on the number of keys is split equally among the slices that have expired items.
     pub row_keys: Vec<Bytes>,
-    /// Number of expired items. Counting stops at about 10,000, unless more keys are returned.
+    /// Number of expired items found. It is capped at about 10,000, but always includes every item in `row_keys`.
     pub count: u64,
     /// The earliest expiry time of any item, in seconds since the Unix epoch, ignoring items that expired too long ago
     /// to be deleted. `None` if no item will ever be deleted.
@@ -94,7 +95,7 @@ pub fn due(
     Ok(found)
 }
 
-/// Returns the earliest expiry time at or after `from_s` in one slice (token range) of the expiry index.
+/// Returns the earliest expiry time at or after `from_s` in one key hash range (slice) of the expiry index.
 fn first_expiry_in_slice(
     table: TableId,
     slice: Token,

@@ -7,7 +7,7 @@ use stator_catalog::{GlobalTable, SystemTable, loading::NewTable};
 use stator_commands::transactions::{Check, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite};
 
 #[test]
-fn catalog_change_defaults_to_node_settings_and_avoids_dead_nodes() {
+fn node_adds_its_default_table_settings_and_a_list_of_dead_nodes_to_catalog_changes() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         let (description, table) = (cluster.catalog_only_table(spec("t"), 1).await, TableId(1));
@@ -43,7 +43,8 @@ fn catalog_change_defaults_to_node_settings_and_avoids_dead_nodes() {
         for (open, filled) in changes(None, None, &[]).into_iter().zip(changes(Some(5), Some(6), &[3])) {
             assert_eq!(sent(cluster, open).await, filled);
         }
-        // Explicit values are kept. The last change is skipped, because a restore cannot set these values.
+        // Values that a change sets explicitly are not replaced by the node's defaults. Skip the last change, a
+        // restore, which cannot set these values.
         for named in &changes(Some(7), Some(8), &[1])[..5] {
             assert_eq!(sent(cluster, named.clone()).await, *named);
         }
@@ -132,7 +133,7 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
 }
 
 #[test]
-fn transaction_is_listed_as_unfinished_between_prepare_and_finish() {
+fn node_lists_a_prepared_transaction_as_unfinished_until_it_is_aborted() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));

@@ -64,15 +64,15 @@ fn capacity_request_to_next_node_covers_only_the_remaining_shortfall() {
 }
 
 #[test]
-fn global_index_grants_capacity_like_a_table() {
+fn unused_capacity_of_a_global_index_is_granted_to_other_nodes_like_that_of_a_table() {
     run_test(async |cluster| {
         cluster.replica_settings.throttling = stator_replica::Throttling::Enforce;
         cluster.add(&[1]).await;
         let (table, node) = (cluster.catalog_only_table(indexed(provisioned()), 1).await, cluster.node(1));
         let request =
             Message::GrantCapacity { table_id: table.global_indexes[0].id, pool: Pool::Read, shortfall: grant(10) };
-        // The first request creates the pool, which always retains one second's worth of capacity, so the first grant
-        // is empty.
+        // The first request creates the capacity pool on the granting node. It gets no capacity, because a node always
+        // keeps one second's worth for its own use.
         for granted in [grant(0), grant(10)] {
             sleep(3 * SECOND).await;
             let answer = node.ask(NodeId(1), &request, SECOND).await;

@@ -50,7 +50,8 @@ impl CatalogClient {
     /// Applies a change to the catalog and waits until this node's copy includes it. Retries until the deadline. All
     /// attempts have the same id, so the change is applied at most once.
     pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
-        // Reject changes in a newer format, because nodes of an older release could no longer read their Raft log.
+        // Reject a catalog change that needs a newer cluster format, because nodes of an older release could not read
+        // it from their Raft log.
         if self.copy.catalog().format() < change.format() {
             let text = "Some nodes in the cluster run an older release that does not support this operation";
             return Err(CatalogRefusal::Invalid(text.to_owned()).into());
@@ -118,7 +119,7 @@ impl CatalogClient {
     }
 
     /// Returns the nodes that have a replica of the catalog. If the catalog is not known yet, returns this node and its
-    /// contacts.
+    /// initial contact nodes.
     fn candidates(&self) -> Vec<NodeId> {
         let catalog = self.copy.catalog();
         match catalog.partition(PartitionId::CATALOG) {

@@ -42,14 +42,14 @@ pub(crate) enum Message {
     GrantCapacity { table_id: TableId, pool: Pool, shortfall: CapacityGrant },
     /// Requests the capacity that each table and index has consumed on the receiver.
     Consumed,
-    /// Requests an inventory of the receiver's replicas, for `stator recover`.
+    /// Requests the list of the receiver's replicas and their state, for `stator recover`.
     Inventory,
     /// Makes a replica on the receiver the only member of its Raft group, for `stator recover`.
     RestartAsSoleMember { replica: stator_item::ReplicaId },
     /// Requests the progress of the snapshots that the receiver sends for planned membership changes.
     SnapshotProgress,
-    /// Requests the receiver's health report. If `probe` is set, the receiver also tests access to the archive. Since
-    /// cluster format 5.
+    /// Requests the receiver's health report. If `probe` is set, the receiver also tests access to the backup archive.
+    /// Since cluster format 5.
     Health { probe: bool },
 }
 
@@ -86,11 +86,11 @@ pub(crate) enum Answer {
         wall_ms: u64,
         address: SocketAddr,
     },
-    /// Heartbeat response that replaces the two older forms once the cluster format supports it.
+    /// Heartbeat response that replaces `Alive` and `AliveWithAccelerator` once the cluster format supports it.
     Heartbeat {
         revision: u64,
         wall_ms: u64,
-        /// The cluster time in milliseconds since 1970, if the node knows it.
+        /// The cluster time (the median of the nodes' clocks) in milliseconds since 1970, if the node knows it.
         cluster_ms: Option<u64>,
         accelerator: Option<SocketAddr>,
         impairments: BTreeSet<Impairment>,

@@ -24,10 +24,11 @@ mod tag {
     pub const SNAPSHOT: u8 = 200;
     pub const JOURNAL: u8 = 201;
     pub const APPLIED: u8 = 202;
-    /// Key tag of the id of this node's catalog replica, and of the first revision known to list that replica.
+    /// Key tag of the row that stores the id of this node's catalog replica and the first catalog revision known to
+    /// list that replica.
     pub const OWN_REPLICA: u8 = 203;
-    /// Key tag of the catalog revision at which this node last removed a replica. The row is kept when the node's
-    /// catalog replica is deleted.
+    /// Key tag of the row that stores the catalog revision at which this node last removed any replica. The row is kept
+    /// when the node's catalog replica is deleted.
     pub const REMOVED: u8 = 204;
 }
 

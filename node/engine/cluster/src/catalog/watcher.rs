@@ -113,11 +113,11 @@ impl CatalogWatcher {
             match self.client.environment.timeout(REPLICA_UPDATE_TIMEOUT, changes.changed()).await {
                 Some(Ok(())) => {}
                 Some(Err(_)) => return,
-                // Fetch the catalog, because a replica that was removed from the Raft group never receives the entry
-                // that removed it.
+                // Fetch the catalog from another node, because the local replica may have been removed from the Raft
+                // group. A removed replica never receives the log entry that removed it.
                 None if self.client.copy.revision() < newest_reported => _ = self.poll_catalog(&mut next_node).await,
-                // A stale copy may list none of the nodes that have a newer catalog, so heartbeats would not reveal it.
-                // Poll each known node in turn.
+                // Poll each known node in turn. A stale catalog copy may list none of the nodes that have a newer
+                // catalog, and then heartbeats would never report the newer revision.
                 None if self.has_no_leader() => {
                     self.poll_catalog(&mut next_node).await;
                     next_node += 1;
@@ -169,8 +169,9 @@ impl CatalogWatcher {
         Ok(())
     }
 
-    /// Returns whether this node must fetch the catalog from other nodes, because its catalog replica is missing or
-    /// lags behind its catalog copy. A replica that a membership change has yet to add receives no log entries.
+    /// Returns whether this node must fetch the catalog from other nodes. It must if it has no replica in the catalog's
+    /// Raft group, or if that replica is behind the newest revision that the node knows. For example, a new replica
+    /// receives no log entries until a membership change adds it to the group.
     fn is_behind(&self) -> bool {
         let known = self.client.copy.revision();
         self.client.replica().is_none_or(|replica| replica.state_machine.revision() < known.max(replica.since))

@@ -3,9 +3,9 @@ use crate::testing::*;
 use stator_catalog::{NodeState, decommission::is_leaving};
 
 #[test]
-fn decommission_drains_live_node_and_never_breaks_a_majority() {
-    // Each case: the cluster format, the responding nodes among 2 to 4 (which host a table), and whether node 2 ends up
-    // (leaving, removed).
+fn decommissioning_a_node_is_rejected_if_a_partition_would_lose_its_majority() {
+    // Each case: the cluster format, which of the table's hosts (nodes 2 to 4) respond, and node 2's expected state as
+    // (is leaving, is removed), or `None` if the request is rejected.
     for (format, alive, expected) in [
         (3, &[2, 3, 4][..], Some((true, false))),
         (3, &[3, 4], Some((false, true))),
@@ -39,8 +39,9 @@ fn decommission_drains_live_node_and_never_breaks_a_majority() {
 #[test]
 fn decommission_in_small_cluster_is_rejected_if_a_remaining_disk_is_full() {
     const FULL: &[Impairment] = &[Impairment::DiskFull];
-    // Each case: the storage nodes besides node 1 (the next id is an accelerator), the full nodes, the node to remove,
-    // whether that node responds, and whether the request is accepted.
+    // Each case: the storage nodes besides node 1, the nodes with a full disk, the node to remove, whether that node
+    // responds, and whether the request is accepted. The id after the last storage node belongs to a node that only
+    // serves DAX clients.
     for (others, full, id, answers, is_accepted) in [
         (&[2, 3][..], &[3][..], 2, true, false),
         (&[2, 3], &[3], 2, false, true),

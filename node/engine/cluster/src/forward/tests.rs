@@ -64,7 +64,7 @@ fn large_forwarded_read_waits_until_earlier_replies_are_sent() {
 }
 
 #[test]
-fn oversized_command_is_served_and_one_transaction_may_exceed_memory_budget() {
+fn node_with_no_memory_budget_left_accepts_only_one_forwarded_transaction_at_a_time() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));

@@ -43,7 +43,7 @@ fn unresponsive_node_is_marked_dead_and_its_reported_state_is_cleared() {
 }
 
 #[test]
-fn new_node_gets_a_grace_period_and_a_local_process_pause_does_not_mark_peers_dead() {
+fn peer_is_not_marked_dead_right_after_joining_or_because_the_local_process_paused() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         let node = cluster.node(1);
@@ -65,7 +65,7 @@ fn new_node_gets_a_grace_period_and_a_local_process_pause_does_not_mark_peers_de
 }
 
 #[test]
-fn heartbeat_carries_only_fields_supported_by_cluster_format() {
+fn heartbeat_omits_fields_that_the_cluster_format_version_does_not_support() {
     for format in 1..=4 {
         run_test(async |cluster| {
             cluster.format = format;
@@ -93,7 +93,7 @@ fn heartbeat_carries_only_fields_supported_by_cluster_format() {
 }
 
 #[test]
-fn dax_endpoint_list_has_all_storage_nodes_but_an_accelerator_node_lists_only_itself() {
+fn dax_discovery_lists_all_storage_nodes_unless_an_accelerator_node_answers() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         cluster.admit(&[2]).await;

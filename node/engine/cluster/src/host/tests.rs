@@ -49,7 +49,7 @@ fn deleted_table_leaves_no_data_and_is_not_reopened_by_stale_catalog() {
 }
 
 #[test]
-fn table_deleted_while_node_was_down_is_removed_once_catalog_leader_confirms() {
+fn restarted_node_keeps_the_data_of_deleted_tables_until_it_reaches_the_catalog_leader() {
     run_test(async |cluster| {
         let kept = two_tables(cluster).await;
         let old = cluster.catalog();
@@ -79,7 +79,8 @@ fn replica_moved_while_node_was_down_is_removed_after_restart() {
         let old = cluster.catalog();
         cluster.stop(3);
         cluster.move_to(partitions[0], &[1, 2]).await;
-        // The node receives the catalog with the move, but is stopped before it removes the replica.
+        // The node receives the catalog revision that moves its replica away, but is stopped before it removes the
+        // replica.
         cluster.start_with_catalog(3, &cluster.catalog()).await;
         cluster.stop(3);
         assert_eq!(stored(cluster, 3, &old), [&partitions[..], &partitions[..]]);
@@ -93,7 +94,7 @@ fn replica_moved_while_node_was_down_is_removed_after_restart() {
 }
 
 #[test]
-fn stale_catalog_cannot_recreate_a_replica_whose_orphaned_raft_log_was_deleted() {
+fn node_that_deletes_the_raft_log_of_a_dropped_table_treats_older_catalogs_as_stale() {
     run_test(async |cluster| {
         let kept = two_tables(cluster).await;
         let old = cluster.catalog();
@@ -110,7 +111,7 @@ fn stale_catalog_cannot_recreate_a_replica_whose_orphaned_raft_log_was_deleted()
 }
 
 #[test]
-fn stored_catalog_revision_of_the_last_replica_removal_never_decreases() {
+fn node_remembers_the_highest_catalog_revision_at_which_it_removed_a_replica() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;
         let old = cluster.catalog();
@@ -192,7 +193,7 @@ fn replica_replaced_while_node_is_isolated_is_recreated_empty() {
 }
 
 #[test]
-fn stale_catalog_listing_former_replica_does_not_delete_rows_of_its_replacement() {
+fn node_restarted_with_an_outdated_catalog_keeps_the_data_of_its_newer_replica() {
     run_test(async |cluster| {
         cluster.add(&[1, 2, 3]).await;
         let partition = cluster.partitions(cluster.table(spec("t"), 1).await)[0];
@@ -208,7 +209,7 @@ fn stale_catalog_listing_former_replica_does_not_delete_rows_of_its_replacement(
 }
 
 #[test]
-fn startup_cleanup_keeps_raft_log_of_an_unopened_replica_that_is_being_added() {
+fn startup_cleanup_does_not_delete_the_raft_log_of_a_replica_that_is_being_added() {
     run_test(async |cluster| {
         cluster.add(&[1, 2]).await;
         let partition = cluster.partitions(cluster.table(spec("t"), 1).await)[0];
@@ -252,7 +253,7 @@ fn request_counts_as_in_flight_until_it_is_answered() {
 }
 
 #[test]
-fn contributor_insights_counts_per_table_and_index_since_last_mode_change() {
+fn changing_the_contributor_insights_mode_resets_the_counts_of_only_that_table_or_index() {
     run_test(async |cluster| {
         cluster.add(&[1, 2]).await;
         let (table, node) = (cluster.table(indexed(spec("t")), 1).await, cluster.node(1));

@@ -102,7 +102,7 @@ fn leadership_is_transferred_only_to_a_live_candidate() {
 }
 
 #[test]
-fn quorum_loss_check_counts_new_members_only_once_membership_change_has_started() {
+fn planned_member_counts_toward_the_quorum_only_after_the_membership_change_starts() {
     for is_started in [false, true] {
         run_test(async |cluster| {
             cluster.add(&[1, 2, 3]).await;
@@ -127,7 +127,7 @@ fn quorum_loss_check_counts_new_members_only_once_membership_change_has_started(
 }
 
 #[test]
-fn quorum_loss_is_reported_if_new_members_lack_a_majority_during_joint_consensus() {
+fn quorum_loss_is_reported_if_a_membership_change_stalls_on_an_unreachable_new_voter() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2]).await;
         cluster.add(&[3]).await;

@@ -3,7 +3,7 @@ use crate::testing::*;
 use stator_environment::DiskError;
 
 #[test]
-fn each_start_is_registered_and_start_from_stale_data_directory_is_rejected() {
+fn node_cannot_restart_from_an_outdated_copy_of_its_data_directory() {
     run_test(async |cluster| {
         cluster.add(&[1, 2]).await;
         // Simulate a bootstrap node that crashed before it recorded that the cluster was created.
@@ -21,7 +21,7 @@ fn each_start_is_registered_and_start_from_stale_data_directory_is_rejected() {
 }
 
 #[test]
-fn network_receives_addresses_of_all_other_nodes() {
+fn each_node_registers_the_addresses_of_all_other_nodes_with_its_transport() {
     run_test(async |cluster| {
         cluster.add(&[1, 2, 3]).await;
         sleep(SECOND).await;
@@ -31,7 +31,7 @@ fn network_receives_addresses_of_all_other_nodes() {
 }
 
 #[test]
-fn shutdown_transfers_leadership_of_catalog_and_active_groups_and_opens_no_replicas() {
+fn shutdown_transfers_leadership_of_all_raft_groups_except_idle_partitions() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         let [quiescent, active] = [cluster.table(spec("quiescent"), 1).await, cluster.table(spec("active"), 1).await];

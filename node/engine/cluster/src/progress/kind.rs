@@ -144,8 +144,8 @@ impl WorkKind {
         }
     }
 
-    /// Returns whether `waiting` items of this kind are enough to occupy all slots and keep other items from starting.
-    /// An export or a restore holds its slot while it waits for the base snapshot of its table.
+    /// Returns whether `waiting` blocked jobs of this kind fill all concurrency slots, so that no other job of this
+    /// kind can start. An export or a restore holds its slot while it waits for the base snapshot of its table.
     pub(super) fn is_blocked_by(self, waiting: usize) -> bool {
         match self {
             WorkKind::Export => waiting >= CONCURRENT_EXPORTS_MAX,
@@ -154,8 +154,8 @@ impl WorkKind {
         }
     }
 
-    /// Returns whether items of this kind are queued: only a few run at once, each to completion. A queued item that
-    /// has not started is not stalled while another one advances.
+    /// Returns whether jobs of this kind are queued: only a few run at once, each to completion. A job that has not
+    /// started does not count as stalled while another one advances.
     pub(super) fn is_queued(self) -> bool {
         matches!(
             self,

@@ -8,7 +8,8 @@ fn work(kind: WorkKind, unit: u128) -> PendingWork {
     PendingWork::new(WorkId::new(kind, unit), format!("work {unit}"))
 }
 
-/// Updates the tracker at the given minute, and returns the state and the age in minutes of each report.
+/// Updates the progress tracker at the given minute, and returns the state and the age in minutes of each reported work
+/// item.
 fn update(progress: &Progress, minute: u64, pending: &[PendingWork]) -> Vec<(WorkState, u64)> {
     progress.update(pending.to_vec(), minutes(minute));
     progress.reports().iter().map(|report| (report.state, report.age.as_secs() / 60)).collect()
@@ -26,7 +27,7 @@ fn slow_background_work_counts_as_stalled_only_while_it_makes_no_progress() {
 }
 
 #[test]
-fn time_spent_paused_or_waiting_does_not_count_towards_a_stall() {
+fn stall_timer_of_a_background_job_stops_while_the_job_is_paused_or_waiting() {
     let mapping = work(WorkKind::Mapping, 1);
     for (held, state) in
         [(mapping.clone().paused_if(true), WorkState::Paused), (mapping.clone().waiting_if(true), WorkState::Waiting)]
@@ -63,7 +64,7 @@ fn reported_age_of_a_busy_log_consumer_is_the_age_of_its_oldest_unprocessed_reco
 }
 
 #[test]
-fn one_stalled_partition_makes_the_whole_work_stalled() {
+fn job_is_reported_as_stalled_if_it_is_stalled_on_any_one_partition() {
     let progress = Progress::default();
     let partition = |id, position: u64| {
         let id = WorkId::in_partition(WorkKind::IndexBackfill, PartitionId(id), 7);
@@ -80,7 +81,7 @@ fn work_is_not_reported_as_stalled_just_because_it_is_old() {
 }
 
 #[test]
-fn waiting_work_is_stalled_if_no_node_runs_its_dependency_within_the_stall_timeout() {
+fn job_is_reported_as_stalled_if_no_node_runs_the_job_that_it_waits_for() {
     let progress = Progress::default();
     let index = [work(WorkKind::Table, 1).waiting_if(true).depends_on(&[WorkKind::IndexBackfill])];
     update(&progress, 0, &index);
@@ -95,7 +96,7 @@ fn waiting_work_is_stalled_if_no_node_runs_its_dependency_within_the_stall_timeo
 }
 
 #[test]
-fn unstarted_export_counts_as_stalled_unless_waiting_exports_hold_all_concurrency_slots() {
+fn export_that_has_not_started_counts_as_stalled_only_if_a_concurrency_slot_is_free() {
     for (waiting, state) in
         [(CONCURRENT_EXPORTS_MAX - 1, WorkState::Stalled), (CONCURRENT_EXPORTS_MAX, WorkState::Running)]
     {
@@ -108,7 +109,7 @@ fn unstarted_export_counts_as_stalled_unless_waiting_exports_hold_all_concurrenc
 }
 
 #[test]
-fn repeatedly_postponed_work_is_stalled_based_on_its_reported_idle_time() {
+fn background_job_that_keeps_being_postponed_is_eventually_reported_as_stalled() {
     let progress = Progress::default();
     let event = |minute: u64| [work(WorkKind::Events, 1).at(minute).waiting_if(true).idle_for(minutes(minute))];
     assert_eq!(update(&progress, 0, &event(30)), [(WorkState::Waiting, 0)]);
@@ -116,7 +117,7 @@ fn repeatedly_postponed_work_is_stalled_based_on_its_reported_idle_time() {
 }
 
 #[test]
-fn unreadable_work_item_stays_tracked_and_keeps_its_stall_timer() {
+fn failure_to_read_a_jobs_progress_does_not_reset_its_stall_timer() {
     let (progress, event) = (Progress::default(), [work(WorkKind::Events, 1).at("first")]);
     let unreadable = [PendingWork::unreadable(WorkId::new(WorkKind::Events, 1))];
     assert!(update(&progress, 0, &unreadable).is_empty());

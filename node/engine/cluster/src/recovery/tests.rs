@@ -6,15 +6,15 @@ fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> S
     SurvivingState { has_lease, log_end: LogPosition { term, index }, written_ms }
 }
 
-/// Fakes a live node whose recovery inventory lists these replicas.
+/// Fakes a live node that reports these replicas to `stator recover`.
 fn fake_survivor(cluster: &TestCluster, id: u64, known_revision: u64, replicas: BTreeMap<ReplicaId, SurvivingState>) {
     cluster.fake_heartbeats(id, 0, &[]);
     let inventory = move || Answer::Inventory(Inventory { catalog: None, known_revision, replicas: replicas.clone() });
     cluster.network.answer(id, move |message| matches!(message, Message::Inventory).then(&inventory));
 }
 
-/// Creates a partition on nodes 2 to 4 with a planned move to nodes 2, 5 and 6. These nodes and the accelerator node 7
-/// exist only in the catalog.
+/// Creates a partition on nodes 2 to 4 with a planned move to nodes 2, 5 and 6. These nodes, and the DAX-only node 7,
+/// are listed in the catalog but do not run.
 async fn partition_with_planned_move(cluster: &mut TestCluster) -> (PartitionId, impl Fn(u64) -> Member + use<>) {
     cluster.add(&[1]).await;
     cluster.admit(&[2, 3, 4, 5, 6]).await;
@@ -26,7 +26,7 @@ async fn partition_with_planned_move(cluster: &mut TestCluster) -> (PartitionId,
 }
 
 #[test]
-fn recovery_picks_leaseholder_or_else_newest_log_even_on_a_replica_being_added() {
+fn recovery_prefers_the_leaseholder_and_then_the_replica_with_the_newest_log() {
     run_test(async |cluster| {
         let (partition, member) = partition_with_planned_move(cluster).await;
         // The Raft group still waits for node 4 after that node is removed from the cluster.
@@ -36,8 +36,8 @@ fn recovery_picks_leaseholder_or_else_newest_log_even_on_a_replica_being_added()
             (surviving_state(false, 2, 1, 1), surviving_state(false, 1, 2, 2)),
             (surviving_state(false, 1, 2, 1), surviving_state(false, 1, 1, 2)),
         ] {
-            // If nodes 2 and 3 survive, the planned members lack a majority. If nodes 2 and 5 survive, the current
-            // members do.
+            // If only nodes 2 and 3 survive, the planned membership has no majority. If only nodes 2 and 5 survive, the
+            // current membership has none.
             for (best, other, lost) in [(2, 3, [4, 5, 6]), (3, 2, [4, 5, 6]), (5, 2, [3, 4, 6])] {
                 cluster.network.heal();
                 fake_survivor(cluster, best, 98, [(member(best).replica, better)].into());
@@ -100,7 +100,7 @@ fn recovery_fails_if_the_given_lost_nodes_are_wrong_or_a_live_node_fails_a_reque
 }
 
 #[test]
-fn stale_node_recovers_cluster_from_newer_replicas_on_other_nodes() {
+fn cluster_recovery_started_on_an_outdated_node_uses_the_newer_replicas_of_other_nodes() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3, 4, 5]).await;
         let table = cluster.table(spec("t"), 1).await;
@@ -143,7 +143,7 @@ fn stale_node_recovers_cluster_from_newer_replicas_on_other_nodes() {
 }
 
 #[test]
-fn node_reports_uncommitted_catalog_changes_and_last_replica_removal_for_recovery() {
+fn recovery_from_a_lost_majority_sees_catalog_changes_that_were_never_committed() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         let node = cluster.node(1);

@@ -6,7 +6,8 @@ use stator_commands::{
     transactions::{CommitRecord, Decide, Decision, IntentRead, ItemLocation, ShowDecision, TransactionId},
 };
 
-/// Returns node 5, whose catalog copy lags, and a table on nodes 2 to 4, whose replies the test scripts.
+/// Returns node 5, whose catalog copy lags, and a table hosted on nodes 2 to 4. The test scripts the replies of those
+/// nodes.
 async fn remote_table(cluster: &mut TestCluster) -> (Arc<Node>, TableId) {
     cluster.add(&[1]).await;
     cluster.admit(&[2, 3, 4]).await;
@@ -56,7 +57,7 @@ fn sent<T>(cluster: &TestCluster, extract: impl Fn(u64, Request) -> T) -> Vec<T>
 }
 
 #[test]
-fn backpressure_is_returned_only_if_no_earlier_attempt_may_have_applied() {
+fn throttled_write_is_retried_if_an_earlier_attempt_may_have_been_applied() {
     let (kind, limit) = (CapacityKind::Write, Limit::Partition);
     let throttled = Throttled { table: "t".to_owned(), index: None, kind, limit, is_on_demand: true, entry: None };
     run_test(async |cluster| {
@@ -101,7 +102,7 @@ fn write_that_times_out_and_then_finds_log_full_has_unknown_outcome() {
 }
 
 #[test]
-fn possibly_applied_write_returns_deadline_passed_instead_of_no_such_table() {
+fn write_that_may_have_been_applied_reports_a_timeout_if_its_table_is_then_deleted() {
     let decide = |verdict| Command::from(Decide { transaction: TransactionId::default(), verdict });
     let commit = decide(Verdict::Commit { prepared: Timestamp::default(), participants: Vec::new(), request: None });
     run_test(async |cluster| {
@@ -125,7 +126,7 @@ fn possibly_applied_write_returns_deadline_passed_instead_of_no_such_table() {
 }
 
 #[test]
-fn start_timestamp_is_renewed_only_for_unapplied_non_transactional_command() {
+fn command_rejected_as_too_old_gets_a_new_start_timestamp_only_if_resending_is_safe() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let partition_client = node.partition_client();
@@ -164,7 +165,7 @@ fn start_timestamp_is_renewed_only_for_unapplied_non_transactional_command() {
 }
 
 #[test]
-fn latest_start_timestamp_is_requested_only_if_cluster_format_supports_it() {
+fn node_asks_for_a_newer_timestamp_for_a_too_old_write_only_if_all_nodes_support_that() {
     for (format, calls) in [(OPERATIONS_FORMAT - 1, 2), (OPERATIONS_FORMAT, 3)] {
         run_test(async |cluster| {
             cluster.format = format;
@@ -243,7 +244,7 @@ fn retries_back_off_and_stop_at_the_deadline() {
 }
 
 #[test]
-fn forwarded_read_is_not_retried_while_large_replies_arrive_from_same_node() {
+fn slow_forwarded_read_is_not_retried_while_its_target_keeps_sending_large_replies() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let item = stator_item::Item::from([("pk".into(), stator_item::Value::String("x".repeat(100_000)))]);
@@ -265,7 +266,7 @@ fn forwarded_read_is_not_retried_while_large_replies_arrive_from_same_node() {
 }
 
 #[test]
-fn request_is_never_rejected_based_on_stale_catalog() {
+fn node_refreshes_its_outdated_catalog_instead_of_rejecting_a_request() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let partition_client = node.partition_client();
@@ -306,7 +307,7 @@ fn request_is_never_rejected_based_on_stale_catalog() {
 }
 
 #[test]
-fn full_disks_reject_new_writes_but_allow_deletes_request_tokens_and_retries() {
+fn full_disks_reject_new_puts_but_allow_deletes_and_storing_client_request_tokens() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let fill = async { [2, 3].map(|id| cluster.fake_heartbeats(id, 0, &[Impairment::DiskFull])) };
@@ -323,7 +324,7 @@ fn full_disks_reject_new_writes_but_allow_deletes_request_tokens_and_retries() {
 }
 
 #[test]
-fn follower_serves_eventual_reads_locally_unless_capacity_is_enforced() {
+fn follower_forwards_eventually_consistent_reads_to_the_leader_only_if_throttling_is_on() {
     use stator_replica::Throttling::{Count, Enforce};
     for (throttling, expected_calls) in [(Count, vec![]), (Enforce, vec![3])] {
         run_test(async |cluster| {
@@ -402,7 +403,7 @@ fn command_waits_until_the_only_replica_is_open() {
 }
 
 #[test]
-fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
+fn read_of_a_locked_item_returns_the_new_value_only_if_the_transaction_committed() {
     let get_reply = |read_bytes| GetReply { item: None, read_bytes };
     let transaction = |number: u64| TransactionId { number: number.into(), ..TransactionId::default() };
     let committed = Ok(Reply::Decided(Decision::Committed(CommitRecord {
@@ -421,7 +422,8 @@ fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
                 new: get_reply(new),
             })))
         };
-        // Each case: the replies that follow the first intent, and the expected item, identified by its `read_bytes`.
+        // In each case, the first read finds an intent. A case lists the scripted replies that follow, and the expected
+        // result. Items are identified by their `read_bytes`.
         for (outcomes, read) in [
             (vec![committed.clone()], Ok(11)),
             (vec![aborted.clone(), intent(1, 12, 13)], Ok(12)),

@@ -3,7 +3,7 @@ use crate::testing::*;
 use Impairment::{ClockWrong, DiskFull, DiskStalled};
 
 #[test]
-fn node_fault_flag_clears_when_its_cause_ends_but_disk_stall_only_after_a_cooldown() {
+fn node_faults_clear_immediately_except_for_a_disk_stall_which_has_a_cooldown() {
     run_test(async |cluster| {
         cluster.add(&[1, 2, 3]).await;
         let (node, machine) = (cluster.node(1), &cluster.machines[&1]);
@@ -28,7 +28,7 @@ fn node_fault_flag_clears_when_its_cause_ends_but_disk_stall_only_after_a_cooldo
 }
 
 #[test]
-fn leadership_moves_to_healthier_live_nodes_and_off_decommissioning_node() {
+fn leader_prefers_healthier_nodes_and_steps_down_if_its_node_is_being_decommissioned() {
     run_test(async |cluster| {
         cluster.add(&[1, 2, 3]).await;
         cluster.admit(&[4]).await;

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vote_during_snapshot_install_is_granted_once_per_term_as_if_the_snapshot_were_complete() {
+    fn replica_that_is_installing_a_snapshot_votes_as_if_the_install_had_finished() {
         let vote = |term, candidate| VoteRecord { term, candidate, elected: false };
         let own = (vote(5, 1), LogPosition { term: 4, index: 100 });
         for (requested, term, index, is_granted) in [

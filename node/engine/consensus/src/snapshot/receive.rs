@@ -147,7 +147,8 @@ async fn start_install(
     let started = async {
         let summary = log.summary()?;
         log.begin_install(head.position)?;
-        // Saving the vote syncs the log, which also makes the installation marker durable.
+        // Saving the vote syncs the log, which also persists the marker that flags the snapshot installation as
+        // incomplete.
         let kept = summary.vote.filter(|own| own.term == vote.term && own.elected).unwrap_or(vote);
         log.save_vote_record(kept).await?;
         let state = replica.state.clone();

@@ -24,7 +24,7 @@ use stator_format::decode;
 use stator_mutants::Mutant;
 use std::{io, sync::Arc, time::Duration};
 
-/// Minimum number of pending log entries for them to be sent between two snapshot chunks.
+/// Log entries are sent between two snapshot chunks only if at least this many are pending.
 const ENTRIES_MIN: u64 = 64;
 /// Maximum attempts per snapshot message, so that one broken connection does not waste all chunks sent so far.
 const ATTEMPTS_MAX: u32 = 3;
@@ -45,7 +45,8 @@ fn disk(error: DiskError) -> StreamingError<Types> {
     ))
 }
 
-/// Brings the receiver up to at least `snapshot`'s position. Returns the receiver's vote.
+/// Sends a snapshot, so that the receiver's state reaches at least the log position of `snapshot`. Returns the
+/// receiver's Raft vote.
 pub(crate) async fn send(
     link: &Link,
     vote: VoteRecord,
@@ -124,7 +125,7 @@ impl Sender<'_> {
     /// Sends the log entries after `last`, until fewer than `at_least` remain. Returns `false` if the receiver refuses
     /// entries during a snapshot, as releases with cluster format 2 do.
     async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> SendResult<bool> {
-        // A fully purged log has no entries, but `last` still returns its end position.
+        // `log().last()` returns the log's end position even if all entries have been purged.
         let end = self.replica.log().last().map_err(disk)?.map_or(0, |end| end.index);
         while last.index + at_least <= end {
             let entries = self.entries_after(*last)?;
@@ -145,8 +146,8 @@ impl Sender<'_> {
     /// Tries to bring the receiver to `goal` with appends instead of another snapshot. Returns `false` if a snapshot is
     /// needed.
     ///
-    /// openraft resumes at the previous snapshot's position and requests a new snapshot if that position is purged,
-    /// although the receiver's log is already further ahead.
+    /// This works around openraft, which resumes replication at the position of the previous snapshot. If that position
+    /// has been purged, openraft requests a new snapshot, even though the receiver's log is already further ahead.
     async fn append_up_to(&self, goal: LogPosition) -> SendResult<bool> {
         let progress = self.replica.outgoing.progress(self.link.to);
         let Some(Progress { mut last, .. }) =
@@ -181,8 +182,8 @@ impl Sender<'_> {
     fn entries_after(&self, last: LogPosition) -> SendResult<Vec<Entry>> {
         let log = self.replica.log();
         let entries = log.read(last.index + 1, u64::MAX).map_err(disk)?;
-        // A new leader's vote is saved before its entries. So if the term is unchanged after the read, the entries are
-        // from this leader's log.
+        // Check the term after reading the entries. A new leader's vote is saved before its entries, so an unchanged
+        // term proves that the entries are from this leader's log.
         match log.summary().map_err(disk)?.vote {
             Some(vote) if vote.term == self.vote.term => Ok(entries),
             _ => Err(unreachable("another replica has become the leader")),

@@ -17,7 +17,7 @@ use stator_item::NodeId;
 use std::sync::Arc;
 
 #[test]
-fn settings_check_enforces_each_limit_at_its_boundary() {
+fn raft_settings_are_accepted_at_each_limit_and_rejected_just_beyond_it() {
     type Set = fn(&mut Settings, u64);
     let bounds: [(Set, u64, u64); 8] = [
         (|settings, value| settings.heartbeat_ms = value, 1, 0),
@@ -46,7 +46,7 @@ fn append_timeout_grows_with_the_size_of_the_message() {
 }
 
 #[test]
-fn leader_is_sole_voter_only_if_both_latest_and_committed_membership_have_no_other_voter() {
+fn leader_is_not_the_sole_voter_until_removal_of_the_other_voters_is_committed() {
     let stored = |voters: &[&[u64]]| Arc::new(StoredRaftMembership::new(None, membership(voters, &[4])));
     let cases: [&[&[u64]]; 5] = [&[&[1]], &[&[2]], &[&[1, 2]], &[&[1], &[1, 2]], &[&[1, 2], &[1]]];
     for voters in cases {
@@ -87,7 +87,7 @@ fn decoding_a_malformed_entry_fails() {
 }
 
 #[test]
-fn disk_is_stalled_if_an_unsynced_write_is_too_old_and_overloaded_if_too_many_bytes_wait() {
+fn age_and_size_of_unsynced_writes_determine_whether_the_disk_is_stalled_or_overloaded() {
     run(async {
         let fixture = Fixture::new(Settings { unsynced_bytes_max: 30, ..settings() }).await;
         let seen = || (fixture.cluster.groups(1).is_stalled(), fixture.node().unsynced.is_full());
@@ -109,7 +109,7 @@ fn disk_is_stalled_if_an_unsynced_write_is_too_old_and_overloaded_if_too_many_by
 }
 
 #[test]
-fn snapshot_chunks_are_rate_limited_and_slowed_further_while_the_node_has_other_writes() {
+fn snapshot_transfer_slows_below_its_rate_limit_while_the_node_handles_other_writes() {
     for (written_ago_ms, bytes, took_ms, interval_ms) in
         [(300, 125, 20, 125), (0, 125, 1, 125), (0, 125, 20, 160), (0, 125, 900, 250), (0, 500, 900, 500)]
     {

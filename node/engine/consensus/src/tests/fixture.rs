@@ -18,7 +18,8 @@ use stator_format::{Record, decode};
 use stator_item::NodeId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The vote of the leader that [`Fixture::follower`] follows. `LAST` is the end of that follower's log.
+/// The vote of the leader in tests that use [`Fixture::follower`]. `LAST` is the end of the follower's log in those
+/// tests.
 pub const LEADER: VoteRecord = leader(2, 2);
 pub const LAST: LogPosition = at(2, 5);
 

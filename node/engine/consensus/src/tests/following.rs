@@ -117,7 +117,7 @@ fn follower_reports_itself_isolated_after_seconds_without_leader_contact() {
 }
 
 #[test]
-fn long_quiescent_follower_reports_itself_isolated_until_the_leader_confirms_it_still_leads() {
+fn follower_that_was_quiescent_for_long_counts_as_isolated_until_it_reaches_its_leader() {
     for (act, confirms) in [
         (respond(Response::Quiescent), true),
         (respond(Response::Active), false),
@@ -189,7 +189,7 @@ fn follower_without_leader_wins_a_pre_vote_before_starting_a_new_term() {
 }
 
 #[test]
-fn leadership_transfer_wakes_a_quiescent_target_and_requires_it_to_have_the_whole_log() {
+fn quiescent_follower_accepts_a_leadership_transfer_only_if_its_log_is_up_to_date() {
     let transfer = |number, last| RequestBody::Transfer { target: replica(number).0, last: Some(last) };
     for (body, answer, activity) in [
         (RequestBody::MayCampaign { last: Some(LAST) }, Response::MayCampaign, Activity::Active),

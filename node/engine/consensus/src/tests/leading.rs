@@ -146,7 +146,7 @@ fn leader_rejects_proposals_above_the_unsynced_bytes_limit() {
 }
 
 #[test]
-fn status_reports_every_log_position() {
+fn leader_status_reports_last_committed_applied_and_durable_log_positions() {
     run(async {
         let fixture = Fixture::leader(settings()).await;
         fixture.on(&[3], &[Kind::Entries], Reaction::Refuse);
@@ -172,7 +172,8 @@ fn status_reports_every_log_position() {
 
 #[test]
 fn leader_without_majority_sends_only_probes_until_a_majority_responds() {
-    // Node 5 is a learner, so its responses do not count. A refusal from a voter counts as a response.
+    // Node 5 is a learner, so its responses do not count towards a majority. Even an error response from a voter does
+    // count.
     for (voters, too_few, enough) in
         [(&[1, 2, 3][..], &[5][..], Reaction::Accept), (&[1, 2, 3, 4], &[3, 5], Reaction::Refuse)]
     {

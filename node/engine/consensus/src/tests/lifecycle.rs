@@ -30,7 +30,7 @@ fn voter_with_the_lowest_id_bootstraps_the_group_while_the_others_wait() {
 }
 
 #[test]
-fn bootstrap_retries_election_even_after_voting_for_a_failed_candidate() {
+fn new_raft_group_elects_a_leader_even_if_its_first_election_fails() {
     for has_voted in [false, true] {
         run(async {
             let fixture = Fixture::new(settings()).await;
@@ -109,7 +109,7 @@ fn restarted_voter_neither_votes_nor_campaigns_until_earlier_leader_leases_have_
 }
 
 #[test]
-fn only_a_completely_empty_replica_votes_immediately_after_restart() {
+fn restarted_replica_delays_voting_unless_it_has_no_stored_state() {
     for has in ["nothing", "a vote", "an entry", "a state"] {
         run(async {
             let mut fixture = Fixture::new(settings()).await;
@@ -139,7 +139,7 @@ fn restarted_follower_campaigns_when_its_leaders_heartbeats_stop() {
 }
 
 #[test]
-fn restarted_sole_voter_assumes_cache_leases_granted_before_the_restart_are_still_valid() {
+fn restarted_single_voter_treats_earlier_cache_leases_as_unexpired() {
     run(async {
         let mut fixture = Fixture::leader(settings()).await;
         fixture.change(&[1], &[2], DEADLINE).await.expect("the membership change should succeed");
@@ -151,7 +151,7 @@ fn restarted_sole_voter_assumes_cache_leases_granted_before_the_restart_are_stil
 }
 
 #[test]
-fn restart_keeps_only_log_entries_consistent_with_the_applied_state() {
+fn restart_discards_the_raft_log_if_it_conflicts_with_the_applied_state() {
     // The log has entries of term 2 up to index 8.
     for (applied, purged, end) in [
         (at(2, 6), None, at(2, 8)),
@@ -247,7 +247,7 @@ fn apply_error_stops_the_replica_and_only_the_first_failure_is_reported() {
 }
 
 #[test]
-fn forced_restart_as_the_only_member_commits_the_whole_log_in_an_unused_term() {
+fn replica_forced_to_restart_as_the_only_member_commits_every_entry_in_its_log() {
     run(async {
         let mut fixture = Fixture::follower(Settings { append_bytes_max: 1, ..settings() }).await;
         fixture.peer(leader(20_000, 3)).append(LAST, &entries(2, 6..=8), LAST).await;

@@ -90,7 +90,7 @@ fn voter_change_requires_a_reachable_majority_of_the_new_voters() {
 }
 
 #[test]
-fn interrupted_membership_change_is_completed_or_reverted_by_the_next() {
+fn new_membership_change_completes_or_reverts_one_that_timed_out_in_joint_consensus() {
     for voters in [vec![1, 2], vec![1, 2, 3]] {
         run(async {
             let fixture = Fixture::leader(quiescing()).await;
@@ -148,7 +148,7 @@ fn leader_refuses_to_transfer_to_a_member_that_cannot_be_elected_and_keeps_its_l
 }
 
 #[test]
-fn leadership_transfer_gives_up_the_leader_lease_and_waits_for_cache_leases_to_expire() {
+fn leadership_transfer_is_sent_only_after_the_leader_has_no_valid_leases() {
     run(async {
         let fixture = Fixture::leader(settings()).await;
         fixture.on(&[3], &[Kind::MayCampaign], Reaction::AcceptAfter(50));
@@ -173,7 +173,7 @@ fn leadership_transfer_gives_up_the_leader_lease_and_waits_for_cache_leases_to_e
 }
 
 #[test]
-fn leadership_transfer_returns_once_any_member_is_elected_and_the_old_leader_can_lead_again() {
+fn leadership_transfer_ends_as_soon_as_any_member_is_elected() {
     for winner in [2, 3] {
         run(async {
             let fixture = Fixture::leader(quiescing()).await;

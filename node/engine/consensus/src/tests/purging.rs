@@ -103,8 +103,8 @@ fn error_reading_the_state_machines_durable_log_position_stops_the_node() {
     });
 }
 
-/// Returns a leader whose follower on node 3 is reachable again and needs a snapshot at index 6. The log budget is
-/// eight entries, plus `spare_entries` during a snapshot.
+/// Returns a leader whose follower on node 3 is reachable again and needs a snapshot at index 6. The log's size limit
+/// fits eight entries, plus `spare_entries` during a snapshot.
 async fn leader_sending_snapshot(spare_entries: u64, kind: Kind, act: Reaction) -> Fixture {
     let (log_bytes_max, snapshot_log_bytes_max) = (8 * ENTRY_BYTES, spare_entries * ENTRY_BYTES);
     let fixture = Fixture::leader(Settings { log_bytes_max, snapshot_log_bytes_max, ..purging() }).await;
@@ -231,7 +231,8 @@ fn new_log_entries_are_sent_between_snapshot_chunks_unless_the_receiver_refuses_
 
 #[test]
 fn snapshot_transfer_restarts_if_log_entries_written_meanwhile_are_purged() {
-    // In the case where `more` is 0, the whole log is purged and no entry remains.
+    // `more` is the number of entries written after the last flush. If it is 0, the whole log is purged and no entry
+    // remains.
     for (spare_entries, is_short_of_space, more) in [(2, false, 1), (200, true, 1), (200, true, 0)] {
         run(async {
             let fixture = leader_sending_snapshot(spare_entries, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;

@@ -195,7 +195,7 @@ fn replica_is_not_unloaded_from_memory_while_it_leads_or_searches_for_its_leader
 }
 
 #[test]
-fn follower_woken_while_being_unloaded_from_memory_restarts_raft() {
+fn follower_can_still_start_an_election_if_woken_while_being_unloaded_from_memory() {
     run(async {
         let fixture = Fixture::quiescent_follower().await;
         let replica = fixture.group().0;

@@ -92,7 +92,7 @@ fn outdated_or_invalid_snapshot_does_not_wipe_the_state() {
 }
 
 #[test]
-fn snapshot_chunks_and_log_entries_apply_once_in_order_and_only_from_the_current_transfer() {
+fn snapshot_receiver_ignores_messages_that_repeat_skip_ahead_or_are_of_another_transfer() {
     run(async {
         let (mut fixture, sender) = installing().await;
         let stray = Sender(fixture.peer(LEADER), 2);
@@ -196,7 +196,7 @@ fn replica_installing_a_snapshot_refuses_votes_while_a_leader_lease_may_be_valid
 }
 
 #[test]
-fn replica_installing_a_snapshot_votes_as_if_it_had_all_acknowledged_entries() {
+fn replica_installing_a_snapshot_rejects_candidates_that_lack_entries_it_acknowledged() {
     for (acknowledged, end) in [(6, SNAPSHOT), (30, at(2, 30))] {
         run(async {
             let mut fixture = Fixture::follower(settings()).await;

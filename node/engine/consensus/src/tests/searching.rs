@@ -16,7 +16,7 @@ fn replica_searching_for_a_leader_campaigns_only_if_a_majority_responds_and_none
     ];
     for (voters, answers, campaigns) in cases {
         run(async {
-            // Node 4 is a learner in the cases that do not list it as a voter.
+            // In the test cases that do not list node 4 as a voter, it is a learner.
             let mut fixture = Fixture::follower_among(settings(), voters, &[4]).await;
             (2..).zip(answers).for_each(|(number, act)| fixture.on(&[number], &[Kind::Inquire], act.clone()));
             fixture.restart().await;
@@ -34,7 +34,7 @@ fn replica_searching_for_a_leader_campaigns_only_if_a_majority_responds_and_none
 }
 
 #[test]
-fn replica_that_finds_a_quiescent_leader_applies_its_log_and_quiesces() {
+fn restarted_follower_becomes_quiescent_if_it_finds_that_its_leader_is_quiescent() {
     run(async {
         let mut fixture = Fixture::follower(quiescing()).await;
         fixture.on(&[2], &[Kind::Inquire], respond(Response::Quiescent));
@@ -43,7 +43,7 @@ fn replica_that_finds_a_quiescent_leader_applies_its_log_and_quiesces() {
         assert_eq!((fixture.cluster.state(1).payloads(), fixture.group().has_caught_up()), (payloads(1..=5), true));
         assert!(!fixture.sends(ALL, 5_500).await);
         assert_eq!(fixture.activity(), Activity::Unloaded);
-        // Run more searches than the concurrency limit, to check that each one releases its slot.
+        // Run more leader searches than may run concurrently, to check that each one releases its concurrency slot.
         for _ in 0..40 {
             fixture.cluster.groups(1).node_is_dead(node(2));
             assert!(!fixture.group().knows_leader());
@@ -98,7 +98,7 @@ fn read_on_a_quiescent_follower_checks_that_its_leader_still_exists() {
 }
 
 #[test]
-fn on_demand_leader_search_starts_immediately_and_is_not_duplicated() {
+fn request_to_find_the_leader_starts_one_search_immediately() {
     run(async {
         let mut fixture = Fixture::follower(settings()).await;
         fixture.on(&[2, 3], &[Kind::Inquire], Reaction::Refuse);

@@ -74,7 +74,7 @@ fn log_end_is_the_last_entry_or_the_purged_position() {
 }
 
 #[test]
-fn crash_during_snapshot_install_never_leaves_a_truncated_log_that_looks_usable() {
+fn crash_while_starting_a_snapshot_install_leaves_the_log_intact_or_marked_incomplete() {
     for changes in 0..3 {
         run(async {
             let (cluster, log) = filled_log().await;
@@ -95,7 +95,7 @@ fn incomplete_snapshot_marker_written_by_an_older_release_is_recognized() {
 }
 
 #[test]
-fn state_machine_reports_its_membership_and_allows_purging_only_of_flushed_entries() {
+fn state_machine_allows_purging_log_entries_only_after_their_changes_are_flushed() {
     run(async {
         let list = ListState::default();
         let open =
@@ -160,7 +160,8 @@ fn add(log: &MemoryLog, index: u64, entry: Bytes) {
     log.append(replica(1), vec![(index, entry)], Box::new(drop));
 }
 
-/// Runs the log check and returns the index range that it saw and the number of findings. Payload 7 counts as invalid.
+/// Runs the offline log check and returns the index range that it saw and the number of problems found. An entry with
+/// the payload 7 counts as invalid.
 fn check(log: &MemoryLog, applied: Option<LogPosition>) -> (Option<(u64, u64)>, usize) {
     let checked = check_log(log, replica(1), applied, &|bytes| (*bytes == payload(7)).then(String::new))
         .expect("the read should succeed");
@@ -213,7 +214,7 @@ fn check_log_reports_invalid_entries_and_votes() {
 }
 
 #[test]
-fn check_log_reports_a_purged_position_that_contradicts_the_applied_state_or_the_entries() {
+fn raft_log_check_reports_an_inconsistent_record_of_the_last_purged_entry() {
     let purged = |position| encode(&PurgeMark::Applied(position));
     for (index, mark, applied, expected) in [
         (2, purged(at(2, 2)), Some(at(2, 2)), (Some((3, 4)), 0)),

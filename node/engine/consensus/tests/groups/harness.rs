@@ -99,7 +99,7 @@ pub fn node(number: u64) -> NodeId {
     NodeId(number)
 }
 
-/// Returns the ID of the first group's replica on node `number`.
+/// Returns the ID of the replica on node `number` in the test's first Raft group.
 pub fn replica(number: u64) -> ReplicaId {
     ReplicaId(100 + number)
 }

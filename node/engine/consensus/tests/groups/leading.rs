@@ -86,7 +86,7 @@ fn isolated_leader_commits_nothing() {
 }
 
 #[test]
-fn read_index_covers_acknowledged_writes() {
+fn read_index_is_at_least_the_index_of_the_last_acknowledged_write() {
     simulate(6, async {
         let (cluster, leader) = TestCluster::cluster(6, settings(), 3).await;
         let written = cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 #[test]
 fn lease_expires_before_a_new_leader_can_be_elected() {
-    // This must also hold when the leader's clock runs at half or twice the speed of the other clocks.
+    // The old leader's lease must expire before a new election even if its clock runs at half or twice the speed of the
+    // other clocks.
     for (seed, percent) in [(1, 100), (2, 50), (3, 200), (4, 100)] {
         simulate(seed, async move {
             let mut cluster = TestCluster::new(seed, settings());

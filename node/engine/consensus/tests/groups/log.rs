@@ -26,7 +26,7 @@ struct Inner {
     generation: u64,
     /// The fault injected into every sync, or `None` if syncs succeed.
     fault: Option<Fault>,
-    /// Number of further changes that reach the log before a simulated power failure. `None` means no limit.
+    /// Number of further writes that reach the log before a simulated power failure. `None` means no limit.
     changes_left: Option<u32>,
 }
 
@@ -56,7 +56,7 @@ impl MemoryLog {
         self.0.lock().fault = Some(fault);
     }
 
-    /// Lets `changes` more changes through, then silently drops all further changes until the next crash.
+    /// Accepts `changes` more writes to the log, then silently drops all further writes until the next crash.
     pub fn lose_changes_after(&self, changes: u32) {
         self.0.lock().changes_left = Some(changes);
     }

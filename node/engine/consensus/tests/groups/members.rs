@@ -73,7 +73,7 @@ fn membership_change_for_an_earlier_term_is_rejected() {
 }
 
 #[test]
-fn removed_leader_transfers_leadership_and_a_follower_rejects_membership_changes() {
+fn leader_transfers_leadership_when_asked_to_remove_itself() {
     simulate(3, async {
         let (cluster, leader) = TestCluster::cluster(3, settings(), 3).await;
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();

@@ -1,4 +1,4 @@
-//! Tests of quiescence and unloading of idle replicas in whole groups.
+//! Tests in whole Raft groups of quiescence, and of unloading idle replicas from memory.
 
 use crate::harness::{DEADLINE, TestCluster, node, payload, replica, settings, simulate, wait};
 use stator_consensus::{Activity, ConsensusError, ProposeError, Settings};
@@ -80,7 +80,7 @@ fn a_dead_leader_of_a_quiescent_group_is_replaced() {
 
 /// The leader's node still responds, so it does not count as dead, but it no longer hosts the leader replica.
 #[test]
-fn quiescent_leader_replica_missing_from_a_live_node_is_replaced_when_the_group_is_used() {
+fn follower_that_searches_for_a_lost_leader_starts_an_election_in_a_quiescent_group() {
     simulate(11, async {
         let (mut cluster, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
@@ -137,7 +137,7 @@ fn quiescent_sole_voter_keeps_its_lease_and_accepts_proposals() {
     });
 }
 
-/// Returns settings under which groups quiesce, and followers are unloaded, within a few seconds.
+/// Returns settings under which groups quiesce, and idle followers are unloaded from memory, within a few seconds.
 fn fast_unloading() -> Settings {
     Settings { unload_after_ms: Some(5_000), ..quiescing() }
 }
@@ -338,7 +338,7 @@ mod many {
                 open_all(&mut cluster, number).await;
             }
             assert_eq!(active(&cluster), 0);
-            // Request the last group, which would otherwise wait a long time in the leader search queue.
+            // Use the last Raft group, which would otherwise wait a long time for its turn to search for a leader.
             let needed_group = GROUPS - 1;
             cluster.groups(2).group(id(needed_group, 2)).expect("the replica should be open").search_for_leader();
             let start = tokio::time::Instant::now();

@@ -1,4 +1,4 @@
-//! Lag metrics of each consumer, over the partitions that this node leads.
+//! Lag metrics of each change log consumer, over the partitions that this node leads.
 
 use super::{ConsumerLabel, Runner};
 use prometheus_client::{

@@ -1,4 +1,4 @@
-//! A consumer's handle to a partition that this node leads.
+//! A change log consumer's handle to a partition that this node leads.
 
 use stator_changelog::SequenceNumber;
 use stator_commands::{Ask, Refusal};
@@ -8,7 +8,8 @@ use stator_replica::{Backlog, ChangeFeedStatus, Replica};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A handle to the local leader replica of a partition, valid for one Raft term. Each consumer session has one.
+/// A handle to the local leader replica of a partition, valid for one Raft term. A change log consumer gets a new one
+/// each time it starts delivering.
 pub struct PartitionLeader {
     pub replica: Arc<Replica>,
     term: u64,
@@ -19,8 +20,8 @@ pub struct PartitionLeader {
 }
 
 impl PartitionLeader {
-    /// Waits until the replica becomes the leader. Never returns for a closed replica, because the runner cancels the
-    /// task.
+    /// Waits until the replica becomes the leader. If the replica is closed, this never returns, and the calling task
+    /// is cancelled instead.
     pub(crate) async fn wait(replica: Arc<Replica>, unit: (&'static str, u128)) -> PartitionLeader {
         let (mut feed_status, mut leadership) = (replica.feed_status(), replica.group().leadership());
         loop {
@@ -38,15 +39,15 @@ impl PartitionLeader {
         }
     }
 
-    /// Returns whether the replica is still the leader in the session's term. Marks the current state as seen, so that
-    /// [`PartitionLeader::changed`] waits for later updates.
+    /// Returns whether the replica is still the leader in the Raft term of this handle. Marks the current state as
+    /// seen, so that [`PartitionLeader::changed`] waits for later updates.
     pub fn is_leader(&mut self) -> bool {
         let is_closed = self.feed_status.borrow_and_update().closed;
         let now = *self.leadership.borrow_and_update();
         now.leads && now.term == self.term && !is_closed
     }
 
-    /// Waits until the partition's change feed status or its leadership changes.
+    /// Waits until the status of the partition's change log or the partition's leadership changes.
     pub async fn changed(&mut self) {
         tokio::select! {
             Ok(()) = self.feed_status.changed() => {}
@@ -55,7 +56,7 @@ impl PartitionLeader {
         }
     }
 
-    /// Waits until the replica is no longer the leader in the session's term.
+    /// Waits until the replica is no longer the leader in the Raft term of this handle.
     pub async fn leadership_lost(&self) {
         let (mut feed_status, mut leadership) = (self.feed_status.clone(), self.leadership.clone());
         // An error means that the replica was dropped, which also ends its leadership.
@@ -65,22 +66,24 @@ impl PartitionLeader {
         }
     }
 
-    /// Returns the sequence number of the newest applied change, or 0 if the partition has no consumers.
+    /// Returns the sequence number of the newest applied change record, or 0 if nothing consumes the partition's change
+    /// log.
     pub fn last_change(&self) -> SequenceNumber {
         self.feed_status.borrow().last_change
     }
 
-    /// Returns whether the partition's applied state retains changes for the given index.
+    /// Returns whether the partition, in its applied state, retains change records for delivery to the given global
+    /// index.
     pub fn feeds(&self, index: TableId) -> bool {
         self.feed_status.borrow().indexes.contains(&index)
     }
 
-    /// Returns whether the partition's applied state retains changes for the given region.
+    /// Returns whether the partition, in its applied state, retains change records for replication to the given region.
     pub fn sends_to(&self, region: RegionId) -> bool {
         self.copy_number(region).is_some()
     }
 
-    /// Returns the number that identifies the latest copy of all items started for the region, or `None` if the
+    /// Returns the id of the most recently started full copy of the partition's items to `region`, or `None` if the
     /// partition does not replicate there.
     pub fn copy_number(&self, region: RegionId) -> Option<u64> {
         self.feed_status.borrow().regions.iter().find(|(to, _)| *to == region).map(|(_, copy)| *copy)

@@ -1,5 +1,5 @@
-//! Paces low-priority background work. Work runs in consecutive time slices, each started when the node is idle if
-//! possible.
+//! Paces low-priority background work by running it in consecutive time slices. If possible, each slice starts when the
+//! node is idle.
 
 use stator_cluster::InFlightRequests;
 use stator_environment::Environment;
@@ -12,14 +12,14 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(50);
 /// Grants time slices to the tasks that share it, one at a time.
 #[derive(Default)]
 pub struct Pacer {
-    /// When the previous time slice ends, on the monotonic clock. The next task holds this lock, and the others queue
-    /// for it.
+    /// When the previous time slice ends, on the monotonic clock. The task that is next in line holds this lock, and
+    /// the other tasks queue for it.
     free_from: Mutex<Duration>,
 }
 
 impl Pacer {
-    /// Waits for the previous time slice to end, then for up to `max` until the node is idle. Returns the length of the
-    /// caller's slice: the duration of the second wait, clamped between `min` and `max`.
+    /// Waits for the previous time slice to end. Then waits until the node is idle, but no longer than `max`. Returns
+    /// how long the caller may work: as long as it waited for the node to become idle, clamped between `min` and `max`.
     pub async fn next(
         &self,
         environment: &Environment,
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn background_work_gets_same_total_time_in_short_slices_if_idle_and_long_ones_if_busy() {
+    async fn busy_node_gives_background_work_the_same_total_time_in_longer_slices() {
         let node = idle_node().await;
         let when_idle = node.slices_in_one_second().await;
         assert!(when_idle.iter().all(|time| *time < 2 * SLICE_MIN), "{when_idle:?}");

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restarted_snapshot_transfer_counts_as_progress_only_beyond_earlier_attempts() {
+    fn restarted_snapshot_transfer_counts_as_stalled_until_it_gets_further_than_before() {
         let hours = |count: u64| Duration::from_secs(count * 3_600);
         let mut progress = PlanProgress::new(hours(0));
         for (hour, replica, bytes, stalled_hours) in [

@@ -37,7 +37,7 @@ async fn stored_partitions_lists_each_partition_once_and_skips_the_catalog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offline_check_compares_each_index_with_all_fully_stored_partitions_of_its_table() {
+async fn offline_check_compares_an_index_with_its_table_across_all_locally_stored_partitions() {
     let node = Node::standalone(1);
     let halves = |rows, id| [0, 1].map(|half| partition_of(rows, id + half, TokenRange::slice(half, 2)));
     let open = |partition| {

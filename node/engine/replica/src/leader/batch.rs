@@ -18,12 +18,12 @@
 use super::BATCH_COMMANDS_MAX;
 use std::time::Duration;
 
-/// A batch is not delayed if entries commit faster than this, because timers have only millisecond resolution.
+/// A batch is not delayed if log entries commit faster than this, because timers have only millisecond resolution.
 const ENTRY_TIME_MIN: Duration = Duration::from_millis(2);
 /// Maximum time that a batch waits for more commands.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// Commands that will share the next entry.
+/// Commands that will share the next Raft log entry.
 pub(super) struct Batch<C> {
     commands: Vec<C>,
     /// The latest time to flush the batch, on the monotonic clock. `None` if the batch is empty or entries are in
@@ -33,7 +33,7 @@ pub(super) struct Batch<C> {
     expected: usize,
     /// The number of commands in the previous batch.
     last: usize,
-    /// Moving average of the time from an entry's proposal to its reply.
+    /// Moving average of the time from proposing a log entry to replying to its commands.
     entry_time: Duration,
 }
 
@@ -95,7 +95,7 @@ impl<C> Batch<C> {
         std::mem::take(&mut self.commands)
     }
 
-    /// Adds an entry's time from proposal to reply to the moving average.
+    /// Adds the latency of one log entry, from proposal to reply, to the moving average.
     pub fn record_entry_time(&mut self, time: Duration) {
         self.entry_time = (self.entry_time * 7 + time) / 8;
     }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_batch_is_flushed_while_entries_are_in_flight() {
+    fn leader_holds_back_a_small_batch_while_earlier_raft_entries_are_in_flight() {
         let mut batch = after(1, MS);
         assert!(!add(&mut batch, &[1, 2], MS, 3));
         assert_eq!(batch.time_left(MS), None, "a batch has no deadline while an entry is in flight");
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn later_commands_do_not_extend_the_deadline_and_batch_size_is_limited() {
+    fn adding_commands_to_a_batch_keeps_its_deadline_and_stops_at_the_size_limit() {
         let mut batch = after(50, 900 * MS);
         for now in [MS, 2 * MS] {
             assert!(!add(&mut batch, &[1], now, NEVER) && !batch.set_deadline(now));

@@ -1,5 +1,5 @@
-//! An evaluation holds the pending writes (effects) that a leader has computed since it last started from the applied
-//! state, and the replies that wait for those writes.
+//! A leader evaluates commands ahead of the applied state. An `Evaluation` holds the resulting writes (effects) that
+//! are not applied yet, and the replies that wait for those writes. Each new evaluation starts from the applied state.
 //!
 //! Guarantees: a reply is sent only after all log entries that it depends on are applied. When an evaluation ends, its
 //! pending replies become retryable errors, even if their entries are committed later.
@@ -49,7 +49,7 @@ impl PendingReply {
     }
 }
 
-/// The outcome of evaluating one command.
+/// The outcome of evaluating one command on the leader, before its writes are proposed to Raft.
 pub(super) enum EvaluationOutcome {
     /// The reply has been sent, or will be sent once the command's writes are applied.
     Handled,
@@ -57,7 +57,7 @@ pub(super) enum EvaluationOutcome {
     NeedsLease(Box<PendingReply>),
     /// The command was not evaluated, because a row that it needs is not in memory.
     NeedsRows(Box<QueuedCommand>),
-    /// The command was not evaluated, because it needs a large row and the batch's time slice is over.
+    /// The command was not evaluated, because it needs a large row and the current batch has used up its time budget.
     Deferred(Box<QueuedCommand>),
 }
 
@@ -81,7 +81,8 @@ pub(super) struct Evaluation {
 }
 
 impl Evaluation {
-    /// Starts an evaluation from the applied state. `last_assigned` is the highest entry number assigned in the term.
+    /// Starts evaluating commands from the applied state, with no pending writes. `last_assigned` is the highest log
+    /// entry number assigned in the Raft term.
     pub fn new(term: u64, state: &PartitionState, last_assigned: EntryNumber) -> Evaluation {
         Evaluation {
             overlay: Overlay::new(term, state, last_assigned),
@@ -103,7 +104,7 @@ impl Evaluation {
         self.in_flight.len() < settings.entries_in_flight_max && !self.overlay.is_full()
     }
 
-    /// Returns whether no entry is in flight.
+    /// Returns whether every write that the leader has evaluated is already applied.
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
@@ -132,8 +133,8 @@ impl Evaluation {
             && !request.command.has_request_token()
             && !stator_mutants::is(Mutant::ThrottleTooLate)
         {
-            // A throttling reply needs no lease: the command had no effect, even if another replica is the leader by
-            // now.
+            // Replying that a command was throttled needs no leader lease: the command had no effect, even if another
+            // replica is the leader by now.
             return refuse(reply_to, Refusal::Throttled(throttled.clone()));
         }
         let call =
@@ -217,7 +218,7 @@ impl Evaluation {
                 based_on: None,
             });
         }
-        // Read the overlay of pending writes first, and the stored rows second. A write leaves the overlay only once it
+        // Read the leader's pending writes first, and the stored rows second. A write stops being pending only once it
         // is in the rows, so no write can be missed.
         let base = Base {
             state: &state,
@@ -256,8 +257,8 @@ impl Evaluation {
         Some(codec::encode_entry(&entry).into())
     }
 
-    /// Sends the replies that waited for the applied entries. Returns `false` if an entry of this evaluation had no
-    /// effect, which invalidates everything evaluated on top of it.
+    /// Sends the replies that waited for the applied log entries. Returns `false` if one of this leader's pending
+    /// entries had no effect when applied, which invalidates all writes evaluated after it.
     pub fn on_applied(&mut self, notices: &[AppliedNotice]) -> bool {
         let term = self.term();
         for notice in notices.iter().filter(|notice| notice.term == term) {
@@ -278,7 +279,7 @@ impl Evaluation {
         true
     }
 
-    /// Ends the evaluation, and fails all pending replies with a retryable error.
+    /// Discards the leader's pending writes, and fails all pending replies with a retryable error.
     pub fn abandon(self, reason: &'static str) {
         for answer in self.in_flight.into_iter().flat_map(|entry| entry.answers) {
             answer.unavailable(reason);
@@ -318,8 +319,8 @@ fn exceeds_token_memory(shared: &Shared, command: &Command, evaluated: &EvalResu
         && shared.request_tokens.bytes_of_node() >= shared.settings.request_tokens_bytes_max
 }
 
-/// Returns whether the reply refers to an earlier request with the same token. Such a reply must not be replaced by a
-/// throttling error, which would wrongly imply that nothing was written.
+/// Returns whether the reply refers to an earlier request with the same request token. Such a reply must not be
+/// replaced by a throttling error, which would wrongly imply that nothing was written.
 fn refers_to_earlier_request(reply: &Result<Reply, Refusal>) -> bool {
     matches!(reply, Ok(Reply::Repeated(_)) | Err(Refusal::TokenMismatch | Refusal::TransactionInProgress))
 }

@@ -59,7 +59,8 @@ async fn command_reply_is_sent_once_the_log_entry_it_depends_on_is_applied() {
     let shared = machine_with_table(&node).shared;
     let mut evaluation = Evaluation::new(TERM, &shared.state.read(), EntryNumber(4));
     let (mut replies, mut unconfirmed) = (Vec::new(), Vec::new());
-    // Three puts create entries 5, 6 and 7. Three failed inserts depend on entries 5 and 6.
+    // The three puts create log entries 5, 6 and 7. The three inserts fail their condition because of the items in
+    // entries 5 and 6.
     for put in [put("a", 1), put("b", 1), put("c", 1), insert("b", 2), insert("a", 2), insert("a", 3)] {
         let (command, reply) = queued(&node, put);
         if let EvaluationOutcome::NeedsLease(answer) = evaluation.evaluate(&shared, command, Duration::MAX) {
@@ -94,7 +95,8 @@ fn short_of_memory() -> (Node, Arc<Shared>) {
 
 const LARGE: usize = 100_000;
 
-/// Evaluates a command into a separate entry. Returns `false` if the command is refused as `Overloaded`.
+/// Evaluates a command and puts its writes in a log entry of their own. Returns `false` if the command is refused as
+/// `Overloaded`.
 fn is_admitted(node: &Node, shared: &Shared, evaluation: &mut Evaluation, command: impl Into<Command>) -> bool {
     let (command, mut reply) = queued(node, command);
     evaluation.evaluate(shared, command, Duration::MAX);
@@ -106,7 +108,7 @@ fn is_admitted(node: &Node, shared: &Shared, evaluation: &mut Evaluation, comman
 #[tokio::test(start_paused = true)]
 async fn large_writes_over_memory_budget_are_refused_until_memory_is_released() {
     let (node, shared) = short_of_memory();
-    // The two evaluations represent the leaders of two partitions.
+    // Use two `Evaluation` values, which stand for the leaders of two partitions.
     let begin = || Evaluation::new(TERM, &shared.state.read(), EntryNumber(4));
     let (mut one, mut other) = (begin(), begin());
     let admits =

@@ -19,7 +19,7 @@ fn meters() -> Arc<Meters> {
     Meters::new(Throttling::Enforce, Arc::new(Metrics::new(&mut Default::default())))
 }
 
-/// Returns the metering of one of an index's two partitions, led by this node since time zero.
+/// Returns the throttle for one of an index's two partitions, which this node has led since time zero.
 fn half(meters: &Arc<Meters>, index: TableId, number: u64) -> Metering {
     let metering = Metering::new(meters.clone(), PartitionId(number), index);
     metering.lead(TokenRange::slice(number, 2), Duration::ZERO);
@@ -65,7 +65,7 @@ async fn throttled_node_is_granted_unused_capacity_of_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn capacity_requests_are_limited_and_meters_of_deleted_indexes_are_removed() {
+async fn meters_return_at_most_the_given_number_of_requests_and_forget_deleted_indexes() {
     let (meters, indexes) = (meters(), [11, 12, 13].map(TableId));
     for index in indexes {
         reads(&half(&meters, index, 0), index, Duration::ZERO);

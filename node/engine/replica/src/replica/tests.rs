@@ -16,8 +16,8 @@ fn machine(host: &Host) -> PartitionStateMachine {
     PartitionStateMachine { shared: host.replica.shared.clone(), leads: Arc::default() }
 }
 
-/// Returns a setup whose group rejects entries larger than `entry_bytes_max`. Such proposals are lost without a change
-/// of leader.
+/// Returns a test configuration whose Raft group rejects log entries larger than `entry_bytes_max`, to lose proposals
+/// without a change of leader.
 fn refusing_above(entry_bytes_max: usize) -> Setup {
     let mut setup = Setup::default();
     setup.groups.entry_bytes_max = entry_bytes_max;

@@ -20,7 +20,7 @@ fn keep(chains: &[u64]) -> Command {
 }
 
 #[tokio::test(start_paused = true)]
-async fn applied_log_position_raft_membership_and_partition_state_are_stored_atomically() {
+async fn applying_raft_entries_saves_the_log_position_and_the_resulting_state_atomically() {
     let node = Node::standalone(1);
     let machine = node.machine(&partition());
     let members =

@@ -18,7 +18,7 @@ fn chunks(source: &dyn SnapshotSource, bytes_max: usize) -> Vec<Bytes> {
     panic!("the snapshot has more than 1,000 chunks")
 }
 
-/// Returns one of three partitions with consecutive ids and adjacent token ranges.
+/// Returns one of three partitions with consecutive ids and adjacent key ranges.
 fn third(number: u64) -> PartitionDescription {
     partition_of(TABLE, PARTITION.0 - 1 + number, TokenRange::slice(number, 3))
 }
@@ -99,7 +99,7 @@ async fn snapshot_replaces_the_whole_partition_and_leaves_adjacent_ones_unchange
 
         let receiver = if has_state { fill(&to, &third(1), "old") } else { to.machine(&third(1)) };
         if has_state {
-            // Give the receiver more change records and entries than the snapshot has.
+            // Give the receiving replica more change log records and applied log entries than the snapshot has.
             let name =
                 (0..).map(|number| format!("more{number}")).find(|name| third(1).tokens.contains(key(name).token()));
             apply(&receiver, transact(put(&name.unwrap(), 1), token("more", 1)));

@@ -87,7 +87,7 @@ impl Host {
     }
 
     /// Submits a request, even if the returned future is never awaited. Requests submitted without an await between
-    /// them reach the mailbox together and in order.
+    /// them reach the leader's queue together and in order.
     pub fn submit(&self, request: Request) -> impl Future<Output = Outcome> + use<> {
         let replica = self.replica.clone();
         let task = tokio::spawn(async move { timed(replica.submit(request)).await.0 });

@@ -48,7 +48,8 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Runs `work` immediately before the next read, view or write, and returns a receiver for its result.
+    /// Runs `work` immediately before the next read, write or snapshot of the fake disk, and returns a receiver for its
+    /// result.
     pub fn before_next<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, done) = oneshot::channel();
         *self.before_next.lock() = Some(Box::new(move || drop(sender.send(work()))));

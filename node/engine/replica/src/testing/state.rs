@@ -53,8 +53,8 @@ pub(crate) fn apply(machine: &PartitionStateMachine, command: impl Into<Command>
     apply_in(machine, TERM, command);
 }
 
-/// Creates a partition with rows of every kind: three items whose names start with `prefix`, their local index, item
-/// collection and expiry rows, a tombstone, change records, a request token and a membership.
+/// Creates a partition with rows of every kind: three items whose names start with `prefix`, the rows for their local
+/// index, item collection and TTL expiry, a tombstone, change log records, a request token and a Raft membership.
 pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) -> PartitionStateMachine {
     let machine = node.machine(partition);
     let members = Committed { membership: Some(Bytes::from(prefix.to_owned())), ..committed(TERM, 0, None) };

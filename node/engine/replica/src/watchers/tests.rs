@@ -42,7 +42,7 @@ impl Fixture {
         timed(self.watchers.wait_for_caches(&self.environment, WaitPolicy::Writes)).await.1
     }
 
-    /// Adds another cache that delays writes, with a lease of the given duration.
+    /// Adds another cache for which writes must wait, with a cache lease of the given duration.
     fn add_cache(&self, time: Duration) -> Arc<Watcher> {
         let watcher = Arc::default();
         self.watchers.add(&watcher, WaitPolicy::Writes).unwrap();
@@ -137,7 +137,7 @@ async fn cache_that_never_confirms_has_a_bounded_queue_and_gets_no_new_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_wait_for_each_cache_at_most_until_its_own_lease_expires() {
+async fn write_stops_waiting_for_an_unresponsive_cache_when_the_lease_of_that_cache_expires() {
     let fixture = Fixture::watched(WaitPolicy::Writes);
     assert!(fixture.grant_lease(10 * MS));
     let [confirming, silent, leaving] = [LONG, 40 * MS, LONG].map(|time| fixture.add_cache(time));
@@ -151,7 +151,7 @@ async fn replies_wait_for_each_cache_at_most_until_its_own_lease_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reply_waits_through_a_cache_lease_renewal_but_not_for_invalidations_of_later_writes() {
+async fn write_reply_waits_for_its_own_cache_invalidations_but_not_for_later_ones() {
     let fixture = Fixture::watched(WaitPolicy::Writes);
     assert!(fixture.grant_lease(30 * MS));
     (4..=5).for_each(|entry| fixture.invalidate(entry));
@@ -167,7 +167,7 @@ async fn reply_waits_through_a_cache_lease_renewal_but_not_for_invalidations_of_
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalidation_is_sent_once_announced_and_stays_queued_until_the_cache_confirms_it() {
+async fn invalidation_stays_queued_until_the_cache_acknowledges_it() {
     let fixture = Fixture::watched(WaitPolicy::Writes);
     let has_invalidations = || fixture.watcher.wait_for_invalidations().now_or_never().is_some();
     fixture.watchers.invalidate(PARTITION, EntryNumber(4), &Effects::default());
@@ -218,7 +218,7 @@ async fn resubscribed_cache_starts_at_the_last_log_entry_and_gets_no_duplicate_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_wait_once_for_cache_leases_from_before_a_restart() {
+async fn restarted_leader_delays_replies_until_its_earlier_cache_leases_have_expired() {
     let fixture = Fixture { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
     fixture.watchers.inherit(&fixture.environment, 50 * MS);
     sleep(20 * MS).await;
@@ -227,7 +227,7 @@ async fn replies_wait_once_for_cache_leases_from_before_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reply_to_closing_a_partition_does_not_wait_for_the_lease_of_a_later_cache_subscription() {
+async fn closing_a_partition_waits_only_for_cache_leases_granted_before_it_was_closed() {
     let fixture = Fixture::watched(WaitPolicy::Writes);
     assert!(fixture.grant_lease(30 * MS));
     fixture.watchers.invalidate(

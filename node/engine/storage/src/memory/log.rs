@@ -1,4 +1,4 @@
-//! An in-memory [`RaftLog`]. It tracks the readable state, the durable state, and the calls that are not yet synced.
+//! An in-memory [`RaftLog`]. It tracks the readable state, the durable state, and the writes that are not yet synced.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl MemoryLog {
         MemoryLog { sync_mode, state: Mutex::default() }
     }
 
-    /// Returns the number of calls that are not yet durable.
+    /// Returns the number of log writes that are not yet durable.
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting.len()
     }
@@ -80,7 +80,8 @@ impl MemoryLog {
     /// the number of unsynced calls and returns how many of the oldest survive anyway. Clears any injected failure.
     pub fn crash(&self, survivors: impl FnOnce(usize) -> usize) {
         let mut state = self.state.lock();
-        // Calls queued after a failed call were never written. Keeping them would leave a gap in the log.
+        // Log writes queued after a failed one never reached the simulated disk. Keeping them would leave a gap in the
+        // log.
         let survivors = survivors(state.waiting.len()) * usize::from(state.failure.is_none());
         let lost = std::mem::take(&mut state.waiting);
         for (replica, call, _) in lost.into_iter().take(survivors) {

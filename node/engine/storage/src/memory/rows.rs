@@ -25,9 +25,9 @@ pub struct MemoryRows {
 struct Versions {
     /// The versions of each row as (batch number, value), oldest first. A value of `None` is a deletion.
     rows: BTreeMap<Key, VecDeque<(u64, Option<Bytes>)>>,
-    /// Number of the last batch.
+    /// Sequence number of the last write batch.
     last: u64,
-    /// Number of the last batch that is durable.
+    /// Sequence number of the last write batch that is durable.
     durable: u64,
     /// The number of open views (snapshots) at each batch number.
     views: BTreeMap<u64, usize>,
@@ -112,7 +112,7 @@ impl Versions {
         self.in_memory.insert(key.clone());
         let row = self.rows.entry(key).or_default();
         row.push_back((self.last, value));
-        // Drop the oldest version once every view and the durable state see a newer one.
+        // Drop the row's oldest version once every open snapshot and the durable state see a newer one.
         while row.get(1).is_some_and(|(batch, _)| *batch <= needed) {
             row.pop_front();
         }
@@ -221,7 +221,7 @@ impl RowsView for MemoryView {
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {
-        // Collect the rows first and release the lock, because the visitor may write.
+        // Collect the rows first and release the lock, because the scan's callback may write rows.
         let rows: Vec<(Bytes, Bytes)> = {
             let mut versions = self.versions.write();
             versions.check()?;

@@ -22,10 +22,12 @@ pub(crate) struct SegmentHeader {
     pub number: u32,
     /// A random seed for frame checksums, shared by all segments of a log.
     pub salt: u32,
-    /// Number of the batch in the segment's first frame. All earlier batches were durable when the segment was created.
+    /// Sequence number of the first write batch in the segment. All earlier batches were durable when the segment was
+    /// created.
     pub first_batch: u64,
-    /// The durable length of the file before its first frame was written. 0 if the file grows with each write: on a
-    /// file system without `fallocate`, or in segments of earlier releases, which ignore this field.
+    /// The durable length of the file before its first frame was written. 0 if the file was not preallocated and grows
+    /// with each write. That is the case on a file system without `fallocate`, and for segments written by earlier
+    /// releases, which ignore this field.
     pub reserved_bytes: u64,
 }
 

@@ -96,8 +96,8 @@ impl Index {
     }
 
     /// Returns whether `change` is a purge below the replica's current purge index. Such a purge has no effect and must
-    /// not be logged. If it were, its record would be mistaken for the replica's latest purge, and the segment that
-    /// holds the real latest purge would be deleted.
+    /// not be written to disk: it would be mistaken for the replica's latest purge, and the segment that holds the real
+    /// latest purge would be deleted.
     pub fn is_stale_purge(&self, replica: ReplicaId, change: &Change) -> bool {
         let Change::Purge(index, _) = change else { return false };
         self.replicas.get(&replica).is_some_and(|log| log.is_purged_beyond(*index))
@@ -118,7 +118,7 @@ impl Index {
         log.clear(|location| release(&mut self.segments, location, sequence));
     }
 
-    /// Records the locations at which the entries of call `sequence` were written.
+    /// Records where on disk the entries of the append with this sequence number were written.
     pub fn set_locations(&mut self, replica: ReplicaId, sequence: u64, first: u64, locations: &[Location]) {
         let Some(log) = self.replicas.get_mut(&replica) else { return };
         for (index, location) in (first..).zip(locations) {
@@ -208,7 +208,8 @@ impl Index {
         sources
     }
 
-    /// Returns the votes and purge markers that are stored in `segment`, as records that can be written again.
+    /// Returns the Raft votes and the purge records that are stored in `segment`, so that they can be copied to a newer
+    /// segment.
     pub fn metadata_records_in(&self, segment: u32) -> Vec<(ReplicaId, Change)> {
         let kept = self.replicas.iter().flat_map(|(replica, log)| {
             let vote = log.vote.clone().filter(|_| log.vote_segment == segment).map(Change::Vote);

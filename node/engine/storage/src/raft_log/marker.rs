@@ -17,7 +17,8 @@ use std::{
 pub(crate) enum Marker {
     /// Names the oldest segment. Updated before a segment is deleted, so a crash can leave an older segment behind.
     Oldest,
-    /// Names the newest segment. Updated after a new segment is durable, so a crash can leave a newer segment behind.
+    /// Names the newest segment. It is updated only after a new segment is durable, so after a crash a newer segment
+    /// may exist.
     Newest,
 }
 
@@ -35,7 +36,7 @@ impl Marker {
         Ok(number)
     }
 
-    /// Points the marker at segment `number`. The change is durable when this returns.
+    /// Makes this marker file name segment `number`. The change is durable when this returns.
     pub fn set(self, directory: &Path, number: u32) -> Result<(), DiskError> {
         let path = self.path(directory, number);
         let result = match self.get(directory)? {
@@ -70,8 +71,9 @@ pub(crate) fn check(directory: &Path, segments: &[(u32, PathBuf)]) -> Result<(),
     if last < Some(newest) {
         return Err(missing(newest));
     }
-    // Earlier releases delete segments without updating the markers. They also create a segment at every start, so the
-    // `Oldest` marker is reliable only if the `Newest` marker is up to date.
+    // `Oldest` is reliable only if `Newest` is up to date. Earlier releases delete segments without updating these two
+    // marker files. But they also create a segment at every start, so an outdated `Newest` shows that such a release
+    // has run.
     match Marker::Oldest.get(directory)? {
         Some(oldest) if last == Some(newest) && first > Some(oldest) => Err(missing(oldest)),
         _ => Ok(()),

@@ -62,7 +62,7 @@ struct State {
     index: Index,
     queue: VecDeque<QueuedRecord>,
     queued_bytes: usize,
-    /// Sequence number of the most recent call on the log.
+    /// Sequence number of the most recent write operation on the log, such as an append or a purge.
     sequence: u64,
     failure: Option<DiskError>,
     failure_hook: Option<FailureHook>,
@@ -76,8 +76,8 @@ struct QueuedRecord {
     sequence: u64,
     /// The previous locations of the entries, if this record copies them out of an old segment.
     moved_from: Option<Vec<Location>>,
-    /// Set if the call was rejected. The record is then not written, and is queued only so that its callback runs in
-    /// order.
+    /// Set if the log operation was rejected. The record is then not written, and is queued only so that its callback
+    /// runs in order.
     refused: Option<DiskError>,
     done: Option<DoneCallback>,
 }

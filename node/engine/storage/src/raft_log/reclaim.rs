@@ -45,7 +45,8 @@ impl Writer {
                 ReclaimStep::Move(number, runs) if runs.is_empty() => {
                     tracing::error!(
                         segment = number,
-                        "a Raft log segment has a non-zero live byte count, but the index has no entries in it"
+                        "internal error: cannot free a Raft log segment, because it is counted as in use but no log \
+                         entry refers to it"
                     );
                     self.moved_up_to = None;
                     return Ok(());

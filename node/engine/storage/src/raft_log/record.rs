@@ -19,7 +19,8 @@ pub(crate) enum Change {
     Vote(Bytes),
     /// Removes the entries above this index.
     Truncate(u64),
-    /// Removes the entries up to and including this index, and stores the purge marker.
+    /// Removes the entries up to and including this index, and stores the caller's metadata about the purge (the purge
+    /// marker).
     Purge(u64, Bytes),
     /// Removes all of the replica's state.
     Remove,

@@ -75,8 +75,9 @@ pub(crate) fn recover(directory: &Path) -> Result<RecoveredLog, DiskError> {
         if let Some(segment) = recovered.index.segments.get_mut(number) {
             segment.bytes = end as u64;
         }
-        // Only the newest segment can have a torn tail, because the others were closed before their successor was
-        // created. Corruption in them makes the next segment's header check fail, and is left on disk as evidence.
+        // Only the newest segment can have a torn tail, because each older one was closed before its successor was
+        // created. Corruption in an older segment makes the next segment's header check fail, and is left on disk as
+        // evidence.
         if position + 1 == segments.len() {
             check_length(header, &bytes, path, end)?;
             if bytes.get(end..hole_at).unwrap_or_default().iter().any(|byte| *byte != 0) {
@@ -108,7 +109,8 @@ fn check_header(recovered: &RecoveredLog, number: u32, path: &Path, bytes: &[u8]
     Ok(header)
 }
 
-/// Byte offsets in a segment: the first valid frame that is not proven to be durable, and the end of the valid frames.
+/// Two byte offsets in a segment: the start of the valid frames that may not be durable yet, and the end of all valid
+/// frames.
 struct FrameOffsets {
     unproven: usize,
     end: usize,

@@ -1,4 +1,4 @@
-//! The in-memory index of one replica's log: its entry locations, its vote and its purge marker.
+//! The in-memory index of one replica's log: its entry locations, its vote and the record of its last purge.
 
 use bytes::Bytes;
 use stator_environment::ReplicaLogState;
@@ -120,8 +120,9 @@ impl ReplicaIndex {
         self.recent.clear();
     }
 
-    /// Sets the location of a newly written entry. Returns `false` if the entry appended by call `sequence` has since
-    /// been removed or replaced. Checking `recent` is enough, because it holds all unwritten entries.
+    /// Records where on disk a newly written entry is stored. `sequence` identifies the append call that added the
+    /// entry. Returns `false` if the entry has since been removed or replaced. Only the cache `recent` is checked,
+    /// because it holds all entries that are not written yet.
     pub fn set_location(&mut self, index: u64, location: Location, sequence: u64) -> bool {
         let recent = self.recent_position(index).and_then(|position| self.recent.get(position));
         if recent.is_none_or(|(call, _)| *call != sequence) {
@@ -156,7 +157,8 @@ impl ReplicaIndex {
         Ok(())
     }
 
-    /// Evicts the entries of all calls up to `sequence` from memory. These calls must already be written.
+    /// Evicts from memory the entries of all appends up to the sequence number `sequence`. These appends must already
+    /// be on disk.
     pub fn evict_recent(&mut self, sequence: u64) {
         while self.recent.pop_front_if(|(call, _)| *call <= sequence).is_some() {}
         shrink(&mut self.recent);

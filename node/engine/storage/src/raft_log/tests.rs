@@ -128,14 +128,15 @@ fn log_truncated_at_any_byte_recovers_all_complete_batches() {
         let behind = [&[][..], &[0; 300], &[0xa5; 300]][cut % 3];
         let directory = directory_with(&[&segment[..cut], behind].concat());
         let found = recovered(directory.path()).expect("a torn tail should not count as corruption");
-        // The truncated batch also survives if the cut removed only zero bytes that were padding, or that the test
-        // appended again.
+        // The truncated batch may be recovered too if it lost only zero bytes. This happens if those bytes were
+        // padding, or if the test appended zeros in their place.
         assert!(found == expected || found == next(&segment, &batches, cut), "log truncated at byte {cut}");
         assert_eq!(recovered(directory.path()).expect("reopen the log"), found, "truncated at {cut}");
     }
 }
 
-/// Returns the log contents after the batch that `cut` truncates, provided that the batch loses only zero bytes.
+/// Returns the expected log contents if cutting the segment at offset `cut` removes only zero bytes from a batch, which
+/// therefore survives. Returns an empty log if there is no such batch.
 fn next(segment: &[u8], batches: &[(usize, LogDump)], cut: usize) -> LogDump {
     let batch = batches.iter().find(|(end, _)| *end > cut && segment[cut..*end].iter().all(|byte| *byte == 0));
     batch.map(|(_, dump)| dump.clone()).unwrap_or_default()
@@ -168,7 +169,8 @@ fn bit_flip_or_missing_file_in_older_segments_is_reported_as_damaged() {
     drop(log);
     let first = directory.path().join("00000001.log");
     let whole = fs::read(&first).expect("read the segment");
-    // Corrupt the segment's last frame. Only the next segment proves that this frame was durable.
+    // Corrupt the last frame of the first segment. Recovery can tell this from a torn write only because a later
+    // segment exists, which proves that the frame was durable.
     let mut flipped = whole.clone();
     flipped[whole.len() - 100] ^= 1;
     fs::write(&first, &flipped).expect("written");
@@ -191,7 +193,7 @@ fn segment_with_newer_format_is_rejected_with_its_version_in_the_error() {
 }
 
 #[test]
-fn frame_of_another_log_does_not_make_a_torn_write_look_like_corruption() {
+fn log_frame_proves_that_earlier_writes_were_synced_only_if_it_belongs_to_the_same_log() {
     let mut frame = vec![0; frame::FRAME_HEADER_BYTES];
     frame.extend_from_slice(b"records");
     frame::seal(&mut frame, 1234, 9, 8);
@@ -288,7 +290,7 @@ fn segment_is_kept_while_purge_of_its_entries_is_still_queued() {
     let log = Arc::new(open(directory.path()));
     let (sender, sizes) = channel();
     let (caller, shared) = (Arc::clone(&log), Arc::clone(&log.shared));
-    // Make the four calls on the writer thread, so that all are queued before the first is written.
+    // Make the four log operations from the writer thread, so that all are queued before the first is written.
     let calls = move |_| {
         caller.append(QUIET, entries(1, 1, BATCH_BYTES), waiter().0);
         caller.append(BUSY, entries(1, 1, BATCH_BYTES), waiter().0);
@@ -363,7 +365,8 @@ fn relaxed_durability_syncs_votes_but_not_appends() {
     vote(&log, QUIET, "mine").expect("durable");
     assert_eq!(syncs(&registry), 1);
     drop(log);
-    // No frame was written after the only sync, so corruption is treated as a torn write.
+    // Only a later frame can prove that a frame was synced. None was written after the only sync, so corruption is
+    // treated as a torn write.
     let path = directory.path().join("00000001.log");
     let mut bytes = fs::read(&path).expect("read the segment");
     bytes[100] ^= 1;
@@ -383,7 +386,7 @@ fn open_without_sync(directory: &Path) -> FileLog {
 }
 
 #[test]
-fn all_calls_fail_after_a_failed_sync() {
+fn all_log_operations_fail_after_a_failed_sync() {
     let directory = directory();
     append(&open(directory.path()), QUIET, 1, 1, 10).expect("durable");
     let log = open_without_sync(directory.path());
@@ -408,7 +411,8 @@ fn recovery_rewrites_last_batch_that_may_exist_only_in_page_cache() {
     let (segment, batches) = sample();
     let directory = directory_with(&segment);
     let found = recover::recover(directory.path()).expect("recover the log");
-    // Simulate a last batch whose sync failed: recovery has read it from the page cache, which now drops it.
+    // Simulate a failed sync of the last batch. Recovery has read the batch from the page cache, but the batch never
+    // reached the disk and is now evicted from the cache.
     let lost = [&segment[..batches[6].0], &vec![0; segment.len() - batches[6].0]].concat();
     let path = directory.path().join("00000001.log");
     fs::OpenOptions::new().write(true).open(&path).and_then(|file| file.write_all_at(&lost, 0)).expect("written");
@@ -438,7 +442,7 @@ fn failed_deletion_of_oldest_segment_leaves_no_gap_between_segments() {
 }
 
 #[test]
-fn full_disk_fails_all_later_calls_with_disk_full_error() {
+fn full_disk_fails_all_later_log_operations_with_disk_full_error() {
     let program = std::env::current_exe().expect("get the path of the test binary");
     let mount = directory();
     let script = format!(
@@ -462,7 +466,7 @@ fn full_disk_fails_all_later_calls_with_disk_full_error() {
 }
 
 #[test]
-#[ignore = "run by full_disk_fails_all_later_calls_with_disk_full_error inside a small file system"]
+#[ignore = "run by full_disk_fails_all_later_log_operations_with_disk_full_error inside a small file system"]
 fn full_disk_child_process_in_64_kb_tmpfs() {
     let Some(mount) = std::env::var_os("STATOR_TEST_FULL_DISK").map(PathBuf::from) else { return };
     let log = open(&mount);

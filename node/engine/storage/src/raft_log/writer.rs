@@ -39,14 +39,15 @@ pub(super) struct Writer {
     pub(super) recent_bytes_max: usize,
     pub(super) active: ActiveSegment,
     salt: u32,
-    /// The number of the next batch.
+    /// Sequence number of the next batch of records to write.
     batch: u64,
     /// Number of the last durable batch. All earlier batches are durable too.
     synced: u64,
     buffer: Vec<u8>,
-    /// Sequence number of the last call that has been written.
+    /// Sequence number of the last log operation that has been written.
     pub(super) written: u64,
-    /// Sequence number of the last record queued by reclaiming. Reclaiming pauses until that record is written.
+    /// Sequence number of the last record queued for copying out of an old segment. Reclaiming of segments pauses until
+    /// that record is written.
     pub(super) reclaim_after: u64,
     /// The replica at which the search for live entries in the oldest segment resumes.
     pub(super) moved_up_to: Option<ReplicaId>,
@@ -80,8 +81,8 @@ impl Writer {
             first_batch: next_batch,
             reserved_bytes: 0,
         };
-        // Update the `Oldest` marker before the new segment updates `Newest`, because an earlier release may have left
-        // both outdated.
+        // Update the marker file that names the oldest segment first. Creating a segment, below, then updates the
+        // marker file that names the newest. An earlier release may have left both files outdated.
         Marker::Oldest.set(directory, index.segments.keys().next().copied().unwrap_or(header.number))?;
         let mut file_worker = FileWorker::start(directory.to_owned())
             .map_err(|error| crate::error::file_error("start the Raft log's file worker thread", directory, &error))?;

@@ -58,7 +58,7 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
     // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Change records need no Bloom filter, because they are only scanned and never looked up by key.
+    // The change log's column family needs no Bloom filter, because it is only scanned and never looked up by key.
     if family != Family::Changes {
         blocks.set_bloom_filter(10.0, false);
     }
@@ -80,7 +80,8 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
         let buffer_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX);
         options.set_write_buffer_size(buffer_bytes.min(budget.write_buffer_bytes / 2));
         options.set_target_file_size_base(file_bytes);
-        // This is also the size at which a deleted range triggers a compaction on its own.
+        // This size of the base level is also a threshold: deleting a key range of this size is enough to trigger a
+        // compaction.
         options.set_max_bytes_for_level_base(4 * file_bytes);
         options.set_max_compaction_bytes(8 * file_bytes);
     }

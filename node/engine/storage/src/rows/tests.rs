@@ -133,7 +133,8 @@ fn tombstones_skipped_by_scans_are_compacted_away() {
     while left() > 0 {
         assert!(Instant::now() < deadline, "the tombstones were not compacted away in time");
         assert!(scan_items(&*rows.view().expect("create a view")).expect("scanned") <= 1);
-        // RocksDB flushes a write buffer that is marked for flushing only at the next write.
+        // Write another row, because RocksDB waits for the next write before it flushes a write buffer that is marked
+        // for flushing.
         let mut other = WriteBatch::default();
         other.put(Family::Items, &b"other"[..], &b"value"[..]);
         rows.write(other).expect("written");
@@ -142,7 +143,7 @@ fn tombstones_skipped_by_scans_are_compacted_away() {
 }
 
 #[test]
-fn a_deleted_range_frees_its_space_on_a_small_disk_without_further_writes() {
+fn deleting_a_key_range_on_a_small_disk_frees_space_even_if_no_writes_follow() {
     let directory = tempfile::tempdir().expect("create a temp directory");
     let settings = Settings::default().for_disk_bytes(150 << 20);
     let rows = RocksRows::open(directory.path(), &settings).expect("open the database");
@@ -170,7 +171,7 @@ fn largest_table(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn view_outlives_database_handle_and_sizes_and_metrics_are_reported() {
+fn store_reports_sizes_and_metrics_and_a_snapshot_outlives_the_database_handle() {
     let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     let mut registry = Registry::default();

@@ -230,8 +230,8 @@ impl Disk {
         let mut folder = Folder::default();
         let mut waiting = vec![(PathBuf::new(), ROOT)];
         while let Some((path, inode)) = waiting.pop() {
-            // Choose the survival rate per file. Otherwise a large file would never survive intact while another file
-            // is lost.
+            // Choose the share of unsynced changes that survive separately for each file. Otherwise a large file would
+            // never survive intact while another file is lost.
             let percent_kept = match loss {
                 Loss::Nothing => 100,
                 Loss::Everything => 0,

@@ -22,25 +22,27 @@ use tempfile::TempDir;
 /// the folder.
 const RECORDED: &str = "STATOR_POWER_CUTS_RECORDED";
 const ROUNDS: &str = "STATOR_POWER_CUTS_ROUNDS";
-/// The recorded process prints this prefix and a call count to stderr, so that the trace shows when calls were
-/// acknowledged.
+/// The traced child process prints this prefix and an operation count to stderr, so that the trace shows when the store
+/// acknowledged its operations as durable.
 const ACKNOWLEDGED: &str = "acknowledged ";
 const CALLS_AFTER_CRASH: usize = 3;
-/// Only one in this many power cuts is followed by writing and reopening, which costs more than the rest of the check.
+/// Number of simulated power cuts per write check. A write check writes to the recovered store and reopens it. It does
+/// not run after every cut, because it costs more than all the other checks.
 const CUTS_PER_WRITE: usize = 8;
 
 /// Serializes the tests, because a child process of one test would briefly inherit the lock on another test's data
 /// directory.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// The amount of testing done in one round.
+/// How much testing is done with one random workload.
 #[derive(Clone, Copy)]
 pub struct Plan {
     pub calls: usize,
-    /// Number of random power cuts after each step, in addition to the one that loses all unsynced changes.
+    /// Number of random power cuts simulated after each disk change, in addition to the one that loses all unsynced
+    /// changes.
     pub seeded_cuts: usize,
-    /// Number of steps after which a restarted process is also recorded and checked: once after a kill, and once after
-    /// a power cut.
+    /// Number of points in the workload at which a restart is also traced and checked: once after a kill, and once
+    /// after a power cut.
     pub restarts: usize,
 }
 
@@ -98,10 +100,10 @@ fn steps(mut disk: Disk, calls: &[Syscall]) -> impl Iterator<Item = usize> {
     (0..calls.len()).filter(move |number| disk.apply(&calls[*number]))
 }
 
-/// The initial conditions of a recorded process.
+/// The state from which a traced child process starts.
 struct Start<'a, S: Store> {
     disk: Disk,
-    /// The states that a crash may leave before the store has finished opening.
+    /// The store states that are valid after a crash that happens before the store has finished opening.
     allowed: &'a [S::State],
     history: String,
 }

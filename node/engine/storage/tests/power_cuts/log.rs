@@ -69,7 +69,7 @@ impl<const STRICT: bool> Store for Log<STRICT> {
     fn perform(&self, calls: Vec<Self::Call>, acknowledge: &Acknowledge) -> Outcome<()> {
         let mut calls = (1..).zip(calls).peekable();
         while calls.peek().is_some() {
-            // Issue three calls at a time, so that some of them share a batch.
+            // Issue three log operations at a time, so that some of them share a write batch.
             let (sender, results) = channel();
             for (count, (replica, call)) in calls.by_ref().take(3) {
                 let promises_durability = STRICT || matches!(call, Call::Vote(_) | Call::Remove);

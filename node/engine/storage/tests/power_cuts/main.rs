@@ -34,9 +34,9 @@ fn strict_durability_keeps_all_acknowledged_log_writes_after_power_cut() {
 }
 
 #[test]
-fn relaxed_durability_keeps_log_writes_up_to_last_vote_or_replica_removal_after_power_cut() {
+fn power_cut_in_relaxed_mode_keeps_the_log_up_to_the_last_vote_or_replica_removal() {
     let tally = explore::<RelaxedLog>(
-        "relaxed_durability_keeps_log_writes_up_to_last_vote_or_replica_removal_after_power_cut",
+        "power_cut_in_relaxed_mode_keeps_the_log_up_to_the_last_vote_or_replica_removal",
         BUSY_LOG,
     );
     assert!(tally.is_none_or(|tally| tally.files_removed >= 5), "the workload deleted too few log segments");
@@ -44,7 +44,7 @@ fn relaxed_durability_keeps_log_writes_up_to_last_vote_or_replica_removal_after_
 
 #[cfg(feature = "rocksdb")]
 #[test]
-fn rows_keep_whole_batches_up_to_last_flush_after_power_cut() {
+fn power_cut_loses_no_flushed_batch_of_rows_and_leaves_no_partial_batch() {
     let plan = Plan { calls: 11, seeded_cuts: 1, restarts: 1 };
-    explore::<rows::NodeRows>("rows_keep_whole_batches_up_to_last_flush_after_power_cut", plan);
+    explore::<rows::NodeRows>("power_cut_loses_no_flushed_batch_of_rows_and_leaves_no_partial_batch", plan);
 }

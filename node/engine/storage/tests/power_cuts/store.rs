@@ -6,7 +6,7 @@ use std::{error::Error, fmt::Debug, path::Path, sync::Arc};
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Callback that receives the length of the prefix of calls that the store has acknowledged as durable.
+/// Callback that receives how many of the workload's operations the store has acknowledged as durable so far.
 pub type Acknowledge = Arc<dyn Fn(usize) + Send + Sync>;
 
 /// A storage component under test, together with its reference model and workload generator.
@@ -51,7 +51,7 @@ impl<S: Store> Script<S> {
     }
 }
 
-/// Returns a random value, long enough to be distinct from the values of all other calls.
+/// Returns a random value, long enough to differ from every other value in the workload.
 pub fn value(random: &mut Rng, padding_max: usize) -> bytes::Bytes {
     let length = 8 + random.usize(..=padding_max);
     (0..length).map(|_| random.alphanumeric() as u8).collect()

@@ -51,12 +51,15 @@ pub(super) fn check_prepared(
     Ok(all_prepared(&transaction.parts, &outcomes))
 }
 
-/// Returns the error to report if this participant may not have looked up the request token. An earlier request with
-/// that token may have committed at the deciding (home) partition, or may have intents at any participant and still
-/// commit. After a cancellation the client would start over with a new token, whereas SDKs retry these errors with the
-/// same one.
+/// Returns the error to report if this participant may have failed before it looked up the request token.
 ///
-/// A leader looks for the token and for intents with that token before it replies `Throttled` or `Cancelled`.
+/// In that case the transaction must not be reported as cancelled. An earlier request with the same token may have
+/// committed at the deciding (home) partition, or may have intents at any participant and commit later. After a
+/// cancellation the client would start over with a new token, whereas SDKs retry the returned error with the same
+/// token.
+///
+/// `Throttled` and `Cancelled` need no such error: before it sends them, a leader looks for the token and for intents
+/// with that token.
 fn unchecked_token(outcome: &Result<Reply, Refusal>) -> Option<Refusal> {
     match outcome {
         Ok(_) | Err(Refusal::Cancelled(_) | Refusal::Throttled(_)) => None,

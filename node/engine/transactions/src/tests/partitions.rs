@@ -1,5 +1,5 @@
 //! Fake partitions on which every command succeeds, unless a test scripts another behaviour. `a` and `b` are the two
-//! halves of one table. `c` belongs to another table and has the same token range as `a`.
+//! halves of one table. `c` belongs to another table and has the same key range as `a`.
 
 use super::without_message;
 use crate::{Coordinator, WriteOutcome};
@@ -58,7 +58,7 @@ fn partition_of(ItemLocation { table, token }: ItemLocation) -> char {
     }
 }
 
-/// Returns one item per character of `layout`, in the partition of that name.
+/// Returns one item per character of `layout`, in the partition that the character names.
 pub fn items(layout: &str) -> impl Iterator<Item = (ItemLocation, Key)> {
     let mut keys = (0..).map(|number: u32| Key { hash: KeyPart::String(number.to_string()), range: None });
     layout.chars().map(move |partition| {
@@ -140,7 +140,8 @@ impl FakePartitions {
         self.script(name, Behavior::Answer(Err(refusal)))
     }
 
-    /// Makes routing information unavailable from the command named `from` on, or from the start if it is `None`.
+    /// Makes routing information unavailable once the command with the name `from` is sent. If `from` is `None`, it is
+    /// unavailable from the start.
     pub fn unrouted(self: Arc<Self>, from: Option<&'static str>) -> Arc<Self> {
         let mut state = self.state.lock();
         (state.unrouted_from, state.is_unrouted) = (from, from.is_none());
@@ -153,7 +154,8 @@ impl FakePartitions {
         self
     }
 
-    /// Returns the cluster in front of these partitions. The two refer to each other, so they are never freed.
+    /// Returns a fake cluster that routes commands to these partitions. The cluster and the partitions refer to each
+    /// other, so they are never freed.
     pub fn cluster(self: &Arc<Self>) -> Arc<FakeCluster<FakePartitions>> {
         self.cluster.get_or_init(|| FakeCluster::with_partitions(self.clone(), 1)).clone()
     }

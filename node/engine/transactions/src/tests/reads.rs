@@ -53,7 +53,7 @@ async fn read_transaction_makes_up_to_four_attempts_if_items_change_between_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_transaction_fails_if_its_first_or_second_read_meets_an_intent_or_is_refused() {
+async fn transact_get_items_fails_if_an_item_is_locked_or_a_partition_refuses_the_read() {
     for (of_a, of_b) in [("read a", "read b"), ("compare a", "compare b")] {
         let intent = || Reply::TransactGet(vec![None, item(1, 0)]);
         for (partitions, expected) in [

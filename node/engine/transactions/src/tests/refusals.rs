@@ -1,5 +1,5 @@
-//! Tests of every refusal and lost reply at every step of a transaction. Only if the transaction can never commit may
-//! the coordinator drop its intents and report that nothing was written.
+//! Tests a refusal of each kind, and a lost reply, at every step of a transaction. The coordinator may drop the
+//! transaction's intents and report that nothing was written only if the transaction can never commit.
 
 use super::{
     FakePartitions, cancelled, deletes,
@@ -32,7 +32,7 @@ fn ambiguous_outcomes() -> [Result<Reply, Refusal>; 4] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_partition_write_returns_refusals_and_cancels_when_throttled() {
+async fn throttled_single_partition_transaction_is_cancelled_while_other_errors_are_unchanged() {
     let passed_on = DEFINITE_REFUSALS.into_iter().chain([Refusal::DeadlinePassed, cancelled(".x", Conflict)]);
     let others = [(Err(throttled()), cancelled("xx", ProvisionedThroughputExceeded)), (Ok(Reply::Done), unavailable())];
     for (answer, expected) in passed_on.map(|refusal| (Err(refusal.clone()), refusal)).chain(others) {
@@ -89,7 +89,7 @@ async fn cancellation_reasons_of_all_partitions_are_in_request_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_receives_the_more_severe_of_two_refusals() {
+async fn transaction_rejected_by_two_partitions_returns_the_more_severe_error() {
     for of_request in [Refusal::Invalid("why".to_owned()), DISK_FULL] {
         let [mismatch, in_progress, no_table, _] = DEFINITE_REFUSALS;
         let most_severe_first =
@@ -121,7 +121,7 @@ async fn slow_participant_does_not_block_the_reply_to_an_aborted_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn intents_are_dropped_even_after_the_client_deadline() {
+async fn failed_transaction_keeps_trying_to_release_its_locks_after_the_client_deadline() {
     let partitions = FakePartitions::new()
         .script("prepare b", Behavior::Delay(10 * CLIENT_TIMEOUT))
         .refuses("drop c", Refusal::Overloaded);
@@ -146,7 +146,7 @@ async fn refusal_by_the_deciding_partition_drops_the_intents_of_other_participan
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_with_an_unknown_decision_is_left_to_recovery() {
+async fn coordinator_neither_commits_nor_aborts_a_transaction_whose_outcome_is_unknown() {
     // `TooOld` is ambiguous too: an earlier attempt may have committed, and its command id may have been dropped since.
     let committed = Decision::Committed(CommitRecord { timestamp: COMMITTED, participants: Vec::new() });
     for answer in ambiguous_outcomes().into_iter().chain([Err(Refusal::TooOld), Ok(Reply::Decided(committed))]) {
@@ -157,7 +157,7 @@ async fn transaction_with_an_unknown_decision_is_left_to_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_commit_drops_the_intents_of_the_deciding_partition_unless_it_may_have_committed() {
+async fn failed_transaction_releases_its_locks_unless_it_may_have_committed() {
     let dropped = "drop a, drop b, drop c > reply";
     let mut cases = vec![
         ("prepare a", Err(cancelled("x.", Conflict)), cancelled("x....", Conflict), dropped.to_owned()),
@@ -184,12 +184,12 @@ async fn failed_commit_drops_the_intents_of_the_deciding_partition_unless_it_may
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_of_a_committed_request_drops_its_own_intents_and_finishes_the_first_transaction() {
+async fn retry_of_a_committed_transaction_releases_its_own_locks_and_completes_the_original() {
     let first = TransactionId { start_ts: at(5), number: 5 };
     let participants = deletes("bc").into_iter().map(|placed| placed.location).collect();
     let unfinished = Some((first, CommitRecord { timestamp: COMMITTED, participants }));
-    // `step` is the command that reports the earlier commit. In the last case, a participant first hits the earlier
-    // transaction's intent.
+    // `step` is the command whose reply reveals that an earlier attempt has committed. In the last test case, a
+    // participant first runs into an intent of that earlier attempt.
     for (layout, step, before) in [
         ("aa", "write a", "claim > write a"),
         ("ab", "decide a", "claim, prepare b > decide a > drop b"),
@@ -218,7 +218,7 @@ async fn retry_of_a_committed_request_drops_its_own_intents_and_finishes_the_fir
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_is_cancelled_only_after_the_deciding_partition_checked_its_request_token() {
+async fn transaction_is_not_reported_as_cancelled_until_its_client_request_token_is_checked() {
     for (of_home, expected) in [
         (Refusal::DeadlinePassed, unavailable()),
         (Refusal::Overloaded, Refusal::Overloaded),
@@ -268,7 +268,7 @@ async fn throttled_transaction_is_cancelled_on_first_attempt_but_gets_retryable_
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_on_a_deleted_table_releases_its_request_token_only_on_the_first_attempt() {
+async fn transaction_on_a_deleted_table_keeps_its_request_token_reserved_if_it_is_a_retry() {
     for (old_bytes, end) in [(0, "claim > reply"), (1, "reply")] {
         let claimed = Reply::Written(WriteReply { old_bytes, ..WriteReply::default() });
         let partitions = FakePartitions::new().answers("claim", claimed).refuses("decide a", Refusal::NoSuchTable);

@@ -59,8 +59,8 @@ async fn single_partition_transaction_records_its_request_token_before_writing()
 }
 
 #[tokio::test(start_paused = true)]
-async fn deciding_partition_writes_and_commits_in_one_command_after_all_others_prepared() {
-    // The highest prepare timestamp comes from the first participant in one layout, and from the last in the other.
+async fn first_partition_of_a_transaction_commits_in_one_step_after_all_others_have_prepared() {
+    // The highest prepare timestamp comes from the first participant in one test case, and from the last in the other.
     for (layout, [of_b, of_c]) in [("abcabc", [[1, 4], [2, 5]]), ("acbacb", [[2, 5], [1, 4]])] {
         let (partitions, writes) = (FakePartitions::new(), deletes(layout));
         let trace = "claim, prepare b, prepare c > decide a > finish b, finish c > reply > forget a";
@@ -85,10 +85,10 @@ async fn deciding_partition_writes_and_commits_in_one_command_after_all_others_p
 }
 
 #[tokio::test(start_paused = true)]
-async fn deciding_partition_is_prepared_too_if_its_writes_do_not_fit_one_log_entry() {
+async fn transaction_prepares_all_partitions_if_prepare_and_commit_do_not_fit_in_one_log_entry() {
     let (partitions, mut writes) =
         (FakePartitions::new().refuses("decide a", Refusal::TooLargeForOne), deletes("abcab"));
-    // Add an item with the same partition key as another, which must not add a participant location.
+    // Add an item with the same partition key as another item. It must not add an entry to the list of participants.
     let mut sibling = writes[1].clone();
     if let TransactionWrite::Delete(delete) = &mut sibling.write {
         delete.key = Key { range: Some(KeyPart::String("more".to_owned())), ..delete.key.clone() };
@@ -137,7 +137,7 @@ async fn writes_whose_expressions_do_not_fit_one_message_are_sent_in_chunks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commit_is_acknowledged_and_cleaned_up_only_after_all_participants_finish() {
+async fn commit_succeeds_for_the_client_only_after_all_partitions_have_applied_the_writes() {
     let (more, writes) = (Behavior::Answer(Ok(Reply::Finished(FinishResult { has_more: true }))), deletes("abc"));
     let refuse = |refusal| Behavior::Answer(Err(refusal));
     for (behavior, is_answered, end) in [
@@ -161,7 +161,7 @@ async fn commit_is_acknowledged_and_cleaned_up_only_after_all_participants_finis
 }
 
 #[tokio::test(start_paused = true)]
-async fn overloaded_participant_is_retried_with_delays_until_a_timeout() {
+async fn commit_is_resent_to_an_overloaded_partition_with_delays_until_it_times_out() {
     let partitions =
         (0..2_000).fold(FakePartitions::new(), |partitions, _| partitions.refuses("finish b", Refusal::Overloaded));
     assert_eq!(partitions.write(&deletes("ab"), None).await.0, Err(Refusal::DeadlinePassed));
@@ -191,7 +191,7 @@ async fn without_routing_information_new_transactions_fail_but_committed_ones_st
 }
 
 #[tokio::test(start_paused = true)]
-async fn commit_records_are_dropped_in_one_batch_per_deciding_partition() {
+async fn coordinator_deletes_commit_records_in_batches_grouped_by_partition() {
     let partitions = FakePartitions::new();
     let (coordinator, homes) = (partitions.coordinator(), deletes("ab"));
     let ids = Vec::from_iter((0..=FORGET_AT_ONCE_MAX as u64).map(|ms| TransactionId { start_ts: at(ms), number: 1 }));
@@ -199,7 +199,8 @@ async fn commit_records_are_dropped_in_one_batch_per_deciding_partition() {
     tokio::time::sleep(CLIENT_TIMEOUT / 1_000).await;
     coordinator.forget_soon(homes[1].location, ids[3]);
     assert_eq!(partitions.take_trace().await, "forget a, forget a, forget b");
-    // Each batch uses its latest start timestamp, so that the partition does not refuse it as too old.
+    // One command drops a batch of commit records. It carries the latest start timestamp of their transactions, so that
+    // the partition does not refuse it as too old.
     let forget =
         |ids: &[TransactionId]| (Forget { transactions: ids.to_vec() }.into(), ids.last().map(|id| id.start_ts));
     let (most, rest) = ids.split_at(FORGET_AT_ONCE_MAX);

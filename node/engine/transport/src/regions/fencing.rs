@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 /// Maximum number of cached processes per region. The process that called least recently is evicted first.
 const PROCESSES_MAX: usize = 1_024;
-/// How long a temporary rejection is cached.
+/// How long a temporary rejection of a calling process is cached.
 const RECHECK_DELAY: Duration = Duration::from_secs(2);
 /// A process that has called within this time counts as running. Every node calls every region every five seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ pub(super) enum Rejection {
         ADVICE
     )]
     InUse { node: u64 },
-    #[error("the region's node is shutting down")]
+    #[error("the node in the remote region is shutting down")]
     Stopping,
 }
 
@@ -71,7 +71,7 @@ struct Probe {
     peers: Vec<ProcessKey>,
 }
 
-/// The cached verdict on one calling process. Times are on the monotonic clock.
+/// The cached decision on whether to accept one calling process. Times are on the monotonic clock.
 #[derive(Default)]
 struct Entry {
     verdict: Option<Verdict>,
@@ -99,7 +99,7 @@ impl Entry {
 struct Verdicts(BTreeMap<ProcessKey, Entry>);
 
 impl Verdicts {
-    /// Records a call, and returns the caller's entry.
+    /// Records a call from a process of the region, and returns the cache entry for that process.
     fn record_call(&mut self, caller: ProcessKey, now: Duration) -> &mut Entry {
         if self.0.len() >= PROCESSES_MAX && !self.0.contains_key(&caller) {
             let oldest = self.0.iter().min_by_key(|(_, entry)| entry.called_at).map(|(process, _)| *process);
@@ -121,7 +121,7 @@ impl Verdicts {
     fn evaluate(&self, caller: ProcessKey, mut probes: Vec<Probe>, now: Duration) -> Verdict {
         let node = caller.0;
         probes.retain(|probe| !self.is_duplicate(probe.process));
-        // If both the original and the copy respond at the region's addresses, prefer the process that is already
+        // If both a node and a copy of it respond at the region's addresses, prefer the process that is already
         // accepted.
         probes.sort_by_key(|probe| !self.0.get(&probe.process).is_some_and(Entry::is_accepted));
         if let Some(same_node) = probes.iter().find(|probe| probe.process.0 == node) {
@@ -141,7 +141,8 @@ impl Verdicts {
     fn decide(&mut self, caller: ProcessKey, probes: Vec<Probe>, now: Duration) -> (Verdict, bool) {
         let verdict = self.evaluate(caller, probes, now);
         if verdict.is_ok() {
-            // Drop the verdict on the node's previous process, so that it is checked again if it ever calls.
+            // Drop the cached acceptance of the node's previous process, so that the previous process is checked again
+            // if it ever calls.
             self.0.retain(|process, entry| process.0 != caller.0 || !entry.is_accepted());
         }
         let entry = self.record_call(caller, now);
@@ -162,7 +163,8 @@ impl Fence {
     }
 }
 
-/// Decides whether a call of `sender` is served. The first call of a process waits for up to [`CONNECT_TIMEOUT`].
+/// Decides whether to serve a call from the process `sender`. For a process's first call, the decision can take up to
+/// [`CONNECT_TIMEOUT`].
 pub(super) async fn admit(region: &Arc<Region>, local: &Arc<LocalNode>, sender: &NodeProcess) -> Result<(), Rejection> {
     let (caller, now) = (key(sender), local.environment.clock.elapsed());
     let running = {
@@ -172,7 +174,7 @@ pub(super) async fn admit(region: &Arc<Region>, local: &Arc<LocalNode>, sender: 
             return verdict;
         }
         let start = || {
-            // Run the check in its own task, because the call may time out before the check finishes.
+            // Check the calling process in a separate task, because the call may time out before the check finishes.
             let (done, verdict) = oneshot::channel();
             local.environment.tasks.spawn("check region", Box::pin(check(region.clone(), local.clone(), caller, done)));
             verdict.shared()
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn already_accepted_process_is_preferred_if_a_node_and_its_copy_both_respond_to_probes() {
+    fn remote_node_stays_accepted_when_a_clone_with_the_same_node_id_connects() {
         let both = || vec![answer(COPY, &[]), answer(ORIGINAL, &[])];
         assert!(matches!(with_original().evaluate(COPY, both(), NOW), Err(Rejection::Duplicate { .. })));
         assert_eq!(
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn restarted_node_is_accepted_at_once_and_moved_node_after_idle_timeout() {
+    fn restarted_remote_node_is_accepted_once_it_answers_a_probe_or_its_old_process_is_idle() {
         let mut verdicts = with_original();
         assert_eq!(verdicts.evaluate(RESTARTED, vec![answer(RESTARTED, &[])], NOW), Ok(()));
         assert_eq!(verdicts.decide(RESTARTED, Vec::new(), NOW).0, Err(Rejection::InUse { node: 1 }));
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn node_at_unlisted_address_is_accepted_only_if_a_peer_knows_its_process() {
+    fn remote_node_at_an_unknown_address_is_accepted_only_if_its_own_cluster_confirms_it() {
         let evaluate = |caller| Verdicts::default().evaluate(caller, vec![answer((2, 20), &[ORIGINAL])], NOW);
         assert_eq!(evaluate(ORIGINAL), Ok(()));
         assert!(matches!(evaluate(COPY), Err(Rejection::NotAMember { .. })));

@@ -128,8 +128,8 @@ impl Region {
         match client.call(request).await {
             Ok(answer) => {
                 let Message { body, sender } = answer.into_inner();
-                // Ignore a response from a copy of the region, because a write that only the copy received must not
-                // count as delivered.
+                // Ignore a response from a clone of the region (a node on a copied data directory), because a write
+                // that only the clone received must not count as delivered.
                 if sender.is_some_and(|process| self.fence.is_duplicate(&process)) {
                     return Err(lost(
                         "a copy of the region responds at one of the region's addresses. Stop the copy".to_owned(),
@@ -152,8 +152,8 @@ impl Region {
             Code::FailedPrecondition | Code::OutOfRange => {
                 Some(RegionError::Refused(self.id, status.message().to_owned()))
             }
-            // Calls are also cancelled when their connection closes, so these codes mean a timeout only after the
-            // deadline.
+            // These codes count as a timeout only if the deadline has passed, because a call is also cancelled when its
+            // connection closes.
             Code::DeadlineExceeded | Code::Cancelled if is_expired => Some(RegionError::TimedOut(self.id)),
             _ => None,
         }

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-/// Maximum size in bytes of a link request. It fits the descriptions of the maximum number of linked clusters.
+/// Maximum size in bytes of a request to link two clusters. It fits the descriptions of the maximum number of linked
+/// clusters.
 const LINK_REQUEST_BYTES_MAX: usize = 32 << 10;
 
 /// Implements the gRPC `Region` service.
@@ -63,7 +64,7 @@ impl region_server::Region for RegionRpcService {
             self.local.metrics.refused_region_calls.inc();
             return Err(Status::permission_denied(rejection.to_string()));
         }
-        // A request whose deadline passes while it waits for a permit is dropped here.
+        // A request whose deadline passes while it waits for a free handler slot is dropped here.
         let permit = region
             .handler_permits
             .clone()
@@ -80,7 +81,9 @@ impl region_server::Region for RegionRpcService {
             drop(permit);
         };
         self.local.environment.tasks.spawn("answer region", Box::pin(work));
-        let answer = answer.await.map_err(|_| Status::internal("the handler exited without a response"))?;
+        let answer = answer.await.map_err(|_| {
+            Status::internal("internal error: the task that handled this cross-region request ended without a response")
+        })?;
         let body = answer.map_err(Status::failed_precondition)?;
         if body.len() > REGION_BODY_BYTES_MAX {
             let reason =

@@ -88,7 +88,7 @@ async fn stopping_node_completes_requests_in_progress() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn call_fails_as_not_sent_only_if_it_cannot_have_arrived() {
+async fn call_returns_the_not_sent_error_only_if_the_peer_cannot_have_received_it() {
     let (one, two) = pair(Spec::node(1), Spec::node(2)).await;
     assert!(matches!(one.call(3, "no address").await, Err(NetworkError::NotSent(..))));
     // No process listens on port 1.

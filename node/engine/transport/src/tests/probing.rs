@@ -21,7 +21,7 @@ async fn discovery_through_one_seed_finds_all_nodes_and_ignores_stale_addresses(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copied_node_refused_by_one_peer_is_not_accepted_by_a_peer_that_never_saw_the_original() {
+async fn duplicate_of_a_running_node_fails_to_start_if_any_peer_knows_the_original() {
     let (witness, unaware, original) = (announcing(1, 1).await, announcing(3, 1).await, announcing(2, 5).await);
     original.introduce(&witness);
     original.wait_until_reachable(1).await;
@@ -47,7 +47,7 @@ async fn discovery_ignores_node_with_certificate_from_another_ca() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn startup_probe_records_the_process_of_a_running_peer_but_not_of_a_starting_peer() {
+async fn starting_node_records_the_identity_of_a_peer_only_if_that_peer_has_finished_starting() {
     let (returning, running, starting) = (announcing(1, 1).await, announcing(2, 5).await, announcing(3, 5).await);
     running.network.set_generation(900);
     returning.network.suspend_links();
@@ -58,7 +58,7 @@ async fn startup_probe_records_the_process_of_a_running_peer_but_not_of_a_starti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn running_node_reports_its_copy_as_a_duplicate_but_starting_node_does_not() {
+async fn cloned_node_detects_that_it_is_a_duplicate_only_if_the_original_node_has_started() {
     let (original, copy) = (announcing(2, 5).await, announcing(2, 6).await);
     let seeds = [original.address.clone()];
     assert_eq!(copy.network.discover(&seeds).await.as_deref(), Some("another process is running as node 2"));

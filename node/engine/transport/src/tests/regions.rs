@@ -97,7 +97,7 @@ async fn linked_regions_can_call_each_other_and_identify_the_caller() {
 async fn linked_region_cannot_join_or_open_a_node_link() {
     let (us, _eu) = linked().await;
     let channel = connection(&us, &FOREIGN).await;
-    // Omit the sender, as an older release does.
+    // Leave the sending process out of the request, as an older release does.
     let result =
         RegionClient::new(channel.clone()).call(Message { body: Bytes::from_static(b"hello"), sender: None }).await;
     assert!(result.is_ok(), "a node of the linked region should be served: {result:?}");
@@ -173,7 +173,7 @@ async fn region_is_reachable_through_any_of_its_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copy_of_running_region_is_refused_and_its_responses_are_ignored() {
+async fn linked_region_refuses_to_communicate_with_a_duplicate_of_a_running_cluster() {
     let (us, eu) = linked().await;
     let copy = foreign(1).start().await;
     copy.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
@@ -189,7 +189,7 @@ async fn copy_of_running_region_is_refused_and_its_responses_are_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn region_that_moved_to_new_addresses_is_served() {
+async fn linked_region_can_still_send_requests_after_it_moves_to_a_new_address() {
     let (us, eu) = linked().await;
     eu.network.stop(LONG_TIMEOUT).await;
     let moved = foreign(1).start().await;
@@ -223,7 +223,7 @@ async fn region_secret_authenticates_both_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn region_call_survives_a_stall_longer_than_the_node_keep_alive_timeout() {
+async fn connection_between_regions_survives_a_stall_that_would_close_one_between_local_nodes() {
     use crate::lane::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
     use tokio::{io::copy_bidirectional, net::TcpStream, sync::oneshot};
 

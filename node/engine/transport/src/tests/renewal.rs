@@ -66,8 +66,8 @@ async fn ca_rotation_fails_no_calls_and_then_rejects_old_certificates() {
 async fn region_stays_reachable_while_it_rotates_its_ca() {
     let ((us, eu), new) = (linked().await, authority());
     let attacker = foreign(2).start().await;
-    // Connect the attacker's node to its cluster first. A region's node is served only if the nodes at the region's
-    // addresses know it.
+    // First connect the attacker's node to the cluster that it claims to belong to. A caller from another region is
+    // served only if the nodes at that region's contact addresses know the caller.
     attacker.introduce(&eu);
     attacker.wait_until_reachable(1).await;
     attacker.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);

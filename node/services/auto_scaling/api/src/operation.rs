@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn target_must_have_the_service_prefix_and_the_wire_name() {
+    fn x_amz_target_header_must_have_the_service_prefix_and_name_an_auto_scaling_operation() {
         for (target, expected) in [
             ("AnyScaleFrontendService.TagResource", Some(Operation::TagResource)),
             ("AnyScaleFrontendService.PutScalingPolicy", Some(Operation::PutScalingPolicy)),

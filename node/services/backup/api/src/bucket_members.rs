@@ -2,8 +2,8 @@
 
 use stator_aws::reader::{Member, Shape, StringRule};
 
-/// Maximum size of an export, import or bulk request in bytes, because every node stores the request for 90 days. Three
-/// expressions of maximum length use a fifth of this limit.
+/// Maximum size of an export, import or bulk request in bytes. The size is limited because every node stores the
+/// request for 90 days. Three expressions of maximum length use a fifth of this limit.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) const BUCKET: Member = Member::required(

@@ -81,8 +81,8 @@ fn whole_seconds(ms: u64) -> u64 {
     ms / 1_000 * 1_000
 }
 
-/// Returns `earliest_ms` if `at_ms` is earlier but in the same second, because clients see `EarliestRestorableDateTime`
-/// rounded down to seconds. Returns other times unchanged.
+/// Returns `at_ms`, raised to `earliest_ms` if it is earlier but within the same second. This is needed because clients
+/// see `EarliestRestorableDateTime` rounded down to seconds.
 pub(crate) fn snap_to_window_start(at_ms: u64, earliest_ms: u64) -> u64 {
     if (whole_seconds(earliest_ms)..earliest_ms).contains(&at_ms) { earliest_ms } else { at_ms }
 }

@@ -73,7 +73,7 @@ fn exception(type_name: &'static str, message: String) -> ApiError {
     ApiError::Other(Box::new(ErrorResponse::new(400, type_name, message)))
 }
 
-/// Converts the catalog's rejection of any change that this crate builds into the error for the client.
+/// Converts the catalog's rejection of a change requested by this crate into an API error for the client.
 pub fn catalog_error(refusal: CatalogRefusal) -> ApiError {
     if let Some(refusal) = refusal.get::<Exports>() {
         return ExportError::Refused(refusal.clone()).into();

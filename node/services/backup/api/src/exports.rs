@@ -73,7 +73,7 @@ static LIST_INPUT: Structure = Structure {
 pub struct ExportTable {
     /// The table to export (`TableArn`).
     pub table: TableReference,
-    /// The export's parameters. Its token is empty if the client sent none.
+    /// The export's parameters. Their `ClientToken` is empty if the client sent none.
     request: ExportRequest,
     filter: Option<CheckedFilter>,
 }
@@ -122,12 +122,13 @@ impl ExportTable {
         self.request.time_ms.is_none()
     }
 
-    /// Moves an export time or start time up to `earliest_ms` if it is earlier but in the same second, because clients
-    /// see `EarliestRestorableDateTime` rounded down to seconds.
+    /// Moves the export time, or the start of an incremental export, forward to the earliest restorable time
+    /// (`earliest_ms`) if it is earlier but within the same second. This is needed because clients see
+    /// `EarliestRestorableDateTime` rounded down to seconds.
     ///
-    /// `has_window_moved` means that earlier times were once restorable, so a previous export may have ended at such a
-    /// time. The start of an incremental export is then left unchanged, because moving it would skip the changes in
-    /// between.
+    /// `has_window_moved` means that times before `earliest_ms` were once restorable, so a previous export may have
+    /// ended at such a time. The start of an incremental export is then left unchanged, because moving it would skip
+    /// the changes in between.
     pub fn fit_into_window(&mut self, earliest_ms: u64, has_window_moved: bool) {
         let begin_ms = match &mut self.request.incremental {
             Some(_) if has_window_moved => None,

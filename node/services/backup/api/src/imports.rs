@@ -246,8 +246,8 @@ fn summary(import: &Import, owner: &Owner, object: &mut Object<'_>) {
     members::write_times(import, object);
 }
 
-/// Writes the response body of ImportTable and DescribeImport. The counts are those of the last checkpoint, whereas
-/// DynamoDB reports 0 until the import ends.
+/// Writes the response body of ImportTable and DescribeImport. The progress counters come from the import's last
+/// checkpoint, whereas DynamoDB reports 0 until the import ends.
 pub fn render_import(import: &Import, owner: &Owner, out: &mut Vec<u8>) {
     let Import { request, progress, .. } = import;
     let mut body = Object::begin(out);

@@ -1,5 +1,5 @@
 //! The format of base snapshot files and log segments: the magic bytes `STAR`, a version byte, and then the records.
-//! The records are encrypted if the backup chain has a data key.
+//! The records are encrypted if the backup chain (a base snapshot and its log segments) has a data key.
 //!
 //! A file's name ends with its SHA-256, so two writers never store different content under one name, and every read can
 //! be verified.

@@ -6,21 +6,23 @@ use bytes::Bytes;
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeMap;
 
-/// Approximate memory overhead of a folded item in bytes, without its key and images.
+/// Approximate memory overhead in bytes of one item's combined change, without its key and its old and new images.
 const ITEM_BYTES: usize = 200;
 
-/// Selects the changes to fold and the form of the result. Times are in milliseconds since the Unix epoch.
+/// Selects which logged changes are combined into one change per item, and the form of the result. Times are in
+/// milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FoldMode {
-    /// For each item with any change, yields the item's state at this time as the change's `new` image.
+    /// Reconstructs the state at this time of each item that has a logged change. The state is returned as the `new`
+    /// image of the item's combined change.
     At(u64),
     /// For each item that changed after the first time and up to the second, yields the image before those changes, the
     /// image after them, and the time of the last change.
     Between(u64, u64),
 }
 
-/// One combined change per item, for as many items after a given key as fit in the memory limit. Changes must be added
-/// in log order, but a range of the log may be repeated.
+/// Combines the logged changes of each item into a single change. Covers the items after a given key, as many as fit in
+/// the memory limit. Changes must be added in log order, but a range of the log may be added again.
 #[derive(Debug)]
 pub struct Fold {
     after: Bytes,
@@ -33,12 +35,14 @@ pub struct Fold {
 }
 
 impl Fold {
-    /// Creates an empty fold for the keys greater than `after`, which uses about `bytes_max` bytes of memory at most.
+    /// Creates an empty set of combined changes for the item keys greater than `after`. The set uses at most about
+    /// `bytes_max` bytes of memory.
     pub fn new(after: Bytes, bytes_max: usize) -> Fold {
         Fold { after, end: None, items: BTreeMap::new(), bytes: 0, bytes_max, has_seen_later: false }
     }
 
-    /// Folds in one change. If the memory limit is exceeded, drops the items with the greatest keys.
+    /// Combines one logged change with the earlier changes of its item. If the memory limit is exceeded, drops the
+    /// items with the greatest keys.
     pub fn add(&mut self, change: &ItemChange, mode: FoldMode) {
         let is_later = matches!(mode, FoldMode::At(at_ms) if change.at_ms > at_ms)
             || (self.has_seen_later && is(Mutant::StopReplayAtFirstLaterChange));
@@ -46,7 +50,7 @@ impl Fold {
         if change.key <= self.after || self.end.as_ref().is_some_and(|end| change.key >= end) {
             return;
         }
-        // Copy the images, because a slice would keep its whole segment in memory.
+        // Copy the item images, because a slice would keep the whole log segment in memory.
         let own = |image: &Option<Bytes>| image.as_deref().map(Bytes::copy_from_slice);
         let (old, new) = match (mode, self.items.get(&change.key)) {
             (FoldMode::At(_), Some(_)) if is_later => return,
@@ -74,12 +78,12 @@ impl Fold {
         self.end.as_ref()
     }
 
-    /// Returns the smallest key that has a folded change.
+    /// Returns the smallest item key that has a combined change.
     pub fn first_key(&self) -> Option<&Bytes> {
         self.items.keys().next()
     }
 
-    /// Removes and returns the folded change with the smallest key.
+    /// Removes and returns the combined change of the item with the smallest key.
     pub fn pop(&mut self) -> Option<ItemChange> {
         self.items.pop_first().map(|(_, change)| change)
     }

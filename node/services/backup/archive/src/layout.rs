@@ -39,7 +39,7 @@ impl From<&Chain> for Folder {
 }
 
 impl Folder {
-    /// Returns the folder of the named table's backup chain `chain`.
+    /// Returns the archive folder for the backup chain `chain` of the table named `table`.
     pub fn new(table: &str, chain: ChainId) -> Folder {
         Folder(format!("{table}/{chain}/"))
     }
@@ -85,7 +85,7 @@ impl Folder {
         format!("{}{:020}-", self.log_prefix(partition), after.0)
     }
 
-    /// Returns the key of a log segment, without the trailing hash.
+    /// Returns the object key of a log segment, without the trailing hash.
     pub fn segment(
         &self,
         partition: u64,
@@ -98,8 +98,8 @@ impl Folder {
 /// A log segment: a file with a partition's changes in a range of sequence numbers.
 ///
 /// Segments may overlap. A segment is built from committed entries only, so it is correct even if a deposed leader
-/// wrote it. That does not hold for a segment written by a clone of the cluster, which the fork detection in the
-/// backups crate keeps apart.
+/// wrote it. That does not hold for a segment written by a clone of the cluster. The backup service detects such
+/// segments and keeps them apart.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Segment {
     /// The start of the range of sequence numbers, exclusive.

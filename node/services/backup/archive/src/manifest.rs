@@ -25,9 +25,10 @@ pub struct Manifest {
     pub key: Option<WrappedKey>,
     /// The earliest time that the backup chain can restore, in milliseconds since the Unix epoch.
     pub from_ms: u64,
-    /// The backup that this manifest describes. `None` in the chain's own manifest, which lists no log segments.
+    /// The backup that this manifest describes. `None` if the manifest describes the backup chain itself, in which case
+    /// it lists no log segments.
     pub backup: Option<BackupLabel>,
-    /// The files of each partition, in token order.
+    /// The files of each partition, ordered by the partitions' key hash ranges.
     pub parts: Vec<PartitionFiles>,
 }
 
@@ -49,11 +50,13 @@ pub struct BackupLabel {
 pub struct PartitionFiles {
     /// The partition's ID.
     pub partition: u64,
-    /// The first token of the partition's range.
+    /// The first partition key hash (token) in the partition's range.
     pub token: u64,
-    /// The backup chain contains the change records after this sequence number.
+    /// The position in the partition's change log at which the backup chain starts. The chain contains the change
+    /// records after this sequence number.
     pub after: SequenceNumber,
-    /// The sequence number at which the base snapshot ended. No row in the snapshot reflects a later change.
+    /// The change log's sequence number when the base snapshot was finished. No row in the snapshot reflects a later
+    /// change.
     pub copied_at: SequenceNumber,
     /// The files of the base snapshot, in key order.
     #[serde(rename = "copy")]

@@ -12,14 +12,15 @@ pub enum MergeStep {
     Rows(Vec<Row>),
     /// The caller must pass the next base snapshot file to [`Merge::add_rows`].
     NeedsRows,
-    /// The caller must fold the changes of all log segments for the keys after this one, in
-    /// [`FoldMode::At`](crate::FoldMode::At) mode, and pass the result to [`Merge::set_fold`].
+    /// The caller must combine the changes of all log segments into one change per item, and pass the result to
+    /// [`Merge::set_fold`]. It must use [`FoldMode::At`](crate::FoldMode::At) and start after this key.
     NeedsFold(Bytes),
     /// All items have been returned.
     Done,
 }
 
-/// Merges a partition's base snapshot with its folded changes. It does no I/O, and asks the caller for input instead.
+/// Merges a partition's base snapshot with its logged changes, combined into one per item. It does no I/O, and asks the
+/// caller for input instead.
 #[derive(Debug)]
 pub struct Merge {
     /// All items up to and including this key have been returned.
@@ -41,7 +42,7 @@ impl Merge {
         self.rows.extend(rows.into_iter().flatten().filter(|row| row.key > self.after));
     }
 
-    /// Supplies the folded changes that [`MergeStep::NeedsFold`] asked for.
+    /// Supplies the logged changes, combined into one per item, that [`MergeStep::NeedsFold`] asked for.
     pub fn set_fold(&mut self, fold: Fold) {
         self.fold = Some(fold);
     }
@@ -70,8 +71,8 @@ impl Merge {
             return Err(MergeStep::NeedsRows);
         }
         let copied = self.rows.front().map(|row| &row.key);
-        // A base snapshot row may be used only if the logged changes have been folded up to its key. Otherwise changes
-        // to the row could be missed.
+        // Use a base snapshot row only if the logged changes have been loaded for all keys up to the row's key.
+        // Otherwise changes to the row could be missed.
         let is_exhausted = |fold: &mut Fold| {
             fold.first_key().is_none() && fold.end().is_some_and(|end| copied.is_none_or(|copied| copied >= end))
         };

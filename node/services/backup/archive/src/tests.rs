@@ -47,14 +47,14 @@ fn table_at(first: &Table, log: &[ItemChange], at_ms: u64) -> Table {
 
 fn folded(log: &[ItemChange], after: Bytes, bytes_max: usize, mode: FoldMode) -> Fold {
     let mut fold = Fold::new(after, bytes_max);
-    // Repeat a range of the log, as happens when the segments of two leaders overlap.
+    // Repeat a range of the change log, as happens when two successive leaders upload overlapping log segments.
     log[..log.len() / 2].iter().chain(&log[log.len() / 4..]).for_each(|change| fold.add(change, mode));
     fold
 }
 
 proptest! {
     #[test]
-    fn snapshot_taken_during_writes_plus_change_log_restores_table_at_any_time(
+    fn replaying_the_change_log_on_a_snapshot_taken_during_writes_restores_any_point_in_time(
         writes in writes(),
         read_at in vec(any::<prop::sample::Index>(), 12),
         at_ms in 0..55u64,
@@ -128,7 +128,7 @@ fn data_key_can_be_decrypted_if_its_wrapping_key_is_anywhere_in_the_keyring() {
 }
 
 #[test]
-fn restore_selects_contiguous_log_segments_up_to_target_time_and_end_of_base_snapshot() {
+fn restore_selects_the_log_segments_that_it_needs_and_stops_at_the_first_gap() {
     let folder = Folder::new("music", stator_catalog::archive::ChainId(1));
     let taken = |spans: &[(u64, u64, u64)], copied_at: u64, at_ms: u64| {
         let listed = spans.iter().map(|&(after, up_to, resolved_ms)| {

@@ -8,7 +8,7 @@ use stator_item::size::item_size_encoded;
 
 /// Encodes exported items, or item changes in an incremental export, in the format of a data file.
 pub trait Encoder: Send {
-    /// Writes one entry. Returns `false` if the entry is left out of the export.
+    /// Writes one item or item change. Returns `false` if it is left out of the export.
     fn write(&mut self, entry: &ItemChange) -> Result<bool, FileError>;
 
     /// Completes the file and returns its content.
@@ -33,7 +33,7 @@ pub struct EncodedFile {
     pub file: DataFile,
     /// The total size in bytes of all item images that were read, by DynamoDB's item size rules.
     pub read_bytes: u64,
-    /// The key of the last entry that was read, or `None` if there were no entries.
+    /// The key of the last item that was read, or `None` if no item was read.
     pub last_key: Option<Bytes>,
 }
 
@@ -43,7 +43,7 @@ impl FileWriter {
         FileWriter { encoder, bytes_left: input_bytes_max.max(1), items: 0, read_bytes: 0, last_key: None }
     }
 
-    /// Consumes and encodes entries until the file is full or the iterator ends.
+    /// Consumes and encodes items or item changes until the data file is full or the iterator ends.
     pub fn write_entries(&mut self, entries: &mut impl Iterator<Item = ItemChange>) -> Result<(), FileError> {
         while self.bytes_left > 0
             && let Some(entry) = entries.next()

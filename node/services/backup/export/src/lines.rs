@@ -18,7 +18,7 @@ const GZIP_LEVEL: u32 = 2;
 /// Encodes one data file in DynamoDB JSON or Ion.
 pub struct LinesEncoder {
     is_ion: bool,
-    /// The images that an incremental export includes. `None` for a full export.
+    /// The item images (new, or new and old) that an incremental export includes. `None` for a full export.
     view: Option<ExportView>,
     key_names: Vec<String>,
     filter: Filter,
@@ -59,8 +59,8 @@ impl LinesEncoder {
         Ok(())
     }
 
-    /// Writes a line of an incremental export. The key attributes are read from `key_source`, which is one of the
-    /// entry's images.
+    /// Writes one item change as a line of an incremental export. The key attributes are read from `key_source`, which
+    /// is the item's old or new image.
     fn write_incremental_line(
         &mut self,
         entry: &ItemChange,

@@ -56,7 +56,8 @@ impl ParquetEncoder {
         for column in &self.columns {
             let take = |item: &mut Item| match &column.attribute {
                 Some(name) => item.remove(name).filter(|value| *value != Value::Null),
-                // The catch-all column comes last, so the item now holds only the attributes that have no column.
+                // The column for all remaining attributes comes last, so the item now holds only the attributes that
+                // have no column of their own.
                 None => (!item.is_empty()).then(|| Value::Map(std::mem::take(item))),
             };
             let cells: Vec<Option<Value>> = items.iter_mut().map(take).collect();

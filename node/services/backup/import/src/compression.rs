@@ -7,8 +7,8 @@ use std::io::{self, BufRead, Read};
 /// The largest zstd window that is accepted, because the window is held in memory. Compression level 21 uses this size,
 /// and levels up to 19 use 8 MB.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
-/// The gzip decoder gets its input in aligned steps of this size, so that a damaged file yields the same text however
-/// its bytes were chunked.
+/// The gzip decoder is fed input in aligned blocks of this size, so that a damaged file decompresses to the same text
+/// regardless of the chunk sizes in which it was received.
 const STEP_BYTES: u64 = 4_096;
 /// The maximum size of a zstd frame header.
 const HEADER_BYTES_MAX: usize = 18;

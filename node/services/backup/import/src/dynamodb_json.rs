@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// an item such as `{"pk":{"S":"a"}}`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Layout {
-    /// Bare items, one per line or in an array.
+    /// Items without an `{"Item":...}` wrapper, one per line or in an array.
     Items,
     /// An array of wrapped items: `[{"Item":ITEM}]`.
     WrappedItems,

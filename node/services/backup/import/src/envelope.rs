@@ -47,7 +47,7 @@ pub(crate) struct Envelope {
     last_string: Vec<u8>,
     /// The name of the top-level JSON field that is being read.
     member: Vec<u8>,
-    /// Whether the current top-level object has had an array of records.
+    /// Whether an array of records has been seen in the current top-level JSON object.
     has_records_array: bool,
     has_next_page: bool,
     table: Option<Vec<u8>>,

@@ -148,7 +148,7 @@ impl Manifest {
     }
 }
 
-/// Returns the content of a manifest, after verifying it against its `.md5` file if there is one.
+/// Returns the content of an export's manifest, after verifying it against its `.md5` file if there is one.
 fn verified<'a>(metadata: &'a BTreeMap<&str, Vec<u8>>, name: &'static str) -> Result<&'a [u8], ManifestError> {
     let content = metadata.get(name).ok_or(ManifestError::NoManifest(name))?;
     let checksum_name = name.replace(".json", ".md5");

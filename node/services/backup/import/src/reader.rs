@@ -115,7 +115,7 @@ impl Reader {
     }
 
     /// Makes reading fail with [`FileReadError::Damaged`] unless the file's raw bytes have this MD5. Call this before
-    /// the first push.
+    /// supplying the first chunk of the file.
     pub fn with_md5(mut self, expected: [u8; 16]) -> Reader {
         self.md5 = Some((Md5::new(), expected));
         self

@@ -4,7 +4,7 @@
 use stator_dynamodb_api::operation::RecordCondition;
 use stator_item::{Item, NameError, ValueError, json::ErrorKind};
 
-/// The maximum size of a record's text. It equals the maximum size of a request.
+/// The maximum size of an import record's text. It equals the maximum size of an API request.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of values in a record, which bounds the memory of the parsed record. No valid item reaches it,
 /// because each value takes at least one byte and the item size limit is lower.

@@ -15,7 +15,8 @@ pub struct Location<'a> {
     pub bucket: &'a str,
     /// The key of the object that contains the record.
     pub key: &'a str,
-    /// The record's zero-based index in the object. `None` refers to the whole remainder of the object.
+    /// The record's zero-based index in the S3 object. `None` if the report is about all remaining records of the
+    /// object.
     pub index: Option<u64>,
 }
 
@@ -72,8 +73,8 @@ impl OutputKeys {
         format!("{}/manifest-files.json", self.key_prefix)
     }
 
-    /// Returns the key of an output file. Each attempt has its own folder, so that a delayed write of one attempt
-    /// cannot overwrite a file of the next.
+    /// Returns the object key of a bulk operation's output file. Each attempt to run the operation has its own folder,
+    /// so that a delayed write of one attempt cannot overwrite a file of the next.
     pub fn file(&self, attempt: u64, kind: &str, checkpoint: u64) -> String {
         format!("{}-{attempt}/output/{kind}/output-{checkpoint}.json.gz", self.key_prefix)
     }

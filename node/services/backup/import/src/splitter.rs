@@ -23,10 +23,10 @@ enum LexerState {
     /// Inside a string that is delimited by this quote character.
     Quotes(u8),
     Escape(u8),
-    /// After this number of opening single quotes, which may start a long string. This state and the following ones
-    /// occur only in Ion.
+    /// The lexer has read this many opening single quotes, which may start a long (triple-quoted) string. This state
+    /// and the following ones occur only in Ion.
     Opening(u8),
-    /// Inside a long (triple-quoted) string, after this number of consecutive single quotes.
+    /// Inside a long (triple-quoted) string. Holds the number of consecutive single quotes just read.
     Long(u8),
     LongEscape,
     Brace,

@@ -75,7 +75,7 @@ fn plain_json_keeps_all_digits() {
 }
 
 #[test]
-fn line_breaks_do_not_affect_record_boundaries() {
+fn json_import_accepts_items_that_span_lines_or_share_a_line() {
     let text = "\r\n{\"Item\":{}}\r\n\r\n{\"Item\":\n{}}{\"Item\":{}}";
     assert_eq!(outline(read(Format::DynamoDbJson, text)), "...");
 }
@@ -137,7 +137,7 @@ fn record_with_a_condition_expression_is_accepted_in_bulk_puts_but_not_in_import
 }
 
 #[test]
-fn csv_key_columns_get_their_declared_type_quotes_are_parsed_and_empty_fields_are_omitted() {
+fn csv_rows_are_parsed_into_items_with_typed_keys_and_without_empty_fields() {
     let expected = [
         item(r#"{"n":{"N":"1"},"b":{"B":"AP4="},"s":{"S":"a,\"b\"\r\nc"}}"#),
         item(r#"{"n":{"N":"2"},"s":{"S":"7"}}"#),

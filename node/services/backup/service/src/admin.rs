@@ -70,8 +70,8 @@ impl backups_server::Backups for Backups {
     async fn delete_backup(&self, request: Request<BackupRequest>) -> RpcResult<calls::Backup> {
         let catalog = self.catalog().await;
         let backup = backup_named(&catalog, &request.into_inner().id)?;
-        // Clients cannot delete the system backup of a deleted table. An operator must be able to, because a lost
-        // archive cannot be replaced while that backup exists.
+        // DynamoDB clients cannot delete the backup that was made automatically when a table was deleted. An operator
+        // must be able to, because a lost archive cannot be replaced while that backup exists.
         let is_guarded = backup.kind == BackupKind::System && backup.state == BackupState::Available;
         let change = if is_guarded { BackupChange::Expire { now_ms: u64::MAX } } else { BackupChange::Delete };
         change_catalog(&self.node, ArchiveChange::Backup(backup.id, change).into()).await?;
@@ -160,8 +160,8 @@ impl Backups {
         Some(Window { table: table.name.clone(), days: window.days.into(), earliest_ms, latest_ms, skews })
     }
 
-    /// Estimates the progress of a backup's base snapshot. Items are spread evenly over the token range, so the last
-    /// key copied from a partition gives the fraction that is done.
+    /// Estimates the progress of a backup's base snapshot. Items are copied in order of key hash and hashes are evenly
+    /// distributed, so the last key copied from a partition gives the fraction that is done.
     async fn snapshot_progress(&self, catalog: &Catalog, backup: &Backup) -> Option<Progress> {
         let statuses = self.archive.ask_all(backup.table.id, &ShowArchive).await.ok()?;
         let (mut copied, mut all, mut bytes) = (0.0, 0.0, 0);
@@ -181,7 +181,8 @@ impl Backups {
     }
 }
 
-/// Returns the error message for a schedule that would keep `count` backups, which is either none or too many.
+/// Returns the error message for a backup schedule that would keep an invalid number of backups, `count`: zero or too
+/// many.
 fn schedule_advice(interval_ms: u64, keep_ms: u64, count: u64) -> String {
     let (every, keep) = (text::duration(interval_ms), text::duration(keep_ms));
     if count == 0 {
@@ -261,10 +262,10 @@ fn archive_error_status(error: ArchiveError) -> Status {
     }
 }
 
-/// Returns the message for an archive that holds several histories of a table, with the options that select one of the
-/// backup `chains`.
+/// Returns the error message for an archive that holds diverged histories of a table. The message lists the CLI options
+/// that select one of the backup chains in `chains`.
 pub fn ambiguous_history_message(table: &str, chains: &[crate::ChainSpan]) -> String {
-    // Limit the list, because the text must fit into a gRPC header.
+    // List only some of the backup chains, because the error message must fit into a gRPC header.
     const LISTED_MAX: usize = 5;
     let mut lines = vec![format!(
         "the archive has more than one history of the table {table}: a cluster has run on older data, or a clock was \

@@ -1,5 +1,5 @@
-//! A node's handle to its cluster's archive. It applies write barriers to tables and finds the files for a point in
-//! time.
+//! A node's handle to its cluster's backup archive. It applies write barriers to tables (commands after which all
+//! writes get later timestamps), and finds the files needed to restore a point in time.
 
 use crate::{
     ArchiveError, RestorePoint, Settings, Store, fork::ComparedChains, lease::LeaseObserver, metrics::Metrics,
@@ -123,7 +123,8 @@ impl Archive {
         Deadline(self.environment.clock.elapsed() + REQUEST_TIMEOUT)
     }
 
-    /// Sends a command to all partitions of a table or index. Returns their responses in token order.
+    /// Sends a command to all partitions of a table or index. Returns their responses in the order of their key hash
+    /// ranges.
     pub async fn ask_all<A: Ask + Clone>(&self, table: TableId, command: &A) -> Result<Vec<A::Answer>, ArchiveError> {
         let outcomes = self.partition_client.ask_all((&self.tables.catalog(), table), command, self.deadline()).await;
         if outcomes.is_empty() {
@@ -132,8 +133,8 @@ impl Archive {
         Ok(outcomes.into_iter().collect::<Result<_, _>>()?)
     }
 
-    /// Applies a write barrier to all partitions of the table. The returned time includes every write that was
-    /// acknowledged before the call, and no write that starts after it returns.
+    /// Returns a timestamp that is at or after every write to the table acknowledged before the call, and before every
+    /// write that starts after the call returns. Sends a write barrier command to all partitions to ensure this.
     pub async fn barrier_now(&self, table: TableId) -> Result<PointInTime, ArchiveError> {
         let now_ms = self.environment.clock.wall_ms();
         let sum = |sum: PointInTime, one: PointInTime| PointInTime {
@@ -143,8 +144,8 @@ impl Archive {
         };
         let barrier =
             self.ask_all(table, &ArchiveBarrier { at_ms: now_ms }).await?.into_iter().fold(PointInTime::default(), sum);
-        // A partition's timestamps were ahead of this node's clock, so raise the write barrier to the same timestamp on
-        // all partitions.
+        // A partition's write timestamps were ahead of this node's clock. Send the barrier again with that later
+        // timestamp, so that every partition gives new writes a timestamp after it.
         if barrier.at_ms > now_ms {
             self.ask_all(table, &ArchiveBarrier { at_ms: barrier.at_ms }).await?;
         }
@@ -168,8 +169,8 @@ impl Archive {
         Err(ArchiveError::NotYet(message))
     }
 
-    /// Waits until every partition has archived its base snapshot and all changes up to `at_ms` for an open backup
-    /// chain. Returns the partitions' archive cursors.
+    /// Waits until every partition has uploaded its base snapshot and all changes up to `at_ms` to a backup chain that
+    /// is still being written. Returns each partition's upload progress.
     pub async fn wait_until_archived(
         &self,
         (table, chain): (TableId, ChainId),
@@ -186,9 +187,9 @@ impl Archive {
         self.wait_for("the table's items and changes are still being archived", poll).await
     }
 
-    /// Returns the files needed to restore a backup chain to `at_ms`. For an active chain, first applies a write
-    /// barrier at that time and waits until all earlier changes are archived. If the files are damaged, marks the chain
-    /// as broken so that a new one starts.
+    /// Returns the files needed to restore a backup chain to `at_ms`. If the chain is still being written, first makes
+    /// all new writes get later timestamps and waits until all earlier changes are archived. If the files are damaged,
+    /// marks the chain as broken so that a new one starts.
     pub async fn restore_point(
         &self,
         id @ (table, chain): (TableId, ChainId),
@@ -232,7 +233,8 @@ impl Archive {
         if let Err(error) = &outcome
             && error.is_damage()
         {
-            // Rule out that the whole archive is temporarily unavailable, such as an unmounted directory.
+            // Before treating files as damaged, check that the archive itself is available: its directory may just be
+            // unmounted.
             self.check().await?;
             let reason = error.to_string();
             let is_known = self.tables.catalog().format() >= SAFEGUARDS_FORMAT;

@@ -21,8 +21,8 @@ struct Claim {
 }
 
 impl Archive {
-    /// Checks that the store is reachable and is this cluster's archive, and claims it if it is unused. Call this
-    /// before treating a file as missing.
+    /// Checks that the object store is reachable and is this cluster's archive. If no cluster owns it yet, marks this
+    /// cluster as its owner. Call this before treating a file as missing.
     pub async fn check(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
         if self.is_default && AcceleratorView(&catalog).storage_nodes().count() > 1 {
@@ -41,8 +41,8 @@ impl Archive {
         if self.tables.catalog().archive.claim == Some(claim) { Ok(()) } else { Err(another()) }
     }
 
-    /// Checks that the store is reachable and not claimed by another cluster, without writing to it. Used before the
-    /// archive is first needed.
+    /// Checks that the archive's object store is reachable and not owned by another cluster, without writing to it.
+    /// Used before the archive is first needed.
     pub async fn probe(&self) -> Result<(), ArchiveError> {
         self.claim().await.map(drop)
     }

@@ -30,13 +30,14 @@ pub struct Comparison {
     pub written_since: u64,
     /// Items that exist only in the restored table.
     pub deleted_since: u64,
-    /// The keys of items that differ although the source wrote them before the restore time, each with its
-    /// `written_ms`.
+    /// The keys of items that differ in the restored table although the source table last wrote them before the restore
+    /// time, each with the time of that write.
     suspects: BTreeMap<Bytes, u64>,
 }
 
 impl Comparison {
-    /// Compares two pages up to and including the key `end`, and updates the counts.
+    /// Compares a page of the source table with a page of the restored table, up to and including the key `end`, and
+    /// updates the item counts.
     fn add(&mut self, source: &BaseSnapshotPage, restored: &BaseSnapshotPage, at_ms: u64, end: Option<&Bytes>) {
         let is_within = |key: &Bytes| end.is_none_or(|end| key <= end);
         let restored = restored.rows.iter().filter(|row| is_within(&row.key));
@@ -116,7 +117,8 @@ impl Archive {
         let page = self.partition_client.ask((table, token), read, Consistency::Strong, self.deadline()).await?;
         let end = match page.rows.last() {
             Some(last) if !page.is_last => Some(last.key.clone()),
-            // The next partition's first token, used as a key, sorts before all keys of that partition.
+            // End the range at the next partition's first partition key hash. Row keys start with that hash, so the
+            // hash alone sorts before every row key of the next partition.
             Some(_) | None => tokens.last.0.checked_add(1).map(|next| Bytes::copy_from_slice(&next.to_be_bytes())),
         };
         Ok((page, end))
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_check_without_archived_changes_tolerates_only_recent_writes_of_other_regions() {
+    fn restore_check_ignores_a_missing_item_only_if_another_region_wrote_it_recently() {
         let (at_ms, foreign) = (2 * REPLICATION_LAG_MS, BaseSnapshotPage::FOREIGN);
         let source = page(&[("own", "1", at_ms), ("recent", "1", at_ms | foreign), ("old", "1", 5 | foreign)]);
         let mut comparison = Comparison::default();

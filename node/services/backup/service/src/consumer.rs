@@ -1,10 +1,10 @@
-//! Archives the partitions that this node leads. For each open backup chain, it uploads a base snapshot of the items
-//! and then segments of the change log.
+//! Archives the partitions that this node leads. For each backup chain that is being written, it uploads a base
+//! snapshot of the items and then segments of the change log.
 //!
-//! Guarantees: a chain's cursor advances only after the object store has acknowledged the upload. A segment declares a
-//! timestamp resolved only if the partition has applied a backup barrier (a command after which all writes get later
-//! timestamps) at that timestamp, and every transaction that had intents then has finished. Both facts come from
-//! applied state, so they hold even if this replica is no longer the leader.
+//! Guarantees: a partition records changes as archived only after the object store has acknowledged the upload. A
+//! segment declares a timestamp resolved only if the partition has applied a backup barrier (a command after which all
+//! writes get later timestamps) at that timestamp, and every transaction that had intents then has finished. Both facts
+//! come from applied state, so they hold even if this replica is no longer the leader.
 
 mod session;
 

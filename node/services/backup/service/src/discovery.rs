@@ -28,7 +28,7 @@ pub enum RestoreTarget {
 }
 
 impl Store {
-    /// Lists the manifest keys of one table or of all tables, sorted by table and then by time.
+    /// Lists the object keys of the backup manifests of one table or of all tables, sorted by table and then by time.
     pub async fn manifests(&self, table: Option<&str>) -> Result<Vec<String>, ArchiveError> {
         let prefix = table.map_or(MANIFESTS.to_owned(), |table| format!("{MANIFESTS}{table}/"));
         Ok(self.list(&prefix).await?.into_iter().map(|object| object.key).collect())
@@ -109,8 +109,8 @@ impl Store {
             damage = found.gap.clone().or(damage);
             let is_better = match target {
                 RestoreTarget::At(at_ms) => (found.from_ms..=found.until_ms).contains(at_ms),
-                // Compare table ids first. An earlier table of the same name can have later times if a clock was ahead,
-                // but never a higher id.
+                // Order backups by table id before time. If a clock was ahead, a deleted table can have later
+                // timestamps than a newer table of the same name, but it never has a higher id.
                 RestoreTarget::Latest | RestoreTarget::Backup(_) => best.as_ref().is_none_or(|best| {
                     (best.manifest.table.id, best.until_ms) <= (found.manifest.table.id, found.until_ms)
                 }),
@@ -126,7 +126,8 @@ impl Store {
             let candidates = histories.chains().into_iter().filter(|span| matching.contains(&span.chain)).collect();
             return Err(ArchiveError::Ambiguous { table: table.to_owned(), candidates });
         }
-        // The damaged files may belong to a diverged history of the table that also covers the requested time.
+        // The damaged files may belong to another history of the table (written by a cloned or rolled-back cluster)
+        // that also covers the requested time.
         let is_in_doubt = damage.is_some() && chain.is_none() && (is_ambiguous || histories.has_marker());
         match (best, target, damage) {
             (Some(best), RestoreTarget::At(at_ms), _) if !is_in_doubt => Ok((best, *at_ms)),

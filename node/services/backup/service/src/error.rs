@@ -31,7 +31,9 @@ pub enum ArchiveError {
     Leased { location: String },
     /// Times between `from_ms` and `until_ms` (milliseconds since 1970) cannot be restored exactly, because a clock was
     /// wrong.
-    #[error("a clock was wrong at that time")]
+    #[error(
+        "the table cannot be restored exactly to the requested time, because a node's clock was wrong at that time"
+    )]
     ClockSkew { from_ms: u64, until_ms: u64 },
     /// Several backup chains from diverged histories of the table cover the requested time, and their data may differ.
     #[error("the archive has more than one history of the table {table}")]
@@ -46,7 +48,7 @@ pub enum ArchiveError {
     /// The operation cannot complete yet, but a later retry may succeed.
     #[error("{0}")]
     NotYet(&'static str),
-    #[error("a partition rejected the request: {0}")]
+    #[error("a table partition rejected a backup or restore request: {0}")]
     Partition(#[from] Refusal),
     #[error(transparent)]
     Catalog(#[from] ChangeError),

@@ -34,21 +34,21 @@ const READ_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum number of partitions compared concurrently. Each holds up to two segments in memory.
 const CONCURRENT_PARTITIONS_MAX: usize = 4;
 
-/// The failure reason of a backup chain to which two diverged histories were written. Catalogs store this text, so
-/// never edit it.
+/// The failure reason of a backup chain to which two copies of the cluster wrote conflicting changes. Catalogs store
+/// this text, so never edit it.
 const FORKED: &str = "the archive has changes that this cluster has not made (a copy of it has written there at the \
                       same time)";
-/// The failure reason of a backup chain whose files have diverged from the cluster. Catalogs store this text and
-/// [`has_diverged`] compares it, so never edit it.
+/// The failure reason of a backup chain whose files contain changes that this cluster did not make. Catalogs store this
+/// text and [`has_diverged`] compares it, so never edit it.
 const DIVERGED: &str = "the archive has changes that this cluster has not made (it went back to older data, or a copy \
                         of it has used the archive). They stay in the archive for `stator archive restore`";
 /// The failure reason of a backup chain whose files were deleted by a diverged copy of the cluster, or lost while the
 /// cluster was down.
 const MISSING: &str = "its files are not in the archive any more. Backups may be lost too: run `stator archive verify`";
 
-/// Returns whether the catalog knows of a diverged history (a clone, or this cluster before a rollback) that may need
-/// the backup chain's files. That history may have a longer recovery period, or backups in a chain that was never
-/// checked for divergence.
+/// Returns whether the catalog shows that another cluster may need the backup chain's files. That cluster is either a
+/// clone, or this cluster as it was before a rollback. It may keep files longer for point-in-time recovery, or have its
+/// own backups in a chain that was never checked for divergence.
 fn is_shared(inventory: &Inventory, chain: &Chain) -> bool {
     matches!(chain.failure.as_deref(), Some(DIVERGED | FORKED | RECOVERED))
         || inventory.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
@@ -60,8 +60,9 @@ pub fn has_diverged(chain: &Chain) -> bool {
     chain.failure.as_deref() == Some(DIVERGED)
 }
 
-/// For each open backup chain, the epoch of the archive lease in which this process last verified that the chain
-/// matches the cluster's change logs. The lock lets all partitions of a node share one comparison.
+/// The backup chains that this process has compared with the cluster's change logs. Each value is the epoch of the
+/// archive lease in which the chain was verified. It is behind a lock, so that all partitions of a node share one
+/// comparison.
 pub(crate) type ComparedChains = BTreeMap<ChainId, Arc<futures::lock::Mutex<Option<u64>>>>;
 
 /// The result of comparing archived segments with the cluster's change logs, ordered from best to worst.
@@ -84,8 +85,8 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::NotYet`] if the chain contains another history. The chain is then marked as broken.
     pub async fn check_chain_writable(&self, chain: &Chain) -> Result<(), ArchiveError> {
-        // Check the archive lease first, because the previous leaseholder can add segments until this process holds the
-        // lease.
+        // Check the archive lease before comparing log segments, because the previous leaseholder can add segments
+        // until this process holds the lease.
         self.check_writable().await?;
         let epoch = self.lease.lock().epoch;
         let entry = {
@@ -107,9 +108,9 @@ impl Archive {
                 return Ok(());
             }
             History::Missing => {
-                // Rule out an unmounted archive, whose files would also appear to be missing.
+                // Before treating files as missing, check that the archive is not just unmounted.
                 self.check().await?;
-                tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {MISSING}");
+                tracing::warn!(table = chain.table_name, chain = %chain.id, "continuous backup is damaged: {MISSING}");
                 self.change_chain((chain.table, chain.id), ChainChange::Break { reason: MISSING.to_owned() }).await?;
             }
             History::Diverged => {
@@ -150,8 +151,8 @@ impl Archive {
         Err(ArchiveError::NotYet("the backup chain is broken and is being replaced"))
     }
 
-    /// Returns whether an expired backup chain's files must be kept because a diverged history of the cluster may need
-    /// them.
+    /// Returns whether an expired backup chain's files must be kept because another copy of the cluster (a clone, or
+    /// this cluster before a rollback) may need them.
     pub async fn is_chain_shared(&self, catalog: &Catalog, chain: &Chain) -> Result<bool, ArchiveError> {
         if is_shared(&catalog.archive, chain) {
             return Ok(true);
@@ -159,8 +160,9 @@ impl Archive {
         if chain.failure.is_none() {
             return Ok(false);
         }
-        // A backup chain that broke for another reason may never have been checked for divergence. In that case,
-        // manifests of backups that this cluster does not know reveal a diverged history.
+        // This backup chain was marked as broken for a reason other than divergence, so it may never have been checked
+        // for writes by a diverged clone of the cluster. To detect such a clone, look for manifests of backups that
+        // this cluster does not know.
         let folder = Folder::from(chain);
         // Do not count failed backups as this cluster's own, because a diverged copy of the cluster may have completed
         // them.
@@ -191,8 +193,8 @@ async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, Arch
         let cursor = status.chains.get(&chain.id).ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
         logs.push(PartitionLog::new(archive, chain, partition.id, cursor.log)?);
     }
-    // Keep an existing fork marker unchanged, because this cluster's archive cursors may be far older than the point
-    // where the histories forked.
+    // If a marker file already records when the cluster diverged from a clone or a rolled-back version of itself, do
+    // not replace that file. This cluster's upload positions may be far older than the recorded time.
     let marker = archive.store.forked_ms(&Folder::from(chain)).await?;
     let is_other = marker.is_some() || has_other_manifest(archive, chain).await?;
     let mut history = if is_other { History::Diverged } else { History::Same };
@@ -203,9 +205,9 @@ async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, Arch
     Ok(history)
 }
 
-/// Returns whether a diverged copy of the cluster has started the same backup chain with its own start time and
-/// encryption key. That happens if the cluster was cloned while the chain was starting. Replacing the manifest would
-/// make that copy's files unreadable.
+/// Returns whether the archive has a manifest for this backup chain with a different start time or encryption key. That
+/// happens if the cluster was cloned while the chain was starting, and the other cluster wrote the manifest. Replacing
+/// it would make the other cluster's files unreadable.
 async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
     if chain.has_base_snapshot() {
         return Ok(false);
@@ -217,12 +219,13 @@ async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, Ar
     }
 }
 
-/// Marks a backup chain as broken and writes a fork marker, which limits restores to the last time that every partition
-/// archived without a conflict.
+/// Marks a backup chain as broken because both this cluster and a clone of it wrote to the chain. Also writes a marker
+/// file with the latest time up to which all partitions were archived without a conflict. Restores cannot go beyond
+/// that time.
 async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError> {
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
-    // `None` sorts first, so the minimum is `None` if any partition has no archive cursor. In that case another node
-    // has already written the fork marker.
+    // `None` sorts first, so the minimum is `None` if any partition no longer tracks its upload position in the backup
+    // chain. In that case another node has already written the marker file for this conflict.
     let resolved = statuses.iter().map(|status| status.chains.get(&chain.id).map(|cursor| cursor.log.resolved_ms));
     let resolved_ms = resolved.min().flatten().ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
     let marker = format!("{}{resolved_ms:014}", Folder::from(chain).fork_marker_prefix());
@@ -231,10 +234,12 @@ async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError>
 }
 
 async fn break_chain(archive: &Archive, chain: &Chain, reason: &str) -> Result<(), ArchiveError> {
-    // Write the divergence marker before marking the backup chain as broken, because a broken chain is never checked
-    // for divergence again.
+    // First write the marker file that records the divergence, and then mark the backup chain as broken, because a
+    // broken chain is never checked for divergence again.
     mark_diverged(archive, chain).await?;
-    tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {reason}");
+    tracing::warn!(table = chain.table_name, chain = %chain.id,
+        "a table's continuous backup cannot be continued: {reason}"
+    );
     archive.change_chain((chain.table, chain.id), ChainChange::Break { reason: reason.to_owned() }).await
 }
 
@@ -263,8 +268,8 @@ impl<'a> PartitionLog<'a> {
         Ok(PartitionLog { archive, folder, key, partition: partition.0, target, cursor, is_global })
     }
 
-    /// Compares the change log with all archived segments that end after the partition's archive cursor, including
-    /// those that begin before the cursor.
+    /// Compares the change log with all archived segments that end after the partition's last recorded upload position
+    /// (its archive cursor), including those that begin before that position.
     async fn compare(&self) -> Result<History, ArchiveError> {
         let stored = self.archive.store.segments(&self.folder, self.partition, None).await?;
         if stored.is_empty() && self.cursor.segments > 0 {
@@ -283,13 +288,13 @@ impl<'a> PartitionLog<'a> {
             match self.agrees(segment, &changes).await {
                 Ok(true) => continue,
                 Ok(false) => {}
-                // The archive cursor has advanced, so another node of this cluster has already checked the backup chain
-                // for divergence.
+                // The partition has recorded a newer upload meanwhile, so another node of this cluster has already
+                // checked the backup chain for divergence.
                 Err(ArchiveError::Partition(Refusal::Trimmed)) => return Ok(History::Same),
                 Err(error) => return Err(error),
             }
-            // Two clusters may have uploaded conflicting segments, and the one that lost the race may have stopped
-            // before it wrote the fork marker.
+            // Two copies of the cluster may have uploaded conflicting log segments, and the copy that lost the race may
+            // have stopped before it recorded the conflict in a marker file.
             for other in &segments {
                 if other.after == segment.after
                     && other != segment
@@ -304,10 +309,11 @@ impl<'a> PartitionLog<'a> {
         Ok(History::Same)
     }
 
-    /// Returns whether another segment at the cursor conflicts with the change log. Segments that an earlier leader of
-    /// this cluster uploaded match the log.
+    /// Returns whether another archived segment that starts at the same log position as `uploaded` conflicts with the
+    /// change log. Segments that an earlier leader of this cluster uploaded do not conflict.
     async fn has_conflict(&self, uploaded: &Segment) -> Result<bool, ArchiveError> {
-        // Follow matching segments too, because the histories may diverge only after a segment that they share.
+        // Also check the successors of segments that match the change log, because two copies of the cluster may
+        // diverge only after a segment that they share.
         let mut positions = BTreeSet::from([self.cursor.up_to]);
         while let Some(after) = positions.pop_first() {
             let stored = self.archive.store.segments(&self.folder, self.partition, Some(after)).await?;
@@ -325,7 +331,7 @@ impl<'a> PartitionLog<'a> {
         Ok(false)
     }
 
-    /// Returns the segments that extend beyond the cursor, in log order.
+    /// Returns the segments that end after the partition's last recorded upload position, in log order.
     fn beyond_cursor(&self, mut segments: Vec<Segment>) -> Vec<Segment> {
         segments.retain(|segment| segment.up_to > self.cursor.up_to || segment.resolved_ms > self.cursor.resolved_ms);
         segments.sort_by_key(|segment| (segment.after, segment.up_to, Reverse(segment.resolved_ms)));
@@ -341,8 +347,8 @@ impl<'a> PartitionLog<'a> {
         }
     }
 
-    /// Returns whether an unreadable segment has a valid hash, which means that another history encrypted it with a
-    /// different key.
+    /// Returns whether a segment that cannot be read still matches its hash. If so, it is not corrupt: a clone of this
+    /// cluster encrypted it with a different key.
     async fn has_other_key(&self, unreadable: &Segment) -> Result<bool, ArchiveError> {
         let name = self.folder.segment(self.partition, unreadable.span()) + &unreadable.file.sha256;
         match self.archive.store.verify_file(&name, &unreadable.file, None).await {
@@ -358,8 +364,9 @@ impl<'a> PartitionLog<'a> {
         Ok(self.archive.partition_client.ask(self.target, read, Consistency::Strong, self.archive.deadline()).await?)
     }
 
-    /// Returns whether the change log contains the segment's changes, and no later change at or before the segment's
-    /// resolved timestamp. Changes before the cursor are not compared, because the log may have been trimmed there.
+    /// Returns whether an archived segment matches the change log: the log has the segment's changes, and no further
+    /// change with a time at or before the segment's resolved timestamp. Changes that the partition has already
+    /// recorded as uploaded are not compared, because they may have been trimmed from the log.
     async fn agrees(&self, segment: &Segment, stored: &[ItemChange]) -> Result<bool, ArchiveError> {
         let (mut after, mut bytes_max) = (segment.after.max(self.cursor.up_to), READ_BYTES_MAX);
         let (mut logged, mut bytes_left) = (Vec::new(), total_bytes(stored));
@@ -383,7 +390,8 @@ impl<'a> PartitionLog<'a> {
         Ok(later.iter().all(|change| change.at_ms > segment.resolved_ms))
     }
 
-    /// Returns whether two segments that start at the same position must belong to different histories.
+    /// Returns whether two segments that start at the same log position contradict each other. If they do, they were
+    /// written by two different clusters, such as the original and one started from a copy of its data.
     fn contradict(&self, one: (&Segment, &[ItemChange]), other: (&Segment, &[ItemChange])) -> bool {
         let ((short, prefix), (_, changes)) = if one.0.up_to <= other.0.up_to { (one, other) } else { (other, one) };
         changes.split_at_checked(prefix.len()).is_none_or(|(head, rest)| {
@@ -411,7 +419,7 @@ mod tests {
     use super::*;
     use stator_catalog::archive::ChainState;
 
-    /// Builds a chain from each (table, failure reason) pair and returns the result of `is_shared` for each.
+    /// Builds a backup chain from each (table, failure reason) pair and returns the result of `is_shared` for each.
     fn shared(chains: &[(u64, Option<&str>)]) -> Vec<bool> {
         let chain = |(id, &(table, failure)): (u64, &(u64, Option<&str>))| Chain {
             id: ChainId(id),
@@ -433,12 +441,12 @@ mod tests {
     }
 
     #[test]
-    fn backup_chain_is_kept_for_other_histories_after_recovery_or_fork_but_not_file_loss() {
+    fn files_of_a_failed_backup_chain_are_not_deleted_if_another_cluster_may_use_them() {
         assert_eq!(shared(&[(1, Some(RECOVERED)), (2, Some(FORKED)), (3, Some(MISSING))]), [true, true, false]);
     }
 
     #[test]
-    fn divergence_protects_only_that_backup_chain_and_earlier_ones_of_the_same_table() {
+    fn diverged_backup_chain_and_its_predecessors_count_as_shared_with_another_cluster() {
         assert_eq!(shared(&[(1, None), (2, None), (1, Some(DIVERGED)), (1, None)]), [true, false, true, false]);
     }
 }

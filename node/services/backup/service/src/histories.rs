@@ -1,4 +1,5 @@
-//! Detects from the archive's files that a table name has more than one history (`docs/design/archive.md`).
+//! Detects from the archive's files that a table name has more than one history, as after the cluster was cloned or
+//! rolled back (`docs/design/archive.md`).
 //!
 //! The files do not record which history the operator kept, so a restore that could refer to either is rejected.
 
@@ -8,8 +9,8 @@ use stator_catalog::archive::{Chain, ChainId};
 use stator_item::TableId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key prefix of the empty divergence marker files `diverged/TABLE/CHAIN`. They are stored outside the backup
-/// chain's folders, because the diverged history still exists after the chain is deleted.
+/// The key prefix of the empty marker files `diverged/TABLE/CHAIN`, each of which records that a backup chain has
+/// diverged from the cluster. They are stored outside the chain's folders, because they must outlive the chain.
 pub const DIVERGED_MARKERS: &str = "diverged/";
 
 /// The range of times that a backup chain and its backups can restore, in milliseconds since 1970.
@@ -24,7 +25,8 @@ pub struct ChainSpan {
     pub is_diverged: bool,
 }
 
-/// The backup chains and divergence markers that the archive has for one table name.
+/// The backup chains that the archive has for one table name, and the markers that say which of them have diverged from
+/// the cluster.
 #[derive(Clone, Default, Debug)]
 pub struct Histories {
     marked: BTreeSet<ChainId>,
@@ -53,8 +55,9 @@ impl Histories {
 
     /// Whether the backup chains may belong to diverged histories of the table.
     pub fn is_ambiguous(&self) -> bool {
-        // A cluster that was rolled back may keep writing to a table that was deleted and recreated before the
-        // rollback. That leaves no divergence marker.
+        // Suppose that a table was deleted and recreated, and the cluster was then rolled back to before the deletion.
+        // The cluster may now write to the old table again. No marker file in the archive records this kind of
+        // divergence.
         let outlives_successor =
             |old: &ChainSpan| self.chains.values().any(|new| old.table < new.table && old.until_ms > new.from_ms);
         self.chains.len() > 1 && (self.has_marker() || self.chains.values().any(outlives_successor))
@@ -62,7 +65,8 @@ impl Histories {
 }
 
 impl Store {
-    /// Loads the divergence markers of one table name, or of all. The caller adds the chains with [`Histories::add`].
+    /// Loads the marker files that identify diverged backup chains, for one table name or for all. The caller adds the
+    /// chains themselves with [`Histories::add`].
     pub async fn histories(&self, table: Option<&str>) -> Result<BTreeMap<String, Histories>, ArchiveError> {
         let prefix = table.map_or(DIVERGED_MARKERS.to_owned(), |table| format!("{DIVERGED_MARKERS}{table}/"));
         let mut all = BTreeMap::<String, Histories>::new();
@@ -75,8 +79,9 @@ impl Store {
     }
 }
 
-/// Writes divergence markers for the given backup chain and for every archived chain that this cluster does not know.
-/// Unknown chains also belong to the diverged history, but comparing segments with change logs would never find them.
+/// Writes marker files that flag backup chains as diverged: the given chain, and every chain in the archive that this
+/// cluster's catalog does not list. Those unlisted chains were written by a clone of this cluster, or by this cluster
+/// before a rollback. Comparing archived segments with the change logs would never find them.
 pub(crate) async fn mark_diverged(archive: &Archive, diverged: &Chain) -> Result<(), ArchiveError> {
     let (manifests, existing) = (archive.store.manifests(None).await?, archive.store.histories(None).await?);
     let catalog = archive.tables.newest(archive.deadline()).await;
@@ -92,7 +97,7 @@ pub(crate) async fn mark_diverged(archive: &Archive, diverged: &Chain) -> Result
     Ok(())
 }
 
-/// Parses the table name and chain id from a key that starts with `{prefix}TABLE/CHAIN`.
+/// Parses the table name and backup chain id from an object key that starts with `{prefix}TABLE/CHAIN`.
 fn parse_key<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, ChainId)> {
     let mut parts = key.strip_prefix(prefix)?.split('/');
     Some((parts.next()?, ChainId(parts.next()?.parse().ok()?)))
@@ -102,7 +107,8 @@ fn parse_key<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, ChainId)> {
 mod tests {
     use super::*;
 
-    /// Checks ambiguity for the `marked` chain ids and the spans `[chain, table, from_ms, until_ms]`.
+    /// Returns whether a restore is ambiguous, given the ids of the backup chains `marked` as diverged and each chain's
+    /// time range as `[chain, table, from_ms, until_ms]`.
     fn is_ambiguous(marked: &[u64], spans: &[[u64; 4]]) -> bool {
         let mut histories = Histories { marked: marked.iter().copied().map(ChainId).collect(), ..Default::default() };
         for &[chain, table, from_ms, until_ms] in spans {
@@ -112,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_backup_chains_or_a_recreated_table_do_not_make_a_restore_ambiguous() {
+    fn overlapping_backups_or_a_recreated_table_still_leave_only_one_history_to_restore() {
         assert!(!is_ambiguous(&[], &[[1, 1, 10, 25], [2, 1, 20, 30], [3, 2, 40, 50]]));
     }
 
     #[test]
-    fn restore_from_several_backup_chains_is_ambiguous_even_after_the_diverged_one_expired() {
+    fn restore_is_ambiguous_if_a_table_that_once_diverged_still_has_several_backup_chains() {
         assert!(!is_ambiguous(&[1], &[[1, 1, 10, 20], [1, 1, 15, 15]]));
         assert!(is_ambiguous(&[1], &[[1, 1, 10, 20], [2, 1, 30, 30]]));
         assert!(is_ambiguous(&[1], &[[2, 1, 30, 30], [3, 1, 25, 28]]));

@@ -1,4 +1,5 @@
-//! Starts the archive's consumer and the controllers of backups, exports and imports, and lists their unfinished work.
+//! Starts the task that uploads partitions to the backup archive and the controllers of backups, exports and imports,
+//! and lists their unfinished work.
 
 use crate::{Archive, ErrorLog, consumer::Archiver, controllers};
 use prometheus_client::registry::Registry;
@@ -13,8 +14,8 @@ use stator_item::TableId;
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use std::sync::Arc;
 
-/// Starts the jobs that upload tables to the archive and drive backups, restores, exports and imports. Their settings
-/// are the archive's. Imports write their errors to `log`.
+/// Starts the background jobs that upload tables to the archive and run backups, restores, exports and imports. The
+/// jobs take their settings from `archive`. Imports write their errors to `log`.
 pub fn start_jobs(jobs: &mut Jobs, archive: &Arc<Archive>, log: Arc<dyn ErrorLog>, registry: &mut Registry) {
     controllers::archive::start(jobs, archive, registry);
     controllers::exports::start(jobs, archive, registry);

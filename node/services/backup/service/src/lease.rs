@@ -25,8 +25,9 @@ const LEASE_BYTES_MAX: u64 = 1 << 20;
 const INTERVALS: u32 = 4;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// After another cluster has renewed the lease for this long, a takeover requires the longer `CONTESTED_DURATION`, so
-/// that the lease is not stolen while that cluster restarts.
+/// The archive lease counts as contested once another cluster has kept renewing it for this long. This cluster then
+/// waits longer (`CONTESTED_DURATION`) before it takes over, so that it does not steal the lease while the other
+/// cluster restarts.
 const CONTESTED_AFTER: Duration = Duration::from_secs(60);
 const CONTESTED_DURATION: Duration = Duration::from_secs(300);
 
@@ -41,7 +42,7 @@ struct LeaseFile {
 }
 
 impl LeaseFile {
-    /// Decodes a lease file. A corrupt file is treated as a lease without sessions, which expires normally.
+    /// Decodes a lease file. A corrupt file is treated as a lease that lists no processes and expires normally.
     fn decode(stored: &[u8]) -> LeaseFile {
         let duration_ms = (INTERVALS * INTERVAL_MAX).as_millis() as u64;
         serde_json::from_slice(stored).unwrap_or(LeaseFile {
@@ -59,14 +60,16 @@ enum LeaseState {
     Held,
     /// The lease file does not exist or has expired.
     Free,
-    /// The lease file lists only other processes, which may be this cluster's own from before a restart.
+    /// The lease file lists other processes but not this one. They may be processes that this cluster ran before a
+    /// restart.
     #[default]
     Waiting,
-    /// Another cluster keeps renewing the lease file without this process.
+    /// Another cluster keeps renewing the lease file, which does not list this process.
     HeldByOther,
 }
 
-/// Observations of a lease file that does not list this process. Times are on the monotonic clock.
+/// Tracks changes to the archive's lease file while the file does not list this process as a writer. Times are on the
+/// monotonic clock.
 struct UnlistedLease {
     content: Bytes,
     first_seen: Duration,
@@ -84,7 +87,7 @@ pub(crate) struct LeaseObserver {
     /// Incremented whenever the lease file does not list this process, because another cluster may then write to the
     /// archive.
     pub(crate) epoch: u64,
-    /// The sequence number that this process last read or wrote; 0 if there is none.
+    /// The lease file's renewal counter as this process last read or wrote it, or 0 if there is none.
     sequence: u64,
     pub(crate) rollback: RollbackCheck,
 }
@@ -115,8 +118,8 @@ impl LeaseObserver {
         self.state
     }
 
-    /// Restarts the wait for the lease to expire. Called after store errors, because the holder may have been unable to
-    /// renew too.
+    /// Restarts the wait for the archive lease to expire. Called after object store errors, because the same outage may
+    /// have kept the leaseholder from renewing.
     fn restart_wait(&mut self, now: Duration) {
         self.unlisted.iter_mut().for_each(|unlisted| unlisted.unchanged_since = now);
     }
@@ -128,8 +131,8 @@ impl UnlistedLease {
         let wait = if is_contested { CONTESTED_DURATION } else { duration.min(CONTESTED_DURATION) };
         match self.renewals {
             _ if now.saturating_sub(self.unchanged_since) >= wait => LeaseState::Free,
-            // Tolerate one renewal that omits this process, because this cluster's leader may have started it before
-            // learning of this process's session.
+            // Tolerate one lease renewal that omits this process, because this cluster's catalog leader may have
+            // started the renewal before it learned of this process.
             0 | 1 => LeaseState::Waiting,
             _ => LeaseState::HeldByOther,
         }
@@ -157,8 +160,9 @@ impl Lease<'_> {
         self.applies(catalog) && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
     }
 
-    /// Registers this process's session and reads the lease. If `is_leader`, also renews the lease or acquires it when
-    /// it is free. If the lease file was rolled back to an older renewal, checks the archive for missing files.
+    /// Registers this process in the catalog and reads the archive's lease file. If `is_leader`, also renews the lease
+    /// or acquires it when it is free. If the lease file was rolled back to an older renewal, checks the archive for
+    /// missing files.
     ///
     /// # Errors
     /// [`ArchiveError::Leased`] while another cluster renews the lease.
@@ -198,7 +202,10 @@ impl Lease<'_> {
             .await?;
         self.0.lease.lock().sequence = sequence;
         if state == LeaseState::Free {
-            tracing::info!(archive = self.0.store.objects.location(), "acquired the archive's lease");
+            tracing::info!(
+                archive = self.0.store.objects.location(),
+                "this cluster acquired the lease that lets it write to the backup archive"
+            );
         }
         Ok(state)
     }
@@ -243,7 +250,7 @@ mod tests {
 
     const OWN: u64 = 1;
 
-    /// Simulates reading, at the given second, a 20-second lease that lists one session.
+    /// Simulates reading, at the given second, the file of a 20-second lease that lists one process.
     fn read(observer: &mut LeaseObserver, second: u64, session: u64, renewal: u64) -> LeaseState {
         let file = LeaseFile { sessions: vec![session], renewal, duration_ms: 20_000, sequence: Some(renewal) };
         observer.observe(Some(serde_json::to_vec(&file).unwrap().into()), OWN, Duration::from_secs(second))
@@ -258,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_renewed_by_another_cluster_is_not_freed_during_its_restart() {
+    fn lease_of_another_cluster_becomes_free_only_five_minutes_after_its_last_renewal() {
         let mut observer = LeaseObserver::default();
         let states = Vec::from_iter((0..=12).map(|renewal| read(&mut observer, 5 * renewal, 2, renewal)));
         assert_eq!(states[..2], [Waiting, Waiting]);
@@ -267,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn store_outage_does_not_count_towards_lease_expiry() {
+    fn wait_for_another_nodes_archive_lease_to_expire_restarts_after_a_storage_outage() {
         let mut observer = LeaseObserver::default();
         read(&mut observer, 0, 2, 0);
         observer.restart_wait(Duration::from_secs(100));
@@ -285,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn decreased_lease_sequence_number_triggers_check_for_archive_rollback() {
+    fn observer_suspects_an_archive_rollback_when_the_lease_renewal_count_decreases() {
         let mut observer = LeaseObserver::default();
         let is_due = [4, 4, 6, 5].map(|renewal| {
             read(&mut observer, 0, OWN, renewal);
@@ -295,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_without_sequence_number_does_not_trigger_check_for_archive_rollback() {
+    fn lease_file_without_a_sequence_number_is_not_mistaken_for_a_rolled_back_archive() {
         let mut observer = LeaseObserver::default();
         read(&mut observer, 0, OWN, 4);
         let stored = r#"{"sessions":[1],"renewal":7,"duration_ms":20000}"#;

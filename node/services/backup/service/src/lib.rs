@@ -1,8 +1,8 @@
 //! Access to the backup archive (`docs/backups.md`).
 //!
 //! A [`Store`] lists, verifies and reads the archive's files and needs no cluster. An [`Archive`] is a node's handle to
-//! its cluster's store: it checks that the store is the right one, applies write barriers to tables, and starts backups
-//! and restores. A [`Loader`] writes items into a new table.
+//! its cluster's store: it checks that the store is the right one, fixes consistent points in time for tables, and
+//! starts backups and restores. A [`Loader`] writes items into a new table.
 //!
 //! The file formats are in `stator_archive`. The `consumer` uploads the files, and the `controllers` drive backups,
 //! restores, exports and imports to completion.

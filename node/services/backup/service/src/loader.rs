@@ -54,8 +54,8 @@ impl Loader {
             for (items, _) in fills {
                 let fill = Fill { items };
                 match self.fill(token, &fill).await {
-                    // Retry one item at a time. The batch failed because its items overwrite much larger ones, which
-                    // happens if an import has duplicate keys.
+                    // Retry one item at a time. The batch failed because its items overwrite much larger existing
+                    // items, which happens if an import has duplicate keys.
                     Err(ArchiveError::Partition(Refusal::TooLargeForOne)) => {
                         for item in fill.items {
                             self.fill(token, &Fill { items: vec![item] }).await?;

@@ -157,8 +157,9 @@ pub struct ChangedItemReader {
 }
 
 impl ChangedItemReader {
-    /// Creates a reader of the changes after `after_ms` and up to the last of `points`, for items after the key
-    /// `after`. Each point supplies the changes since the previous point.
+    /// Creates a reader of item changes. It covers the time from `after_ms` (exclusive) to the last restore point in
+    /// `points`, and only items whose keys follow `after`. The changes between two restore points are read from the
+    /// files of the later one.
     pub fn new(
         points: &[RestorePoint],
         after_ms: u64,

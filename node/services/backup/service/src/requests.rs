@@ -23,8 +23,8 @@ impl Archive {
     /// that starts after it returns.
     ///
     /// # Errors
-    /// [`ArchiveError::NotYet`] if the write barrier cannot be applied in time, for example because a partition has no
-    /// leader.
+    /// [`ArchiveError::NotYet`] if the backup's point in time cannot be set on all partitions before the timeout, for
+    /// example because a partition has no leader.
     pub async fn create_backup(&self, table: &str, name: &str) -> Result<Arc<Backup>, ArchiveError> {
         self.check_encryption()?;
         self.check_not_leased()?;
@@ -40,8 +40,9 @@ impl Archive {
             .await;
         let backup = self.tables.catalog().archive.backup(id).cloned();
         if backup.as_ref().is_some_and(awaits_barrier) {
-            // The backup's point in time is not fixed yet. Delete the backup, because fixing it later could include the
-            // very writes that the caller wants to be able to undo.
+            // The backup's point in time has not been chosen yet, so delete the backup. If the point were chosen after
+            // this call returns, the backup could include the caller's next writes, which the caller may want to undo
+            // by restoring it.
             self.change(ArchiveChange::Backup(id, BackupChange::Delete)).await?;
             return Err(ArchiveError::NotYet(
                 "no backup was created because some partitions of the table are unavailable",
@@ -58,8 +59,8 @@ impl Archive {
             self.check_not_leased()?;
             self.check().await?;
         } else if !self.tables.newest(self.deadline()).await.archive.recovery_days.contains_key(&table.id) {
-            // Skip the no-op. Declarative clients send it for every table, even if the cluster format does not support
-            // the archive yet.
+            // Recovery is already disabled, so do not change the catalog. Infrastructure-as-code tools send this
+            // request for every table, even to clusters whose format version does not support backups yet.
             return Ok(());
         }
         self.change(ArchiveChange::Recovery { table: table.name.clone(), days }).await?;
@@ -74,7 +75,8 @@ impl Archive {
         let catalog = self.tables.newest(self.deadline()).await;
         let (inventory, now_ms) = (&catalog.archive, self.environment.clock.wall_ms());
         let (days, earliest_ms) = (*inventory.recovery_days.get(&table)?, inventory.earliest_ms(table, now_ms)?);
-        // If the first base snapshot is incomplete or a partition is unavailable, the window ends at its earliest time.
+        // If the first base snapshot is incomplete or a partition is unavailable, report the earliest restorable time
+        // as the latest one too.
         let has_base_snapshot = inventory.chain_at(table, earliest_ms).is_some_and(|chain| chain.has_base_snapshot());
         let statuses = if has_base_snapshot { self.ask_all(table, &ShowArchive).await.ok() } else { None };
         let stored_ms = statuses.map(|all| all.iter().filter_map(|status| status.stored_ms).fold(now_ms, u64::min));

@@ -1,8 +1,8 @@
 //! Detects files that were lost because the archive was rolled back, for example by restoring an older file server
 //! snapshot.
 //!
-//! An older lease file triggers the check. A delayed renewal by a former leader looks the same, so only missing files
-//! count as evidence.
+//! The check starts when the archive's lease file reverts to an older version. A former leader's delayed lease renewal
+//! has the same effect, so only missing files count as evidence of a rollback.
 
 use crate::{Archive, ArchiveError, Lease};
 use stator_archive::{Folder, PartitionFiles};
@@ -19,7 +19,8 @@ const ROLLED_BACK: &str =
 
 #[derive(Default)]
 pub(crate) struct RollbackCheck {
-    /// Whether the lease file was rolled back and the check has not started yet.
+    /// Whether a check for lost files must be started, because the archive's lease file has reverted to an older
+    /// version.
     pub(crate) is_due: bool,
     unchecked_chains: VecDeque<(TableId, ChainId)>,
     lost_backups: Vec<JobId>,
@@ -33,8 +34,8 @@ impl Lease<'_> {
         lost
     }
 
-    /// Continues a pending rollback check for about one lease interval at most, so that the lease is still renewed in
-    /// time.
+    /// Continues a pending check for files lost in an archive rollback. Runs for at most about one lease renewal
+    /// interval, so that the archive lease is still renewed in time.
     pub(crate) async fn check_rollback(self) -> Result<(), ArchiveError> {
         let (archive, clock) = (self.0, &self.0.environment.clock);
         let is_due = archive.lease.lock().rollback.is_due;
@@ -66,7 +67,11 @@ async fn start_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
         backup.state == BackupState::Available && !manifests.contains(&key)
     });
     let lost_backups: Vec<JobId> = lost.map(|backup| backup.id).collect();
-    tracing::warn!(?lost_backups, "the archive's lease file was rolled back; checking for missing files");
+    tracing::warn!(
+        ?lost_backups,
+        "the backup archive seems to have been reverted to an older state (its lease file is outdated); checking for \
+         missing backup files"
+    );
     let unchecked_chains = catalog.archive.chains.keys().copied().collect();
     Ok(RollbackCheck { is_due: false, unchecked_chains, lost_backups })
 }
@@ -78,14 +83,17 @@ async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), Ar
     if has_all_files(archive, &chain).await? {
         return Ok(());
     }
-    // Rule out an unmounted archive, whose files would also appear to be missing.
+    // Before treating files as missing, check that the archive is not just unmounted.
     archive.check().await?;
-    tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {ROLLED_BACK}");
+    tracing::warn!(table = chain.table_name, chain = %chain.id,
+        "a table's continuous backup is damaged: {ROLLED_BACK}"
+    );
     archive.change_chain(id, ChainChange::Damaged { reason: ROLLED_BACK.to_owned() }).await
 }
 
-/// Returns whether the archived segments reach every partition's cursor, and the manifest exists if it was written.
-/// Base snapshot files need no check here, because they predate the manifest and were checked when it was written.
+/// Returns whether the archive still has all log segments that the partitions have recorded as uploaded, and the backup
+/// chain's manifest if it was written. Base snapshot files need no check here, because they predate the manifest and
+/// were checked when it was written.
 async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
     let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;

@@ -20,8 +20,8 @@ pub struct Settings {
     /// Maximum bytes of unarchived changes that a partition retains for a backup chain. Beyond that, the chain is
     /// marked as broken, so that writes can continue.
     pub unstored_bytes_max: u64,
-    /// Point-in-time recovery starts a new backup chain when a table's log segments are larger than its items, provided
-    /// that one partition's segments exceed this many bytes.
+    /// Point-in-time recovery starts a new backup chain when a table's log segments are larger in total than the table
+    /// itself, provided that one partition's segments exceed this many bytes.
     pub chain_bytes_min: u64,
     /// Minimum age of a backup chain before it is replaced because of its size.
     pub chain_age_min: Duration,

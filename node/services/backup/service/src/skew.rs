@@ -40,13 +40,15 @@ impl ClockSkews<'_> {
             table = catalog.table_by_id(table).map(|table| table.name.as_str()),
             from_ms,
             until_ms,
-            "a table's timestamps are ahead of the clock: it cannot be restored to a time in this period"
+            "some writes to a table have timestamps ahead of the clock, so point-in-time recovery cannot restore the \
+             table to the affected period"
         );
         Ok(())
     }
 
-    /// Returns the partition's last archived resolved timestamp that is not in the future. Later changes may have
-    /// future timestamps. If the store does not respond, falls back to the backup chain's start time, which is safe.
+    /// Returns the latest resolved timestamp in the partition's archived segments, ignoring those that are in the
+    /// future. Changes after the returned time may have future timestamps. If the object store does not respond,
+    /// returns the backup chain's start time, which is a safe fallback.
     async fn last_resolved_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
         let folder = Folder::from(chain);
         let listed = self.0.environment.timeout(LIST_TIMEOUT, self.0.store.segments(&folder, partition.0, None)).await;
@@ -57,7 +59,8 @@ impl ClockSkews<'_> {
     /// Queries the table's partitions and records any clock skew that their leaders have not reported yet.
     pub async fn detect(self, table: TableId) -> Result<(), ArchiveError> {
         let catalog = self.0.tables.catalog();
-        // A write barrier at time 0 changes nothing, and returns the partition's latest timestamp.
+        // Get each partition's latest write timestamp from its reply to a backup barrier command. With timestamp 0,
+        // that command changes nothing.
         let barriers = self.0.ask_all(table, &ArchiveBarrier { at_ms: 0 }).await?;
         let partitions = catalog.routing().partitions(table).map(|partition| partition.id);
         let latest = barriers.iter().map(|barrier| barrier.at_ms).zip(partitions).max();
@@ -67,12 +70,13 @@ impl ClockSkews<'_> {
         }
     }
 
-    /// Fails with [`ArchiveError::ClockSkew`] if a restore to that time, in milliseconds since 1970, may be inexact.
+    /// Fails with [`ArchiveError::ClockSkew`] if clock skew may make a restore to the given time (milliseconds
+    /// since 1970) inexact.
     pub async fn check_time(self, table: TableId, at_ms: u64) -> Result<(), ArchiveError> {
         let now_ms = self.0.environment.clock.wall_ms();
         let until_ms = self.0.tables.catalog().archive.chain_at(table, at_ms).map(|chain| chain.until_ms());
-        // Query the partitions only if the backup chain is still active, so that an ended chain can be restored while
-        // the table is unavailable.
+        // Ask the partitions about clock skew only if the backup chain is still being written, so that a finished chain
+        // can be restored while the table is unavailable.
         if until_ms.is_some_and(|until_ms| until_ms.is_none_or(|until_ms| until_ms > now_ms)) {
             self.detect(table).await?;
         }

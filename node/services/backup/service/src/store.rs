@@ -47,7 +47,8 @@ impl Store {
         Err(ArchiveError::Lost(format!("there are more than {LISTED_MAX} files under {prefix}")))
     }
 
-    /// Lists a partition's segments. If `after` is given, lists only those that start immediately after that record.
+    /// Lists a partition's log segments. If `after` is given, lists only those that start immediately after that
+    /// sequence number.
     pub async fn segments(
         &self,
         folder: &Folder,
@@ -59,8 +60,8 @@ impl Store {
         Ok(objects.iter().filter_map(|object| Segment::parse(object.key.strip_prefix(&log)?, object.bytes)).collect())
     }
 
-    /// Returns the last restorable time of a backup chain to which two diverged histories were written, or `None` if
-    /// the chain has no fork marker.
+    /// Returns the last restorable time of a backup chain to which two copies of the cluster wrote conflicting changes,
+    /// or `None` if no marker file records such a conflict.
     pub async fn forked_ms(&self, folder: &Folder) -> Result<Option<u64>, ArchiveError> {
         let marker_prefix = folder.fork_marker_prefix();
         Ok(self
@@ -96,7 +97,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the latest point in time that the manifest's files can restore, with all the segments that it needs.
+    /// Returns the latest point in time that can be restored from the manifest, together with the log segments needed
+    /// to restore it.
     pub async fn latest(&self, manifest: Manifest) -> Result<RestorePoint, ArchiveError> {
         match &manifest.backup {
             Some(backup) => RestorePoint::new(self, backup.at_ms, manifest),
@@ -104,7 +106,7 @@ impl Store {
         }
     }
 
-    /// Returns the restore point for `at_ms`. Fails unless the files fully cover that time.
+    /// Returns the files needed to restore the table to `at_ms`. Fails unless they fully cover that time.
     pub async fn at(&self, manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
         let from_ms = manifest.from_ms;
         let point = match &manifest.backup {
@@ -119,7 +121,8 @@ impl Store {
         Ok(point)
     }
 
-    /// Returns the restore point for `at_ms`, or for the latest earlier time that all partitions have archived.
+    /// Returns the files needed to restore the table to `at_ms`, or to the latest earlier time that all partitions have
+    /// archived.
     async fn with_segments(&self, mut manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
         let (reached_ms, _) = self.add_segments(&mut manifest, at_ms).await?;
         RestorePoint::new(self, reached_ms, manifest)
@@ -164,7 +167,8 @@ impl Store {
         opened.map_err(|error| unreadable(&name, error))
     }
 
-    /// Verifies a file by decoding all its records. Without the chain's key, checks only the length and hash.
+    /// Verifies an archive file by decoding all its records. Without the backup chain's encryption key, checks only the
+    /// length and hash.
     pub async fn verify_file(&self, name: &str, file: &File, key: Option<&ChainKey>) -> Result<(), ArchiveError> {
         let Some(key) = key else { return file.check(&self.get(name).await?).map_err(|error| unreadable(name, error)) };
         let label = name.strip_suffix(&file.sha256).unwrap_or(name).to_owned();

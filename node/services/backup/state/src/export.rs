@@ -154,7 +154,7 @@ pub struct DataFile {
     pub md5: [u8; 16],
 }
 
-/// The position from which an export resumes reading.
+/// The point in the table (a partition and an item key) from which an export resumes reading.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct ExportPosition {
     /// The number of partitions that are fully exported.
@@ -220,8 +220,8 @@ pub struct Export {
     /// The point in time of a full export, or the exclusive end of an incremental export's period, in milliseconds
     /// since 1970.
     pub time_ms: u64,
-    /// The backup chains that the export reads, each with the last time read from it. They are retained while the
-    /// export is in progress.
+    /// The backup chains that the export reads, each with the point in time up to which it is read. They are retained
+    /// while the export is in progress.
     pub chains: Vec<(ChainId, u64)>,
     /// The export's lifecycle state.
     pub state: ExportState,
@@ -237,8 +237,8 @@ stator_format::first_version!(1, Export => "export");
 
 impl Export {
     /// Creates an export that has not written anything yet. Fails unless the archive covers the requested times. If the
-    /// request has no time, the table is exported as of `barrier_ms`, a time at or before which it accepts no more
-    /// writes.
+    /// request has no time, the table is exported as of `barrier_ms`. All future writes to the table get a timestamp
+    /// after `barrier_ms`.
     pub fn new(
         catalog: &Catalog,
         id: JobId,
@@ -311,7 +311,8 @@ impl Export {
     }
 }
 
-/// Returns the backup chains that cover the requested time or period, each with the last time to read from it.
+/// Returns the backup chains that cover the requested time or period, each with the point in time up to which it must
+/// be read.
 fn chains(
     catalog: &Catalog,
     table: &TableDescription,
@@ -366,7 +367,7 @@ pub enum ExportChange {
         request: ExportRequest,
         /// The random part of the export's id.
         number: u32,
-        /// The time to export if the request has none. See [`Export::new`].
+        /// The point in time as of which the table is exported if the request specifies none. See [`Export::new`].
         barrier_ms: u64,
     },
     /// Records an export's progress.
@@ -391,30 +392,30 @@ pub enum ExportRefusal {
     #[error("the export time is outside the point-in-time recovery window")]
     OutsideWindow,
     /// The incremental export's period is empty or shorter than 15 minutes.
-    #[error("the export period is too short")]
+    #[error("an incremental export must cover at least 15 minutes: choose a longer period")]
     PeriodTooShort,
     /// The incremental export's period is longer than 24 hours.
-    #[error("the export period is too long")]
+    #[error("an incremental export can cover at most 24 hours: choose a shorter period")]
     PeriodTooLong,
-    /// The period starts before the table was created.
+    /// The incremental export's period starts before the table was created.
     #[error("the export period starts before the table was created")]
     BeforeCreation {
         /// The table's creation time.
         created_ms: u64,
     },
-    /// The period starts before the earliest restorable time.
+    /// The incremental export's period starts before the earliest restorable time.
     #[error("the export period starts before the point-in-time recovery window")]
     BeforeWindow {
         /// The earliest restorable time.
         earliest_ms: u64,
     },
-    /// The period ends after the current time.
+    /// The incremental export's period ends after the current time.
     #[error("the export period ends in the future")]
     InFuture {
         /// The current time.
         now_ms: u64,
     },
-    /// A requested time lies in a period with wrong timestamps.
+    /// A requested time lies in a period in which clock skew gave writes wrong timestamps.
     #[error("the requested time cannot be exported because a node's clock was wrong at that time")]
     ClockSkew {
         /// The start of the period with wrong timestamps.

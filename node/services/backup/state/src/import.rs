@@ -28,7 +28,7 @@ const RECOVERED: &str = "The cluster has lost its majority and was recovered. St
 
 /// A running or finished table import (ImportTable).
 pub type Import = Job<TableParameters>;
-/// The catalog section that holds the imports.
+/// The running and recently finished imports, as stored in the catalog.
 pub type Imports = Jobs<TableParameters>;
 
 /// An import's `TableCreationParameters` in JSON. They are stored because every description of the import returns them.
@@ -42,16 +42,16 @@ pub enum ImportRefusal {
     #[error("the client token is in use by an import of another table")]
     Conflict,
     /// A recent bulk operation has the same client token but a different request.
-    #[error("the client token was already used for a different bulk operation")]
+    #[error("the client token was already used for a different request to load files into a table")]
     TokenMismatch,
     /// The table already has a bulk operation in progress.
-    #[error("the table already has a bulk operation in progress")]
+    #[error("files are already being loaded into the table: wait for that job to finish")]
     BulkOngoing,
     /// An index of the table is being created, updated or deleted.
     #[error("an index of the table is being created, updated or deleted")]
     IndexOngoing,
     /// The bulk operation does not exist, or its record has expired.
-    #[error("the bulk operation does not exist")]
+    #[error("the job that loads files into the table does not exist, or its record has expired")]
     NoSuchBulk,
 }
 
@@ -67,7 +67,7 @@ pub enum ImportChange {
         /// The random part of the import's id.
         number: u32,
     },
-    /// Applies a report from the import's worker.
+    /// Applies a progress update from the worker that runs the import.
     Step(JobId, Step),
 }
 
@@ -126,8 +126,8 @@ impl Section for Imports {
     }
 }
 
-/// Starts an import. As in DynamoDB, a client token is recognised only while its import runs, and only the table name
-/// is compared.
+/// Starts an import. As in DynamoDB, a repeated client token is recognised only while its import runs, and the two
+/// requests are compared only by table name.
 fn start(
     catalog: &mut Catalog,
     request: Request<TableParameters>,

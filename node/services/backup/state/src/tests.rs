@@ -1,4 +1,4 @@
-//! Tests the encodings of the sections, and their reaction to `stator clone`.
+//! Tests how exports, imports and bulk operations are encoded in the catalog, and how `stator clone` affects them.
 
 use crate::{
     BackupCatalog,
@@ -16,7 +16,7 @@ fn import(table: &str) -> Change {
 }
 
 #[test]
-fn changes_keep_their_encoding_deduplication_and_cluster_format() {
+fn export_import_and_bulk_job_commands_stay_compatible_with_older_nodes() {
     let (id, claim) = (JobId { created_ms: 5, number: 6 }, || Step::Claim { worker: 7 });
     check_change(
         ExportChange::Advance { id, progress: ExportProgress::Completed }.into(),
@@ -29,13 +29,13 @@ fn changes_keep_their_encoding_deduplication_and_cluster_format() {
 }
 
 #[test]
-fn refusals_keep_their_encoding() {
+fn export_and_import_errors_have_stable_encodings() {
     check_encoding(CatalogRefusal::from(ExportRefusal::OutsideWindow), &[42, 2]);
     check_encoding(CatalogRefusal::from(ImportRefusal::NoSuchBulk), &[43, 4]);
 }
 
 #[test]
-fn start_of_an_import_is_deduplicated_and_lets_the_proposer_configure_its_table() {
+fn import_request_supports_deduplication_and_a_table_limit_like_create_table() {
     let (original, mut change) = (import("t"), import("t"));
     assert!(matches!(original.clone().once(ChangeId(1)), Change::Once { .. }));
     change.new_table().expect("an import creates a table").tables_max = Some(1);

@@ -96,7 +96,8 @@ impl References {
         Ok(key_attributes(&key, schema).into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
-    /// Assembles the item of a put from its encoded key, its values and the names in its attribute list.
+    /// Assembles the item of a DAX put from its encoded key, its values, and the list of attribute names that the
+    /// request refers to by id.
     fn item(&self, table: &str, key: &[u8], values: &Values) -> Result<Item, ApiError> {
         let names = self.lists.get(&values.list).ok_or_else(ApiError::internal)?;
         if names.len() != values.values.len() {

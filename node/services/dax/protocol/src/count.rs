@@ -8,9 +8,10 @@ use stator_expression::REPEATED_BYTES_MAX;
 /// Upper bounds on the values in one request, used to reserve memory before the request is parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ValueCounts {
-    /// CBOR items, including those in the byte strings that hold items and expressions.
+    /// The number of CBOR data items, including those nested in the byte strings that encode DynamoDB items and
+    /// expressions.
     pub values: usize,
-    /// Bytes that expressions add by referring to a value more than once.
+    /// The extra bytes that result from expressions referring to the same value more than once.
     pub repeated_bytes: usize,
 }
 
@@ -21,8 +22,8 @@ pub fn count_values(arguments: &[Bytes]) -> ValueCounts {
     for argument in arguments {
         count(argument, true, &mut counts);
     }
-    // A request has up to two expressions with values (key condition and filter, or update and condition), and each has
-    // its own limit on the bytes of repeatedly used values.
+    // The bytes of values that are used more than once are limited per expression. A request has at most two
+    // expressions with values: a key condition and a filter, or an update and a condition.
     ValueCounts { repeated_bytes: counts.repeated_bytes.min(2 * REPEATED_BYTES_MAX), ..counts }
 }
 
@@ -34,11 +35,12 @@ pub fn memory_bytes(arguments: &[Bytes]) -> usize {
     stator_aws::memory::of_values(bytes + counts.repeated_bytes, counts.values)
 }
 
-/// Adds the CBOR items in `bytes` to `counts`. Byte strings directly in an argument hold nested CBOR and are counted
-/// recursively. Deeper byte strings are opaque binary values.
+/// Adds the CBOR items in `bytes` to `counts`. A byte string directly inside a request argument holds nested CBOR,
+/// which is counted recursively. Byte strings nested more deeply are opaque binary values.
 fn count(bytes: &[u8], is_argument: bool, counts: &mut ValueCounts) {
     let (mut reader, mut previous) = (Reader::new(bytes), Head::Null);
-    // `used` is a bitmap of the expression's first 64 values. Any reference to a later value counts as a repeated use.
+    // `used` is a bitmap that records which of the expression's first 64 values have been referenced. Any reference to
+    // a later value counts as a repeated use.
     let (mut used, mut is_reference) = (0_u64, false);
     while let Ok(head) = reader.head() {
         counts.values += 1;

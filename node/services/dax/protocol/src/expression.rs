@@ -58,8 +58,8 @@ pub fn read_condition(bytes: &[u8], kind: Kind) -> Result<Condition, WireError> 
     read_condition_counting(bytes, kind, &Cell::new(0))
 }
 
-/// Like [`read_condition`], but adds the size of repeatedly used values to `repeated_bytes`, so that all expressions of
-/// a transaction share one limit.
+/// Like [`read_condition`], but adds the size of values that are referenced more than once to `repeated_bytes`, so that
+/// all expressions of a transaction share one limit on that size.
 pub(crate) fn read_condition_counting(
     bytes: &[u8],
     kind: Kind,
@@ -81,8 +81,8 @@ pub fn read_update(bytes: &[u8]) -> Result<Update, WireError> {
     read_update_counting(bytes, &Cell::new(0))
 }
 
-/// Like [`read_update`], but adds the size of repeatedly used values to `repeated_bytes`, so that all expressions of a
-/// transaction share one limit.
+/// Like [`read_update`], but adds the size of values that are referenced more than once to `repeated_bytes`, so that
+/// all expressions of a transaction share one limit on that size.
 pub(crate) fn read_update_counting(bytes: &[u8], repeated_bytes: &Cell<usize>) -> Result<Update, WireError> {
     let mut tree_reader = TreeReader::read(bytes, Kind::Update, repeated_bytes)?;
     let mut update = Update::default();

@@ -46,7 +46,8 @@ impl Framer {
                 Head::Array(Some(0)) | Head::Map(Some(0)) => self.finish_element_at(head_end),
                 Head::Array(elements) => self.enter(head_end, elements)?,
                 Head::Map(pairs) => self.enter(head_end, pairs.map(|pairs| pairs.saturating_mul(2)))?,
-                // A tag is part of the item that follows it, so it completes no element.
+                // A CBOR tag is only a prefix of the item that follows it, so it does not count as an array or map
+                // element.
                 Head::Tag(_) => {
                     self.offset = head_end;
                     false
@@ -74,7 +75,7 @@ impl Framer {
         if self.open.len() >= DEPTH_MAX {
             return Err(WireError::TooDeep { max: DEPTH_MAX });
         }
-        // Each element takes at least one byte.
+        // Each element of a CBOR array or map takes at least one byte.
         if elements.is_some_and(|elements| elements > self.bytes_max as u64) {
             return Err(WireError::TooLong { max: self.bytes_max });
         }
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn framer_finds_the_same_item_end_for_any_chunking() {
+    fn end_of_a_cbor_value_is_found_even_if_its_bytes_arrive_in_several_chunks() {
         let items: [&[u8]; 8] = [
             b"\x67J7yne5G",
             b"\x00",

@@ -118,8 +118,8 @@ mod tests {
 
     #[test]
     fn decoding_a_sort_key_rejects_a_digit_group_above_999() {
-        // The input encodes the exponent 3, one digit group, the terminator for a three-digit group, and four bits of
-        // padding.
+        // The input encodes the exponent 3, one group of three decimal digits, the end marker that says that all three
+        // digits are significant, and four bits of padding.
         let encoded = |group: u32| ((0xc3_u32 << 24) | (group << 14) | (2 << 4)).to_be_bytes();
         assert_eq!(read(&encoded(1011)).expect("a valid group"), parse("999").expect("a number"));
         for group in 1012..=1023 {

@@ -187,7 +187,7 @@ mod tests {
         let expected = Ok(Some((HANDSHAKE.len(), "DaxPythonClient-2.1.0".to_owned())));
         assert_eq!(framer.handshake(&bytes), expected);
         assert_eq!(MessageFramer::new(100).handshake(&bytes), expected);
-        // The Go client sends the session as a text string instead of a byte string.
+        // The Go DAX client sends the handshake's session field as a text string instead of a byte string.
         let go = b"\x67J7yne5G\x00\x610\xa1\x69UserAgent\x74DaxGoV2Client-1.0.3.\x00";
         assert!(MessageFramer::new(100).handshake(go).is_ok_and(|handshake| handshake.is_some()));
         assert!(MessageFramer::new(100).handshake(b"GET / HTTP/1.1\r\n").is_err());
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_request_is_rejected_before_it_is_complete() {
+    fn invalid_request_is_rejected_before_all_its_bytes_have_arrived() {
         for bytes in [&b"\x02\x00"[..], b"\x01\x07", b"\x01\x60", b"\x01\x1b\xff\xff\xff\xff\xff\xff\xff\xff"] {
             assert!(matches!(MessageFramer::new(100).request(bytes), Err(WireError::Unexpected(_))), "{bytes:02x?}");
         }

@@ -106,7 +106,7 @@ impl Options {
             0 => self.projection = Some(read_projection(&reader.bytes()?)?),
             CONDITION => {
                 let bytes = reader.bytes()?;
-                // The Python client sends this option twice: first as expression text, then as a syntax tree.
+                // The Python DAX client sends this expression twice: first as text, then as a syntax tree.
                 if is_tree(&bytes) {
                     self.condition = Some(read_condition(&bytes, Kind::Condition)?);
                 }

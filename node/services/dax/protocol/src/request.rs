@@ -36,7 +36,7 @@ impl Authorization {
     pub fn detached(&self) -> DetachedSignature<'_> {
         DetachedSignature {
             service: "dax",
-            // The Go client signs the URL form.
+            // The Go DAX client signs the host name with an `https://` prefix.
             hosts: &[b"dax.amazonaws.com", b"https://dax.amazonaws.com"],
             access_key: &self.access_key,
             signature: &self.signature,
@@ -287,7 +287,8 @@ fn read_values(bytes: &[u8]) -> Result<Values, WireError> {
 
 /// Decodes and validates the attribute names of a DefineAttributeListId request.
 fn read_names(mut reader: Reader<'_>) -> Result<Vec<String>, WireError> {
-    // No item could hold all of these names without exceeding the item size limit.
+    // Reject a list of attribute names that is larger than the item size limit, because no item could have all those
+    // names.
     if reader.rest().len() > ITEM_BYTES_MAX {
         return Err(WireError::TooLong { max: ITEM_BYTES_MAX });
     }

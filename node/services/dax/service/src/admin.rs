@@ -1,4 +1,4 @@
-//! Admin calls that list and change the accelerator settings of tables.
+//! Admin calls that list and change the read cache (accelerator) settings of tables.
 
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
 use stator_catalog::{
@@ -10,7 +10,7 @@ use stator_proto::admin::{
 };
 use tonic::Status;
 
-/// Lists the user tables with their accelerator settings.
+/// Lists the user tables with their read cache settings.
 pub fn list(catalog: &Catalog) -> Vec<AcceleratedTable> {
     catalog.table_names(None).filter_map(|name| describe(catalog, name)).collect()
 }
@@ -25,7 +25,7 @@ fn describe(catalog: &Catalog, name: &str) -> Option<AcceleratedTable> {
     })
 }
 
-/// Changes the accelerator settings that the request specifies, and keeps the others.
+/// Changes the read cache settings that the request specifies, and keeps the others.
 pub async fn accelerate(node: &Node, request: AccelerateTableRequest) -> Result<AccelerateTableReply, Status> {
     let missing = || Status::not_found(format!("table {} does not exist", request.table));
     let before = describe(&node.catalog(), &request.table).ok_or_else(missing)?;
@@ -54,7 +54,8 @@ pub async fn clear_attribute_lists(node: &Node) -> Result<ClearAttributeListsRep
         .await
     {
         return Err(Status::unavailable(
-            "the attribute lists are still being deleted: run the command again to wait for the deletion",
+            "the lists of attribute names that DAX clients have registered are still being deleted: run the command \
+             again to wait for the deletion",
         ));
     }
     Ok(ClearAttributeListsReply { had_lists: true })

@@ -8,18 +8,19 @@ use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
 use std::sync::Arc;
 
-/// Size in bytes of a cache entry without its key and value. This includes a `Watch` (an invalidation subscription),
-/// because the entry may be its only owner: always at the `dax` consistency level, and otherwise after the subscription
-/// has ended.
+/// Size in bytes of a cache entry without its key and value. Includes one invalidation subscription (`Watch`), because
+/// an entry may be the only owner of its subscription.
 const ENTRY_BYTES: usize = 320 + size_of::<Watch>() + 2 * size_of::<usize>();
-/// Items are split into two allocations only where the allocator's size classes are at least this many bytes apart.
+/// To reduce allocator padding, a cached item may be split into two allocations. This is done only if the allocator's
+/// size classes around the item's size are at least this many bytes apart.
 const STEP_BYTES_MIN: usize = 64;
-/// Maximum number of pages under one cache key. Adding a page beyond the limit discards the others.
+/// Maximum number of Query or Scan result pages under one cache key. Adding a page beyond the limit discards the
+/// others.
 const PAGES_MAX: usize = 64;
 
-/// A cached value and the cache watch (invalidation subscription) that keeps it valid. The cache key is the row key for
-/// an item, the token prefix of row keys for Query pages, and [`partition_key`] for Scan pages. These kinds of keys
-/// differ in length, so they cannot collide.
+/// A cached value and the cache watch (invalidation subscription) that keeps it valid. The cache key is the storage key
+/// for an item, the storage key's prefix up to the partition key hash for Query pages, and [`partition_key`] for Scan
+/// pages. These kinds of keys differ in length, so they cannot collide.
 pub(crate) struct CacheEntry {
     /// Determines whether the value may still be served.
     pub watch: Arc<Watch>,
@@ -140,7 +141,7 @@ impl Cache {
             Some(CacheEntry { value: CachedValue::Pages(pages), .. }) if pages.0.len() < PAGES_MAX => pages,
             _ => &none,
         };
-        // Copy the items, because those of a locally read page point into much larger buffers.
+        // Copy the items, because the items of a page that was read on this node point into much larger buffers.
         let items = page.items.iter().map(|part| Bytes::copy_from_slice(part)).collect();
         let pages = others.with(command, PageReply { items, stopped: page.stopped.map(detached), ..page });
         self.0.insert(key.into(), Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Pages(pages) }));
@@ -152,7 +153,7 @@ impl Cache {
         if stator_mutants::is(Mutant::KeepNegativeEntry) && self.get(key).is_some_and(is_missing) {
             return;
         }
-        // A lookup is cheaper than an invalidation, and most written items are not cached.
+        // Look the key up before removing it, because a lookup is cheaper and most written items are not cached.
         if self.0.contains_key(key) {
             self.0.invalidate(key);
         }

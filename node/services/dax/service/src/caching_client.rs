@@ -28,10 +28,10 @@ use std::{sync::Arc, time::Duration};
 /// rest.
 const WATCHES_DIVISOR: u64 = 16;
 
-/// The accelerator's settings on this node.
+/// The settings of this node's read cache.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Memory limit in bytes for cached items, pages and watches. The default is 256 MiB.
+    /// Memory limit in bytes for cached items, cached pages and invalidation subscriptions. The default is 256 MiB.
     pub memory_bytes: u64,
 }
 
@@ -52,8 +52,8 @@ pub enum RequestSource {
     Statements,
 }
 
-/// Starts the service through which this node's leaders send invalidations to caches. It is needed even if this node
-/// has no cache.
+/// Starts the service through which the partition leaders on this node send invalidations to read caches. It is needed
+/// even if this node has no cache.
 pub fn serve_cache_watches(node: &Arc<Node>, network: &dyn Network) {
     network.serve(Service::Caches, Arc::new(WatchHandler::new(node)));
 }
@@ -66,7 +66,7 @@ pub struct AcceleratorStats {
     /// Approximate number of cache entries.
     pub entries: u64,
     pub bytes: u64,
-    /// Age in milliseconds of the oldest cache lease among the watched partitions.
+    /// Age in milliseconds of the oldest lease that a partition leader has granted to this cache.
     pub age_ms: u64,
 }
 
@@ -148,15 +148,17 @@ impl Accelerator {
         let loaded = load.await;
         if was_in_flight && !stator_mutants::is(Mutant::CoalesceStaleLoad) {
             self.metrics.coalesced_misses.inc();
-            // This request joined another request's read, which may predate a write acknowledged before this request
-            // arrived. Such a write has evicted the result, so take the reply only from the cache.
+            // This request waited for another request's read of the same key, and that read may have missed a write
+            // acknowledged before this request arrived. Such a write would have evicted the read's result from the
+            // cache, so use the result only if it is still cached.
             return match self.cached_reply(&key, &read) {
                 Some(reply) => Ok(reply),
                 None => direct(read).await,
             };
         }
         match loaded? {
-            // A transaction is writing the item. The cluster's partition client resolves the intent.
+            // A transaction is writing the item, so bypass the cache. The uncached partition client resolves the
+            // transaction's write intent.
             Reply::Intended(_) => direct(read).await,
             reply => read.apply_projection(reply),
         }
@@ -201,9 +203,9 @@ impl Accelerator {
                 .await?;
             (EntryNumber(u64::MAX), reply)
         } else {
-            // This read reports whether a transaction has an intent on the item, and such an item is not cached.
-            // `ConsistencyLevel::Dax` depends on this, because it invalidates a transaction's items when they are
-            // prepared, and not again at the commit.
+            // A `Load` read reports whether a transaction has a write intent on the item. Such an item must not be
+            // cached. `ConsistencyLevel::Dax` depends on this, because it invalidates a transaction's items only when
+            // they are prepared, and not again at the commit.
             let load = read.unprojected().load().ok_or_else(unexpected)?;
             let loaded = self.partition_client.ask(location, load, Consistency::Strong, deadline).await?;
             (loaded.entry, loaded.reply)
@@ -214,15 +216,16 @@ impl Accelerator {
         Ok(reply)
     }
 
-    /// Returns a cache watch that gets no invalidations and expires after the cache's TTL, for reads at the
-    /// [`ConsistencyLevel::Dax`] level.
+    /// Returns a `Watch` that keeps cache entries valid until the cache's TTL expires and receives no invalidations.
+    /// Used for reads at the [`ConsistencyLevel::Dax`] level.
     fn ttl_watch(&self, read: &Read, key: &[u8]) -> Arc<Watch> {
         let (items, pages) = self.node.catalog().section::<DaxResources>().lifetimes();
         let now = self.node.environment().clock.elapsed();
         if matches!(read.command, Command::Get(_)) {
             return Arc::new(Watch::expiring_at(now + items));
         }
-        // Pages under one key expire together, so a new page inherits the expiry time of the existing ones.
+        // Result pages under one cache key expire together, so a new page inherits the expiry time of the existing
+        // ones.
         let others =
             self.cache.get(key).filter(|entry| entry.watch.wait_policy.is_none() && entry.watch.is_leased(now));
         others.map_or_else(|| Arc::new(Watch::expiring_at(now + pages)), |entry| entry.watch.clone())
@@ -313,7 +316,8 @@ impl Read {
         matches!(&self.command, Command::Page(page) if matches!(page.range, PageRange::Tokens(_)))
     }
 
-    /// Returns which replies the leader must delay for this cache, or `None` if the cache needs no invalidations.
+    /// Returns which replies the partition leader must hold back until this cache has confirmed their invalidations, or
+    /// `None` if the cache needs no invalidations.
     fn wait_policy(&self) -> Option<WaitPolicy> {
         match self.level {
             ConsistencyLevel::Dax => None,

@@ -1,5 +1,5 @@
-//! The DAX control-plane API, which creates and describes accelerator clusters. Clusters are stored in the catalog, and
-//! their node lists show the nodes that currently serve DAX clients.
+//! The DAX control-plane API, which creates and describes DAX clusters. Clusters are stored in the catalog, and their
+//! node lists show the nodes that currently serve DAX clients.
 
 use http::{Response, request};
 use serde_json::Value;

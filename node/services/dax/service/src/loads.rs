@@ -41,12 +41,13 @@ impl LoadKey {
 /// The loads (partition reads after cache misses) that are in flight.
 #[derive(Default)]
 pub(crate) struct Loads {
-    /// The load of each key, with a unique number that distinguishes it from later loads of that key.
+    /// The in-flight partition read for each key, with a unique number that distinguishes it from later reads of that
+    /// key.
     running: Mutex<BTreeMap<LoadKey, (u64, WeakShared<Load>)>>,
     next_number: AtomicU64,
 }
 
-/// Unregisters a load when it completes or when all its waiters have been dropped.
+/// Unregisters an in-flight cache-miss read when it completes or when all its waiters have been dropped.
 struct LoadGuard {
     loads: Arc<Loads>,
     key: LoadKey,
@@ -55,7 +56,8 @@ struct LoadGuard {
 
 impl Drop for LoadGuard {
     fn drop(&mut self) {
-        // While an abandoned load is being dropped, another thread may already have started the next load of its key.
+        // While an abandoned cache-miss read is being dropped, another thread may already have started a new read of
+        // the same key.
         let mut running = self.loads.running.lock();
         if running.get(&self.key).is_some_and(|(number, _)| *number == self.number) {
             running.remove(&self.key);
@@ -64,8 +66,8 @@ impl Drop for LoadGuard {
 }
 
 impl Loads {
-    /// Joins the in-flight load of `key`, or starts `load` if there is none. The returned flag is `true` if a load was
-    /// joined.
+    /// Joins the in-flight cache-miss read of `key`, or starts `load` if there is none. The returned flag is `true` if
+    /// an existing read was joined.
     pub fn join(self: &Arc<Self>, key: LoadKey, load: impl FnOnce() -> Load) -> (Shared<Load>, bool) {
         let mut loads = self.running.lock();
         if let Some(running) = loads.get(&key).and_then(|(_, load)| load.upgrade()) {
@@ -84,7 +86,7 @@ impl Loads {
         (load, false)
     }
 
-    /// Waits until the in-flight load of `key`, if any, has completed.
+    /// Waits until the in-flight cache-miss read of `key`, if any, has completed.
     pub async fn wait_for_load(&self, key: &LoadKey) {
         let running = self.running.lock().get(key).and_then(|(_, load)| load.upgrade());
         if let Some(running) = running {
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_cleanup_of_a_cancelled_cache_load_keeps_the_next_load_of_that_key_registered() {
+    fn cleanup_of_a_cancelled_cache_fill_does_not_affect_a_newer_fill_of_the_same_key() {
         let (loads, key) = (Arc::new(Loads::default()), LoadKey::of_item(ConsistencyLevel::Dax, b"key"));
         let endless = || -> Load { Box::pin(std::future::pending()) };
         drop(loads.join(key.clone(), endless));

@@ -1,4 +1,4 @@
-//! Messages between a caching node and a node that leads the partitions it watches.
+//! Messages by which a node with a read cache subscribes to invalidations from partition leaders on another node.
 
 use serde::{Deserialize, Serialize};
 use stator_commands::EntryNumber;
@@ -10,42 +10,44 @@ use std::collections::BTreeSet;
 /// A long poll for invalidations. The response is sent when there are invalidations, or after a timeout.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct WatchRequest {
-    /// The session id. The sender picks a new one whenever it restarts its watches.
+    /// Identifies the sender's series of polls (its session). The sender picks a new id whenever it restarts its
+    /// invalidation subscriptions.
     pub session: u128,
-    /// Whether the session may be new to the receiver, which then creates it.
+    /// Whether this may be the first poll with this session id, in which case the receiver creates the session.
     pub is_first: bool,
     /// The sequence number of the last invalidation that the sender has applied.
     pub confirmed: u64,
-    /// Partitions that the sender wants to start watching.
+    /// Partitions whose invalidations the sender wants to start receiving.
     pub start: Vec<(PartitionId, WaitPolicy)>,
-    /// Partitions that the sender no longer watches or caches.
+    /// Partitions that the sender no longer caches and needs no invalidations for.
     pub end: Vec<PartitionId>,
 }
 
-/// The response to a watch request. Contains `None` if the receiver no longer knows the session.
+/// The response to a poll for invalidations. Contains `None` if the polled node no longer knows the request's session
+/// id.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct WatchResponse(pub Option<WatchUpdate>);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct WatchUpdate {
-    /// The result of each request to start a cache watch. The requested wait policy is echoed, because the caching node
-    /// may want a different one by now.
+    /// The result of each request to subscribe to a partition's invalidations. The requested `WaitPolicy` is echoed,
+    /// because the caching node may want a different one by now.
     pub started: Vec<(PartitionId, WaitPolicy, WatchStart)>,
-    /// All unconfirmed invalidations, in order.
+    /// All invalidations that the caching node has not acknowledged yet, in order.
     pub invalidations: Vec<Invalidation>,
     /// The sequence number of the last invalidation. Sequence numbers are consecutive.
     pub last: u64,
-    /// Partitions for which the caching node is granted a cache lease.
+    /// Partitions whose leader grants the caching node a lease, during which that node may serve reads from its cache.
     pub leased: BTreeSet<PartitionId>,
-    /// Partitions that are still watched for invalidations but get no cache lease this time. A watch that is listed
-    /// neither here nor in `leased` has ended. Ended watches are implied rather than listed, so that a lost response
-    /// cannot hide them.
+    /// Partitions for which the caching node stays subscribed to invalidations, but gets no lease in this response. If
+    /// a partition is listed neither here nor in `leased`, its subscription has ended. The end is not reported
+    /// explicitly, because the response with that report could be lost.
     pub waiting: BTreeSet<PartitionId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub enum WatchStart {
-    /// The cache watch has started. Items read at this log entry or later may be cached.
+    /// The invalidation subscription has started. Items read at this Raft log entry or later may be cached.
     From(EntryNumber),
     /// The node does not lead the partition. Contains the leader's node, if known.
     NotLeader(Option<NodeId>),

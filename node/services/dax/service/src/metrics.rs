@@ -1,4 +1,4 @@
-//! The accelerator's Prometheus metrics.
+//! The read cache's Prometheus metrics.
 
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -13,9 +13,9 @@ pub(crate) const KINDS: [&str; 3] = ["item", "query", "scan"];
 pub(crate) struct Metrics {
     hits: [Counter; 3],
     misses: [Counter; 3],
-    /// Cache misses that joined an in-flight load of the same key.
+    /// Cache misses that waited for an in-flight read of the same key instead of starting their own.
     pub coalesced_misses: Counter,
-    /// Loads whose result was not cached.
+    /// Cache-miss reads whose result was not cached.
     pub not_cached: Counter,
     pub invalidations: Counter,
     pub watched: Gauge,

@@ -1,7 +1,8 @@
 //! The server for the DynamoDB Accelerator (DAX) protocol, which gives DAX clients access to the same item operations
 //! as HTTP clients.
 //!
-//! Requests pass the gateway's pipeline, so the same connection limits, memory budgets, access keys and policies apply.
+//! Requests go through the same processing pipeline as HTTP requests, so the same connection limits, memory budgets,
+//! access keys and policies apply.
 
 #![allow(clippy::disallowed_methods, reason = "listeners always use real sockets")]
 

@@ -1,4 +1,5 @@
-//! The caching node's state for one watched partition: its cache lease and its recent writes.
+//! A read cache's state for one partition: the lease that lets the cache serve reads, and the partition's recent
+//! writes.
 
 use parking_lot::Mutex;
 use stator_commands::EntryNumber;
@@ -13,14 +14,15 @@ use std::{
 /// Number of slots in the hash table of recent writes. The table stores no keys, so its size does not depend on the
 /// workload.
 const WRITE_SLOTS: usize = 256;
-/// Memory in bytes of an active watch, including its hash table and its entry in the map of watches.
+/// Memory in bytes of an active invalidation subscription, including its hash table of recent writes and its entry in
+/// the map of subscriptions.
 pub(crate) const WATCH_BYTES: usize = WRITE_SLOTS * size_of::<EntryNumber>() + 512;
 
 /// A subscription to the invalidations of one partition from one leader. Cache entries belong to the watch under which
 /// they were read, and become invalid when it ends.
 pub(crate) struct Watch {
-    /// Which replies the leader holds back until this cache confirms their invalidations. `None` for a TTL-only cache
-    /// watch, which gets no invalidations.
+    /// Which replies the partition leader holds back until this cache confirms their invalidations. `None` if the
+    /// cached entries only expire by TTL and get no invalidations.
     pub wait_policy: Option<WaitPolicy>,
     /// The end of the cache lease, in microseconds on the monotonic clock.
     leased_until_us: AtomicU64,
@@ -32,11 +34,13 @@ pub(crate) struct Watch {
 /// Recent writes, so that the result of a read that raced with one is not cached.
 #[derive(Default)]
 struct RecentWrites {
-    /// The log entry after which the leader reports writes, or `None` if the cache watch is not active.
+    /// The Raft log entry after which the leader sends an invalidation for every write, or `None` if the subscription
+    /// is not active.
     from: Option<EntryNumber>,
     last: EntryNumber,
-    /// For each hash [`slot`], the last log entry that wrote a row key or token with that hash. A collision only
-    /// prevents a read from being cached. Empty before the first write and after the cache watch has ended.
+    /// A hash table of recent writes. An item's key and its partition key each hash to a [`slot`], which holds the last
+    /// Raft log entry that wrote such an item. A collision only prevents a read from being cached. Empty before the
+    /// first write and after the invalidation subscription has ended.
     slots: Vec<EntryNumber>,
 }
 
@@ -45,14 +49,14 @@ struct RecentWrites {
 pub(crate) enum InvalidationScope<'k> {
     /// The item with this row key.
     Item(&'k [u8]),
-    /// All items whose row keys start with this token prefix.
+    /// All items with one partition key hash (token), identified by this common prefix of their storage keys.
     Token(&'k [u8]),
     Partition,
 }
 
 impl RecentWrites {
-    /// Returns an upper bound on the last log entry that wrote an item in `scope`, or `None` if the cache watch is not
-    /// active.
+    /// Returns an upper bound on the last Raft log entry that wrote an item in `scope`, or `None` if the invalidation
+    /// subscription is not active.
     fn last_write(&self, scope: InvalidationScope<'_>) -> Option<EntryNumber> {
         let last = match scope {
             InvalidationScope::Item(key) | InvalidationScope::Token(key) => {
@@ -75,7 +79,8 @@ impl RecentWrites {
     }
 }
 
-/// Returns the slot of a row key or token prefix in the hash table of writes, using FNV-1a.
+/// Returns the slot in the hash table of recent writes for an item's storage key or for a prefix of such keys, using
+/// FNV-1a.
 fn slot(key: &[u8]) -> usize {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     let hash = key.iter().fold(0x811c_9dc5, step);
@@ -92,7 +97,8 @@ impl Watch {
         }
     }
 
-    /// Creates a TTL-only cache watch. Items cached under it may be served until the given time, regardless of writes.
+    /// Creates a `Watch` that receives no invalidations. Items cached with it may be served until the given time,
+    /// regardless of writes.
     pub fn expiring_at(until: Duration) -> Watch {
         let watch = Watch::new(None, until);
         watch.start(EntryNumber(0));
@@ -100,7 +106,7 @@ impl Watch {
         watch
     }
 
-    /// Activates the cache watch. The leader reports the writes of all log entries after `from`.
+    /// Activates the invalidation subscription. The leader reports the writes of all Raft log entries after `from`.
     pub fn start(&self, from: EntryNumber) {
         *self.recent_writes.lock() = RecentWrites { from: Some(from), last: from, ..RecentWrites::default() };
     }
@@ -109,7 +115,7 @@ impl Watch {
         self.leased_until_us.fetch_max(until.as_micros() as u64, Ordering::AcqRel);
     }
 
-    /// Ends the watch, which invalidates everything that was cached under it.
+    /// Ends the invalidation subscription, which invalidates all cache entries that depend on it.
     pub fn end(&self) {
         self.leased_until_us.store(0, Ordering::Release);
         // Free the hash table of recent writes now, because cache entries keep this `Watch` alive until they are
@@ -117,17 +123,19 @@ impl Watch {
         *self.recent_writes.lock() = RecentWrites::default();
     }
 
-    /// Returns whether the cache lease is valid at `now`. If so, also records that the watch is in use.
+    /// Returns whether the leader's lease still lets this cache serve reads at `now`. If so, also records that the
+    /// subscription is in use.
     pub fn is_leased(&self, now: Duration) -> bool {
         let is_leased = self.leased_until_us.load(Ordering::Acquire) > now.as_micros() as u64;
-        // Store only when the second changes, to avoid contention between threads.
+        // Update the last-used time at most once per second, to avoid contention between threads.
         if is_leased && self.used_s.load(Ordering::Relaxed) != now.as_secs() {
             self.used_s.store(now.as_secs(), Ordering::Relaxed);
         }
         is_leased
     }
 
-    /// Returns the time since the latest cache lease started, or `None` if there was no lease or the watch has ended.
+    /// Returns the time since the latest cache lease started, or `None` if there was no lease or the invalidation
+    /// subscription has ended.
     pub fn age(&self, now: Duration) -> Option<Duration> {
         let leased_until = Duration::from_micros(self.leased_until_us.load(Ordering::Acquire));
         leased_until.checked_sub(CACHE_LEASE_DURATION).map(|from| now.saturating_sub(from))
@@ -137,8 +145,8 @@ impl Watch {
         Duration::from_secs(now.as_secs().saturating_sub(self.used_s.load(Ordering::Relaxed)))
     }
 
-    /// Records that `entry` wrote these items, and calls `evict` to evict each. Older versions cannot be cached
-    /// afterwards.
+    /// Records that the Raft log entry `entry` wrote these items, and calls `evict` to evict each. Older versions
+    /// cannot be cached afterwards.
     pub fn invalidate(&self, row_keys: Vec<Vec<u8>>, entry: EntryNumber, evict: impl Fn(&[u8])) {
         let mut recent_writes = self.recent_writes.lock();
         recent_writes.last = recent_writes.last.max(entry);
@@ -168,7 +176,8 @@ impl Watch {
     }
 }
 
-/// Returns the prefix that a row key shares with all row keys of the same token.
+/// Returns the prefix that an item's storage key shares with the keys of all items that have the same partition key
+/// hash (token).
 pub(crate) fn token_prefix(row_key: &[u8]) -> &[u8] {
     row_key.get(..TOKEN_PREFIX_BYTES).unwrap_or(row_key)
 }
@@ -193,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn result_read_before_a_write_is_not_cached() {
+    fn read_result_is_not_cached_if_a_later_write_has_already_invalidated_it() {
         let watch = watched(5);
         assert!(
             !is_cacheable(&watch, InvalidationScope::Item(KEY), 4)
@@ -216,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn tracking_recent_writes_uses_constant_memory_that_is_freed_when_cache_watch_ends() {
+    fn tracking_recent_writes_uses_constant_memory_that_is_freed_on_unsubscribing() {
         let watch = watched(0);
         let key = |entry: u64| format!("{entry:2000}").into_bytes();
         let bytes = || watch.recent_writes.lock().slots.capacity() * size_of::<EntryNumber>();

@@ -1,4 +1,5 @@
-//! The leader's side of the watch protocol: serves the nodes that cache items of partitions led by this node.
+//! The leader's side of the cache invalidation protocol: serves the nodes that cache items of partitions led by this
+//! node.
 
 use crate::{
     messages::{WatchRequest, WatchResponse, WatchStart, WatchUpdate},
@@ -16,12 +17,13 @@ use std::{
     time::Duration,
 };
 
-/// A session expires after this long without a request. Its node must then start a new one.
+/// A caching node's subscriptions (its session) expire if it sends no poll for this long. That node must then start a
+/// new session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of cache watches (invalidation subscriptions) that one request may start.
 const NEW_WATCHES_MAX: usize = 4_096;
 
-/// One caching node's watches on the partitions led by this node.
+/// One caching node's subscriptions to the invalidations of partitions led by this node.
 struct Session {
     watcher: Arc<Watcher>,
     partitions: Mutex<BTreeSet<PartitionId>>,
@@ -91,8 +93,8 @@ impl WatchServer {
         if started.is_empty() {
             node.environment().timeout(LONG_POLL_WAIT, session.watcher.wait_for_invalidations()).await;
         }
-        // Grant the cache leases before collecting the invalidations. If a write's invalidation misses this response,
-        // the write then waits for the next poll, or for the lease to expire.
+        // Grant the cache leases before collecting the invalidations. This order ensures that a write whose
+        // invalidation is not in this response waits for the next poll, or for the lease to expire.
         let (leased, waiting) = session.grant_leases(node);
         let (invalidations, last) = session.watcher.invalidations();
         WatchResponse(Some(WatchUpdate { started, invalidations, last, leased, waiting }))
@@ -100,8 +102,8 @@ impl WatchServer {
 }
 
 impl Session {
-    /// Grants cache leases for the session's partitions. Returns the leased partitions, and those that are still
-    /// watched but cannot be leased now.
+    /// Grants the caching node a lease on each partition that it subscribes to. Returns the leased partitions, and
+    /// those that are still subscribed but cannot be leased now.
     fn grant_leases(&self, node: &Node) -> (BTreeSet<PartitionId>, BTreeSet<PartitionId>) {
         let (mut leased, mut waiting) = (BTreeSet::new(), BTreeSet::new());
         self.partitions.lock().retain(|partition| {
@@ -121,7 +123,7 @@ fn leader_of(replica: &Replica) -> Option<NodeId> {
     replica.leadership().leader.map(|(_, node)| node)
 }
 
-/// Handles watch requests from all nodes, including this one.
+/// Handles the polls for cache invalidations from all nodes, including this one.
 pub(crate) struct WatchHandler(Arc<WatchServer>);
 
 impl WatchHandler {

@@ -29,15 +29,18 @@ use tokio::sync::mpsc;
 pub(crate) const LONG_POLL_WAIT: Duration = Duration::from_millis(50);
 /// Timeout of one poll, including the network round trip.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Failed polls before the watch stream is closed. By then the partition has a new leader.
+/// Number of failed polls after which this node stops polling a node for invalidations. By then the partition has a new
+/// leader.
 const FAILED_POLLS_MAX: u32 = 3;
-/// Delay after a failed poll, and between two attempts to watch a partition.
+/// Delay after a failed poll, and between two attempts to subscribe to a partition's invalidations.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A partition's cache watch is ended when none of its cached items were used for this long.
+/// This node unsubscribes from a partition's invalidations when none of the partition's cached items were used for this
+/// long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Minimum time between two searches for ended watches, because each search visits all watches under the lock.
+/// Minimum time between two searches for ended invalidation subscriptions, because each search visits all subscriptions
+/// under the lock.
 const PRUNE_INTERVAL: Duration = Duration::from_millis(100);
-/// Number of partitions that can be watched even if the cache is tiny.
+/// The node may always subscribe to the invalidations of at least this many partitions, even if its cache is tiny.
 const WATCHES_MIN: usize = 16;
 
 struct WatchedPartition {
@@ -48,32 +51,35 @@ struct WatchedPartition {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WatchState {
-    /// The leader has not started the watch yet.
+    /// The partition's leader has not started the invalidation subscription yet.
     Pending,
     Active,
-    /// The watch has ended. Contains the earliest time for a new attempt, and a hint about the leader's node.
+    /// The invalidation subscription has ended. Contains the earliest time for a new attempt, and a hint about the
+    /// leader's node.
     Ended(Duration, Option<NodeId>),
 }
 
-/// All partitions that this node watches.
+/// This node's subscriptions to cache invalidations, one per partition.
 pub(crate) struct Watches {
     node: Arc<Node>,
     network: Arc<dyn Network>,
     cache: Arc<Cache>,
     metrics: Arc<Metrics>,
     watched: Mutex<BTreeMap<PartitionId, WatchedPartition>>,
-    /// Maximum number of watched partitions. Reads of further partitions are not cached.
+    /// Maximum number of partitions whose invalidations this node subscribes to. Reads of further partitions are not
+    /// cached.
     watched_max: usize,
-    /// When [`make_room`] may next search for ended watches. Locked only while `watched` is locked.
+    /// When [`make_room`] may next search for ended subscriptions. Locked only while `watched` is locked.
     next_prune: Mutex<Duration>,
-    /// The nodes to which a watch stream is open.
+    /// The nodes that this node is polling for invalidations.
     open_streams: Mutex<BTreeSet<NodeId>>,
-    /// Queue of nodes to which a watch stream must be opened.
+    /// Queue of nodes that this node must start polling for invalidations.
     new_streams: mpsc::UnboundedSender<NodeId>,
 }
 
 impl Watches {
-    /// Starts the task that polls leaders until the node stops. The watches use at most `bytes_max` bytes.
+    /// Starts the task that polls partition leaders for invalidations until the node stops. The subscriptions use at
+    /// most `bytes_max` bytes.
     pub fn start(
         node: &Arc<Node>,
         network: &Arc<dyn Network>,
@@ -131,7 +137,8 @@ impl Watches {
         let leader = leader.unwrap_or_else(|| self.node.locator().probable_leader(partition));
         let watch = Arc::new(Watch::new(Some(wait_policy), now));
         if !make_room(&mut watched, self.watched_max, &mut self.next_prune.lock(), now) {
-            // The limit on watched partitions is reached. This watch is never started, so the read is not cached.
+            // The limit on invalidation subscriptions is reached. Return a subscription that is never started, so that
+            // the read is not cached.
             return watch;
         }
         watched.insert(partition.id, WatchedPartition { watch: watch.clone(), leader, state: WatchState::Pending });
@@ -143,12 +150,12 @@ impl Watches {
         watch
     }
 
-    /// Returns the number of active watches.
+    /// Returns the number of active invalidation subscriptions.
     pub fn count(&self) -> usize {
         self.watched.lock().values().filter(|watched| watched.state == WatchState::Active).count()
     }
 
-    /// Returns the age of the oldest cache lease among all watches.
+    /// Returns the age of the oldest lease that a partition leader has granted to this cache.
     pub fn age(&self) -> Duration {
         let now = self.node.environment().clock.elapsed();
         self.watched.lock().values().filter_map(|watched| watched.watch.age(now)).max().unwrap_or_default()
@@ -164,8 +171,8 @@ impl Watches {
     }
 }
 
-/// Returns whether another watch fits within `count_max`. If necessary, first removes ended watches, but not before the
-/// time `next_prune`.
+/// Returns whether another invalidation subscription fits within `count_max`. If necessary, first removes ended
+/// subscriptions, but not before the time `next_prune`.
 fn make_room(
     watched: &mut BTreeMap<PartitionId, WatchedPartition>,
     count_max: usize,
@@ -179,7 +186,8 @@ fn make_room(
     watched.len() < count_max
 }
 
-/// The polling loop for one leader's node. It runs until that node leads no watched partition.
+/// The loop that polls one node for cache invalidations. It runs until that node leads no partition that this node
+/// subscribes to.
 struct WatchStream {
     watches: Arc<Watches>,
     leader: NodeId,
@@ -204,7 +212,8 @@ impl WatchStream {
             let Some(request) = self.next_request(sent_at) else { return };
             let request = stator_format::encode(&request, 64).into();
             let reply = network.call(self.leader, Service::Caches, request, POLL_TIMEOUT).await;
-            // If the leader's process has exited, it has lost this session and its cache leases.
+            // If the leader's process has exited, it has forgotten this node's subscriptions and the cache leases that
+            // it granted.
             let is_gone = matches!(reply, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..)));
             let answer = reply.ok().and_then(|reply| stator_format::decode::<WatchResponse>(&reply).ok());
             let now = environment.clock.elapsed();
@@ -228,10 +237,11 @@ impl WatchStream {
         }
     }
 
-    /// Builds the next poll request. Returns `None` if no partition is watched on that node any more.
+    /// Builds the next poll for invalidations. Returns `None` if this node no longer subscribes to any partition on the
+    /// polled node.
     fn next_request(&self, now: Duration) -> Option<WatchRequest> {
-        // Lock the set of open streams first. A task that adds a cache watch checks that set last, so every new watch
-        // gets a stream that polls for it.
+        // Lock the set of polled nodes before reading the subscriptions. A task that adds a subscription checks that
+        // set afterwards, so either this loop sees the new subscription or the task starts a new loop.
         let mut open_streams = self.watches.open_streams.lock();
         let mut watched = self.watches.watched.lock();
         let (mut start, mut end) = (Vec::new(), Vec::new());
@@ -280,7 +290,7 @@ impl WatchStream {
                 WatchStart::NotLeader(leader) => watched.state = WatchState::Ended(now + RETRY_DELAY, leader),
             }
         }
-        // Only the last invalidations are new. The others are repeated from an earlier response.
+        // Skip the invalidations at the start of the list that an earlier response has already delivered.
         let new = update.last.saturating_sub(self.last_applied.unwrap_or(0)) as usize;
         let known = update.invalidations.len().saturating_sub(new);
         for invalidation in update.invalidations.into_iter().skip(known) {
@@ -304,7 +314,8 @@ impl WatchStream {
         }
     }
 
-    /// Ends all watches of this stream, because the leader's node has lost the session or does not respond.
+    /// Ends all invalidation subscriptions on the polled node, because that node has forgotten them or does not
+    /// respond.
     fn reset_session(&mut self, now: Duration) {
         (self.last_applied, self.failed_polls) = (None, 0);
         if stator_mutants::is(Mutant::KeepCacheAfterGap) {
@@ -323,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn at_the_limit_of_watched_partitions_a_new_cache_watch_replaces_only_an_ended_one() {
+    fn cache_at_its_subscription_limit_evicts_only_subscriptions_that_have_ended() {
         let now = Duration::from_secs(1);
         let watch = |state| WatchedPartition { watch: Arc::new(Watch::new(None, now)), leader: NodeId(1), state };
         let mut watched =

@@ -1,5 +1,6 @@
-//! The section of the catalog for the management API of Amazon DynamoDB Accelerator (DAX): clusters, parameter groups
-//! and subnet groups. They are only named settings. Creating or deleting one does not start or stop any node.
+//! The state of the Amazon DynamoDB Accelerator (DAX) management API, stored in the catalog (the cluster's replicated
+//! metadata): clusters, parameter groups and subnet groups. They are only named settings. Creating or deleting one does
+//! not start or stop any node.
 //!
 //! This crate is pure and deterministic. It knows neither the wire protocol nor the cache.
 
@@ -268,13 +269,13 @@ pub enum DaxRefusal {
     TooMany {
         /// The resource's type.
         kind: DaxKind,
-        /// The limit.
+        /// The maximum number of resources of this type.
         max: usize,
     },
     /// The cluster would have too many tags.
     #[error("a cluster can have at most {max} tags")]
     TooManyTags {
-        /// The limit.
+        /// The maximum number of tags on a cluster.
         max: usize,
     },
     /// A tag to remove does not exist. Holds the tag key.
@@ -401,7 +402,7 @@ impl DaxResources {
     }
 }
 
-/// Enables this process to decode the DAX section of the catalog.
+/// Enables this process to decode the DAX resources that are stored in the catalog.
 pub fn register() {
     section::register::<DaxResources>();
 }

@@ -1,4 +1,4 @@
-//! Tests the DAX section through the catalog's state machine.
+//! Tests changes to DAX resources by applying them to the catalog's state machine.
 
 mod members;
 
@@ -117,13 +117,13 @@ fn numbers_of_groups_events_and_tags_are_limited() {
 }
 
 #[test]
-fn changes_and_refusals_keep_their_encoding() {
+fn dax_catalog_changes_and_errors_have_stable_encodings() {
     check_change(delete("d", DaxKind::SubnetGroup).into(), &[34, 2, 2, 1, b'd', 2], (true, 2));
     check_encoding(CatalogRefusal::from(DaxRefusal::NoSuchTag("k".into())), &[39, 6, 1, b'k']);
 }
 
 #[test]
-fn resources_follow_the_accelerator_settings_in_their_snapshot_record() {
+fn catalog_snapshot_encodes_dax_resources_after_the_read_cache_settings() {
     let mut catalog = Catalog::default();
     catalog.section_mut::<DaxResources>().subnet_groups.insert("s".into(), DaxSubnetGroup::default());
     check_snapshot(&catalog, 15, &[1, 0, 0, 0, 0, 1, 1, b's', 0, 0, 0]);

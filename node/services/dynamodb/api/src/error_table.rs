@@ -72,7 +72,7 @@ pub enum ApiError {
     /// `GlobalTableNotFoundException`, returned by the legacy (2017) global tables operations.
     #[error("{0}")]
     GlobalTableNotFound(String),
-    /// An exception that a crate built on this one defines, such as those of backups.
+    /// An exception defined by a crate that depends on this one, such as the backup API's exceptions.
     #[error("{}", .0.message.as_deref().unwrap_or_default())]
     Other(Box<ErrorResponse>),
     /// The resource has no policy, or its policy does not have the expected revision.
@@ -105,8 +105,8 @@ pub enum ApiError {
     /// The requested stream records are no longer retained.
     #[error("the stream records are no longer retained")]
     TrimmedDataAccess,
-    /// An authentication error, or an error in receiving the request. Create it with `From`, which gives the other
-    /// common errors their own variants.
+    /// An authentication error, or an error in receiving the request. Create this variant only through `From`, which
+    /// maps the other errors common to all AWS services to their own variants.
     #[error(transparent)]
     Common(Error),
 }
@@ -203,7 +203,7 @@ impl From<Refusal> for ApiError {
             Refusal::TokenMismatch => ApiError::IdempotentParameterMismatch,
             Refusal::TransactionInProgress => ApiError::TransactionInProgress,
             Refusal::TransactionTooLarge => ApiError::validation(TRANSACTION_TOO_LARGE),
-            // The transaction coordinator handles this refusal itself, so it should never reach a client.
+            // The transaction coordinator handles `TooLargeForOne` itself, so that error should never reach a client.
             Refusal::TooLargeForOne => ApiError::internal(),
             Refusal::Throttled(throttled) => ApiError::ThroughputExceeded(throttled),
             Refusal::Overloaded => ApiError::Throttled(

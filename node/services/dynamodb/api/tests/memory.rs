@@ -143,7 +143,8 @@ proptest! {
         prop_assert!(peak <= charged, "allocated {} bytes, charged {}", peak, charged);
         for message in messages {
             let (command, peak) = measured(|| decode_command(&message).expect("an encoded command should decode"));
-            // The factor of 2 allows for the spare capacity of growing vectors, which the estimate does not include.
+            // Allow twice the memory estimate for expressions, because the estimate does not include the spare capacity
+            // of growing vectors.
             let charged = message.len() + 2 * command.expression_bytes() + 4096;
             prop_assert!(peak <= charged, "forwarded: allocated {} bytes, charged {}", peak, charged);
         }

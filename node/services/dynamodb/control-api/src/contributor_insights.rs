@@ -77,7 +77,8 @@ impl UpdateContributorInsights {
     pub fn render(&self, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         write_names(&self.table.name, self.index.as_deref(), &mut body);
-        // Report a transitional status, as DynamoDB does. The next describe request already sees the final status.
+        // Report ENABLING or DISABLING, as DynamoDB does. The next DescribeContributorInsights already sees the final
+        // status.
         let status = if self.mode.is_some() { "ENABLING" } else { "DISABLING" };
         render::string(status, body.member("ContributorInsightsStatus"));
         if let Some(mode) = self.mode {
@@ -239,8 +240,8 @@ fn status_name(mode: Option<InsightsMode>) -> &'static str {
     if mode.is_some() { "ENABLED" } else { "DISABLED" }
 }
 
-/// Returns the active rule kinds, abbreviated as in DynamoDB's rule names: most accessed (C) or most throttled (T), by
-/// partition key (PK) or by partition and sort key (SK).
+/// Returns the kinds of Contributor Insights rules that `mode` enables, abbreviated as in DynamoDB's rule names: most
+/// accessed (C) or most throttled (T), by partition key (PK) or by partition and sort key (SK).
 fn rules(mode: InsightsMode, has_sort_key: bool) -> impl Iterator<Item = &'static str> {
     let counts_accessed = mode == InsightsMode::AccessedAndThrottledKeys;
     [("PKC", counts_accessed), ("PKT", true), ("SKC", counts_accessed && has_sort_key), ("SKT", has_sort_key)]

@@ -106,7 +106,7 @@ impl CreateTable {
     }
 
     /// Returns the catalog change for this request. `partitions` overrides the partition count that DynamoDB would
-    /// choose. `avoid` lists nodes that have not responded recently.
+    /// choose. `avoid` lists nodes that have not responded recently, to avoid when placing the partitions.
     pub fn change(self, partitions: Option<u64>, avoid: Vec<NodeId>) -> Change {
         Change::CreateTable { table: Box::new(self.spec), partitions, tables_max: None, avoid }
     }

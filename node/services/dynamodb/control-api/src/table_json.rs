@@ -33,7 +33,7 @@ pub struct TableView<'a> {
     pub owner: &'a Owner,
     /// The global table that this table is a replica of, or `None` if the table exists only in this region.
     pub global: Option<&'a GlobalTable>,
-    /// Whether this region's replica may be removed from its replication group.
+    /// Whether this region's replica may leave the global table and continue as a standalone table (disassociation).
     pub may_disassociate: bool,
     /// The restore that is creating the table, if any.
     pub restore: Option<&'a Restore>,

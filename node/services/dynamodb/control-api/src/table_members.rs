@@ -68,7 +68,8 @@ static TAG: Structure = Structure {
     name: "Tag",
     members: &[
         Member::required("Key", &Shape::String(StringRule::Length(1, 128))),
-        // Declared optional because a missing tag value has its own error message, not the generic constraint error.
+        // A tag's `Value` is declared optional, because a missing value has its own error message instead of the
+        // generic one for required fields.
         Member::optional("Value", &Shape::String(StringRule::Length(0, 256))),
     ],
 };

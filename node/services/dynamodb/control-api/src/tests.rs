@@ -318,7 +318,7 @@ fn create_table_rejects_throughput_that_conflicts_with_billing_mode() {
 }
 
 #[test]
-fn rejected_catalog_changes_map_to_dynamodb_error_messages() {
+fn table_changes_rejected_by_the_catalog_map_to_dynamodb_error_messages() {
     let busy = |status| CatalogRefusal::TableBusy { name: "t".into(), status };
     for (refusal, expected) in [
         (CatalogRefusal::TableExists("t".into()), "ResourceInUseException: Table already exists: t"),

@@ -1,5 +1,5 @@
-//! DynamoDB's PartiQL dialect. Parses a statement into a validated syntax tree and lowers it to the same plans that
-//! expressions use.
+//! DynamoDB's PartiQL dialect. Parses a statement into a validated syntax tree and lowers it to the same internal
+//! representation that DynamoDB's condition and update expressions use.
 //!
 //! Guarantees: parsing rejects anything outside DynamoDB's subset, with DynamoDB's error messages where they are known
 //! ([`PartiqlError`]). For any text it terminates, does not panic, and recurses no deeper than the nesting limit of

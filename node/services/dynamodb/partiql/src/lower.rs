@@ -1,4 +1,4 @@
-//! Lowers a statement to a table access, using only the names of the table's key attributes.
+//! Converts a statement to a single-item access, a Query or a Scan, using only the names of the table's key attributes.
 
 mod select;
 

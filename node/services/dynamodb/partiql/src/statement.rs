@@ -1,5 +1,5 @@
-//! The syntax tree of a parsed statement. Conditions and updates are already expression plans, while table and index
-//! names are unresolved.
+//! The syntax tree of a parsed statement. Conditions and updates already use the types of `stator_expression`, while
+//! table and index names are unresolved.
 
 use stator_expression::{Condition, Path};
 use stator_item::Item;

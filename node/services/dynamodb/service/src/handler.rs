@@ -119,7 +119,8 @@ impl Handler for DynamoDb {
 impl Service for DynamoDb {
     const HAS_CHECKSUM: bool = true;
 
-    /// Claims every request in AWS's JSON protocols, so this must be the default service.
+    /// Accepts every request in AWS's JSON protocols, whichever service it targets. DynamoDB must therefore be the
+    /// gateway's fallback service.
     fn claim(&self, head: &request::Parts) -> Option<DynamoDbRequest> {
         let (target, is_json) = (target(head)?, is_json(head));
         let operation = Operation::from_target(target).ok().filter(|_| is_json);
@@ -140,14 +141,16 @@ impl Service for DynamoDb {
     }
 }
 
-/// Returns the number of function invocations that led to the request, which an SDK inside a Lambda function sends in
-/// the trace header. Any other client could forge the number so that its writes invoke no triggers, so it counts as 0.
+/// Returns the number of Lambda invocations that led to the request, for detecting recursive loops. An SDK inside a
+/// function sends the number in the trace header. Returns 0 for other clients, which could forge a high number to keep
+/// their writes from invoking functions.
 fn invocation_hops(call: &Call<'_>) -> u8 {
     let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
     trace.map(lineage::hops).filter(|hops| *hops > 0 && call.may_be_session()).unwrap_or(0)
 }
 
-/// A gateway with its DynamoDB service, for requests that do not arrive over HTTP.
+/// The node's request front end (gateway) and its DynamoDB service, for executing requests that do not arrive over
+/// HTTP.
 #[derive(Clone)]
 pub struct DynamoDbEndpoint {
     pub gateway: Arc<Gateway>,
@@ -185,7 +188,8 @@ pub struct OperationHandler<'a> {
 }
 
 impl<'a> OperationHandler<'a> {
-    /// Starts an operation without a JSON body. Its deadline starts now, and `table` receives its table.
+    /// Creates the handler for an operation without a JSON body. The request timeout starts now. Once the operation's
+    /// table is resolved, it is stored in `table`.
     pub fn new(
         service: &'a DynamoDb,
         operation: Operation,

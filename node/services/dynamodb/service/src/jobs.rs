@@ -1,4 +1,5 @@
-//! Starts the consumers for global indexes, streams and time to live, and lists their unfinished work.
+//! Starts the background tasks for global indexes, streams and time to live, and lists their unfinished work so that
+//! stalls can be detected.
 
 use crate::consumers::{
     expiry::{self, Expiry},
@@ -67,8 +68,8 @@ impl WorkSource for TableWork {
     }
 }
 
-/// Returns the kinds of work in this cluster that adding or removing a regional replica waits for. Empty if the change
-/// may wait for work in another region.
+/// Returns the kinds of local background tasks that must finish before a global table replica can be added or removed.
+/// Empty if the change may be waiting for another region.
 fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [WorkKind] {
     let Some(own) = catalog.regions().own() else { return &[] };
     let is_any_leaving = global
@@ -84,8 +85,8 @@ fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [Wo
     }
 }
 
-/// Returns the kinds of work that may keep a table in this status. A restore may itself wait for the base snapshot of
-/// its source table.
+/// Returns the kinds of background tasks, such as a restore or backup, that can keep a table in this status. A restore
+/// may in turn wait for the backup snapshot of its source table.
 fn status_dependencies(status: TableStatus) -> &'static [WorkKind] {
     match status {
         TableStatus::Creating => &[WorkKind::Restore, WorkKind::Import, WorkKind::ArchiveCopy],
@@ -146,8 +147,8 @@ fn expiry_backfill(scan: &mut Scan, table: &TableDescription) {
     }
 }
 
-/// Returns the pending deletion of a partition's expired items. Finding them would require reading rows, so this uses
-/// the backlog from the last TTL scan. That scan also reports its own progress.
+/// Describes a partition's undeleted expired items for stall detection. Uses the result of the last TTL scan, because
+/// finding the items again would require reading rows. The TTL scan reports its progress itself.
 fn expired_items(scan: &Scan) -> Option<PendingWork> {
     let (_, backlog) = scan.replica.backlogs.of(expiry::NAME).pop()?;
     // If the clock was set back, the items are no longer expired.
@@ -164,7 +165,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn table_creation_or_deletion_is_reported_as_stalled_unless_the_job_it_waits_for_runs() {
+    fn creating_a_table_may_wait_for_an_import_and_deleting_one_may_wait_for_a_backup() {
         let cases = [
             (TableStatus::Creating, WorkKind::Import, WorkState::Waiting),
             (TableStatus::Creating, WorkKind::Backup, WorkState::Stalled),

@@ -1,4 +1,4 @@
-//! The DynamoDB service: its request handlers, and the consumers for global indexes, streams and time to live.
+//! The DynamoDB service: its request handlers, and the background tasks for global indexes, streams and time to live.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -1,4 +1,4 @@
-//! Tests stream tails against fake partitions: read-ahead, record order and resumption.
+//! Tests following (tailing) a table's stream against fake partitions: read-ahead, record order and resumption.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -124,7 +124,7 @@ impl Fixture {
             .collect()
     }
 
-    /// Changes the log of the last partition.
+    /// Applies `change` to the stream records of the last fake partition.
     fn last_log(&self, change: impl FnOnce(&mut Log)) {
         change(self.streams.logs.lock().values_mut().next_back().expect("the table should have a partition"));
     }
@@ -229,7 +229,7 @@ async fn tail_resumes_from_the_position_of_an_earlier_tail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tail_fails_on_missing_stream_invalid_token_expired_records_or_too_many_tails() {
+async fn tail_fails_on_missing_stream_invalid_position_expired_records_or_too_many_clients() {
     let (cluster, deps) = full_cluster();
     let start = async |table, from| Tail::start(&deps, table, from, u64::MAX).await;
     assert!(matches!(start("thing", TailFrom::Latest).await, Err(TailError::NoStream(_))));
@@ -328,7 +328,7 @@ async fn tail_error_names_the_unavailable_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_polling_readers_do_not_block_others_and_stop_when_tail_is_dropped() {
+async fn stream_tail_delivers_new_records_promptly_while_many_other_partitions_are_idle() {
     let (cluster, deps) = cluster_with(&vec![Log { waits: true, ..Log::of(&[1], 0) }; 2 * READS_MAX]);
     let mut tail = start_consumer(&deps, TailFrom::Beginning).await;
     for last in 1..=3 {
@@ -336,8 +336,8 @@ async fn long_polling_readers_do_not_block_others_and_stop_when_tail_is_dropped(
         cluster.last_log(|log| log.last = last);
         assert!(matches!(tokio::time::timeout(Duration::from_millis(5), tail.next()).await, Ok(Some(Ok(_)))));
     }
-    // The client does not read these records. Each long-polling reader holds one record, and only readers with a queue
-    // slot read a full batch.
+    // The client does not read these records. Each long-polling partition reader then buffers one record, and reads a
+    // full batch only if the queue to the client has space.
     cluster.streams.logs.lock().values_mut().for_each(|log| log.last = LAST);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(cluster.streams.records_read.load(Ordering::Relaxed) <= READS_MAX as u64 * 1_000 + 11);

@@ -1,4 +1,5 @@
-//! Admin calls behind `stator regions`. Creating a link needs the cluster's CA, and is part of the admin API itself.
+//! Admin calls behind `stator regions`. The call that links a new region is in the core admin API instead, because it
+//! needs the cluster's CA.
 
 pub mod anti_entropy;
 pub mod conflicts;
@@ -59,7 +60,8 @@ pub async fn remove_region(links: &Arc<Links>, name: &str) -> Result<RemoveRegio
     Ok(RemoveRegionReply { notified, regions: region_names(&node.catalog()) })
 }
 
-/// Returns this cluster followed by its linked regions. Fails if this cluster does not support links.
+/// Returns this cluster's own region followed by the regions linked to it. Fails if this cluster cannot be linked to
+/// other regions.
 pub fn linkable(node: &Node) -> Result<Vec<LinkedRegion>, Status> {
     let catalog = node.catalog();
     let known = Links::known_regions(&catalog);

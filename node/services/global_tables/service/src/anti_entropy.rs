@@ -1,7 +1,8 @@
 //! Anti-entropy: compares a global table between its regions and repairs differences (`docs/design/anti-entropy.md`).
 //!
-//! One node coordinates a pass. It sends every region the same requests, its own included. The answering side keeps
-//! no state, so any node of a region can answer, and every request may be repeated.
+//! A *pass* is one complete comparison of a table. One node coordinates it, and sends the same requests to every
+//! region, including its own. The answering side keeps no state, so any node of a region can answer, and every request
+//! may be repeated.
 
 mod answer;
 mod compare;
@@ -30,7 +31,10 @@ pub enum PassError {
         "region {0} has not yet replicated its writes to all other regions. Run `stator regions list` in that region"
     )]
     Backlog(String),
-    #[error("items change too fast to be compared or repaired")]
+    #[error(
+        "items are being written too often to be compared or repaired across regions: try again when there are fewer \
+         writes"
+    )]
     Contended,
     #[error("another node has continued or replaced this anti-entropy pass")]
     Superseded,

@@ -15,11 +15,13 @@ const CONCURRENT_QUERIES_MAX: usize = 32;
 pub struct Backlog {
     /// Number of tables that are replicated between the local and the remote region.
     pub tables: u64,
-    /// Number of change records not yet delivered. Items that are sent in a full copy are not counted.
+    /// Number of change records not yet delivered. Items that a partition sends while copying all its data to the
+    /// region are not counted.
     pub changes: u64,
     /// The time of the oldest undelivered change, in milliseconds since 1970.
     pub oldest_pending_ms: Option<u64>,
-    /// Number of partitions whose backlog is unknown, because they did not respond or are sending a full copy.
+    /// Number of partitions whose backlog is unknown, because they did not respond or are copying all their items to
+    /// the region.
     pub unknown_partitions: u64,
 }
 
@@ -66,7 +68,7 @@ mod tests {
     use stator_changelog::SequenceNumber;
 
     #[test]
-    fn backlogs_of_partitions_add_up() {
+    fn replication_backlog_of_a_region_is_summed_over_partitions() {
         let feed = |is_backfilled, cursor, oldest_pending_ms| {
             let (cursor, last_change) = (SequenceNumber(cursor), SequenceNumber(9));
             RegionFeedStatus { region: RegionId(1), is_backfilled, cursor, last_change, oldest_pending_ms }

@@ -30,7 +30,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Conflict {
     pub table: TableId,
     pub key: Key,
-    /// The version of the losing write. Its last component identifies the region that wrote it.
+    /// The version (timestamp) of the write that lost the conflict. It includes the id of the region that made the
+    /// write.
     pub lost: Timestamp,
     /// The version of the winning write, which was made in the local region.
     pub winner: Timestamp,

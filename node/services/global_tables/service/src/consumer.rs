@@ -1,5 +1,5 @@
-//! Replicates writes on global tables to other regions, with one session per region for each partition that this node
-//! leads.
+//! Replicates writes on global tables to other regions. Each partition that this node leads has one sender task
+//! (session) per region.
 
 mod delivery;
 mod sender;
@@ -26,7 +26,7 @@ use window::SendWindow;
 pub(crate) struct Regions {
     node: Arc<Node>,
     batch_bytes: u64,
-    /// The congestion window for each remote region, shared by all sessions of this node.
+    /// The congestion window for each remote region, shared by the replication senders of all partitions on this node.
     windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
     items_sent: Counter,
     replication_seconds: Histogram,

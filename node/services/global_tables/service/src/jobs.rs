@@ -1,4 +1,4 @@
-//! Starts the consumer and the controllers of global tables, and lists their unfinished work.
+//! Starts the background tasks of global tables, and lists their unfinished work so that stalls can be detected.
 
 use crate::{
     AntiEntropySettings,
@@ -17,7 +17,8 @@ use std::time::Duration;
 pub struct JobSettings {
     /// How often a node checks for obsolete tombstones of global tables.
     pub tombstones_poll_interval: Duration,
-    /// Maximum bytes of change records, and of items in a full copy, read per batch for another region.
+    /// Maximum bytes that are read for one batch to another region. Applies to change records, and to items while a
+    /// partition is copying all its data.
     pub region_batch_bytes: u64,
     pub anti_entropy: AntiEntropySettings,
 }

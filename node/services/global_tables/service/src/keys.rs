@@ -1,8 +1,8 @@
-//! Copies access keys between two clusters when they are linked, if both operators have opted in.
+//! Copies access keys between two clusters when they are linked as regions, if both operators have opted in.
 //!
-//! Keys are sent only over the link, on which both clusters are authenticated by certificates. The cluster that issued
-//! the region secret sends its keys only to the cluster that presented the secret, and only if the secret allows
-//! copying keys and is still valid.
+//! Keys are sent only over the connection between the clusters, on which both are authenticated by certificates. To
+//! link, one cluster issues a secret and the other presents it. The issuer sends its keys only to the cluster that
+//! presented the secret, and only if the secret allows copying keys and is still valid.
 
 use crate::{
     handshake::propose_change,
@@ -18,8 +18,8 @@ use std::time::Duration;
 /// Appended to a copied key's description, followed by the name of the source region.
 const ORIGIN_MARKER: &str = ", copied from ";
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// Total timeout of the key exchange. It allows for retries, because the nodes of both clusters need a moment to learn
-/// of a new link.
+/// Total timeout for exchanging access keys with another region. It allows for retries, because the nodes of both
+/// clusters need a moment to learn that the regions are now linked.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -85,6 +85,6 @@ async fn import_keys(node: &Node, region: &str, mut keys: Vec<AccessKey>) -> Res
         key.description = format!("{}{ORIGIN_MARKER}{region}", key.description);
     }
     propose_change(node, RegionChange::CopyAccessKeys(keys)).await?;
-    tracing::info!(region, count, "imported the region's access keys");
+    tracing::info!(region, count, "copied the access keys of a linked region to this cluster");
     Ok(())
 }

@@ -30,8 +30,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Consecutive failed handshakes before a region is reported as unreachable. One failure is normal, because a newly
 /// linked region may not know this one yet.
 const REPORT_AFTER_FAILURES: u32 = 2;
-/// The first cluster format in which partitions keep a lower bound (floor) for the versions of future writes.
-/// Partitions start to keep this bound as soon as other regions' clocks are known.
+/// The first cluster format version in which partitions keep a lower bound (floor) for the timestamps of future writes.
+/// Partitions start to keep this bound as soon as this node has measured the other regions' clocks.
 const FLOOR_FORMAT: u32 = 3;
 
 /// The round-trip time and clock offset measured by one handshake with a region.
@@ -104,7 +104,7 @@ impl Links {
 
     /// Sets the handler for client requests that other regions forward to this one.
     pub fn serve_clients(&self, handler: Arc<dyn ForwardedRequestHandler>) {
-        // This function is called only once. A second call would be a bug, and has no effect.
+        // The handler is set only once. A second call would be a bug, and has no effect.
         let _ = self.service.client_handler.set(handler);
     }
 
@@ -161,7 +161,8 @@ impl Links {
         let authorities = TrustedAuthorities::of(sent);
         if authorities.awaited_regions().any(|awaited| awaited == region) {
             let change = CaChange::AckedByRegion { region, version: authorities.version() };
-            // Ignore a failure, because the change is proposed again after the next handshake.
+            // Ignore a failure to record the acknowledgement, because it is recorded again after the next handshake
+            // with the region.
             let _ = self.node.change(Change::Authority(change), self.node.deadline(HANDSHAKE_TIMEOUT)).await;
         }
     }
@@ -201,7 +202,7 @@ impl Links {
         stator_format::decode(&answer).map_err(|error| RegionError::Refused(region, error.to_string()))
     }
 
-    /// Passes the list of linked regions to the transport whenever the list changes in the catalog.
+    /// Passes the list of linked regions to the network layer whenever the list changes in the catalog.
     async fn sync_linked_regions(self: Arc<Links>) {
         let mut linked: Option<Vec<LinkedRegion>> = None;
         loop {

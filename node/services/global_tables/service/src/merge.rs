@@ -90,7 +90,8 @@ impl RegionService {
     fn table_of(&self, group: u128, region: RegionId) -> Option<Arc<TableDescription>> {
         let catalog = self.node.catalog();
         let own = catalog.regions().own()?;
-        // A replica that is being deleted still counts, because it first delivers its remaining writes.
+        // A replica that is being deleted is still treated as part of the global table, because it first delivers its
+        // remaining writes.
         let has_replica = |global: &GlobalTable, region: RegionId| {
             global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone)
         };

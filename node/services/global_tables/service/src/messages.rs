@@ -15,8 +15,8 @@ use stator_format::first_version;
 pub enum Message {
     /// Replicates items of the global table `group`, in their current state in the sender's region.
     Merge { group: u128, items: Vec<ItemVersion> },
-    /// Announces that all of the sender region's writes to `tokens` with a version below `up_to_ms` (milliseconds
-    /// since 1970) have been delivered.
+    /// Announces that the sender's region has delivered all its writes with a timestamp below `up_to_ms` (milliseconds
+    /// since 1970), for the range of partition key hashes `tokens`.
     Watermark { group: u128, tokens: TokenRange, up_to_ms: u64 },
     /// The sender's view of a global table's replicas and settings.
     Share(Box<SharedTable>),
@@ -28,9 +28,10 @@ pub enum Message {
     CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
-    /// A request of an anti-entropy pass. Since cluster format 5.
+    /// An anti-entropy request. Sent only if the cluster's format version is at least 5.
     AntiEntropy(Box<crate::anti_entropy::Request>),
-    /// Asks whether the policy of the receiver's replica lets a client of the sender change or delete that replica.
+    /// Asks whether the resource policy of the receiver's replica allows a client in the sender's region to change or
+    /// delete that replica.
     Authorize(Box<ReplicaAccess>),
     /// The resource-based policy of the sender's table, for a replica that is being created.
     CopyPolicy { group: u128, document: String },

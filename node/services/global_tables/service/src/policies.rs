@@ -20,7 +20,8 @@ const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for storing a copied policy.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A client's request for the replica in another region. That region trusts this one to have verified the signature.
+/// Asks another region whether a client may change or delete that region's replica. That region trusts this one to have
+/// verified the client's signature.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReplicaAccess {
     /// Identifies the global table.
@@ -138,8 +139,8 @@ pub(crate) async fn store_copied_policy(node: &Node, from: RegionId, group: u128
     if current.is_some_and(|current| *current.document == *document) {
         return Answer::Done;
     }
-    // Make the change conditional, so that if it is delayed it cannot overwrite a policy that a client set after the
-    // replica became active.
+    // Make the policy update conditional, so that a delayed update cannot overwrite a policy that a client set after
+    // the replica became active.
     let expected = current.map_or(ExpectedPolicy::Nothing, |current| ExpectedPolicy::Revision(current.revision));
     let (expected, document) = (Some(expected), Some(document.into()));
     let change = ResourcePolicyChange { table: table.name.clone(), stream: None, expected, document };

@@ -15,10 +15,11 @@ use stator_environment::RegionError;
 use stator_item::{RegionId, TableId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The name of the change log consumer that replicates a partition's writes to other regions. It has one unit of work
-/// per region id.
+/// The name of the change log consumer that replicates a partition's writes to other regions. Each partition runs one
+/// instance of it per region.
 pub const REPLICATION_CONSUMER: &str = "regions";
-/// Advice for a replica that is missing in its region. The preceding sentence must name that region.
+/// Advice to the operator if another region lacks its replica of a table. It starts with "That region", so the text
+/// before it must name the region.
 pub(crate) const MISSING_REPLICA_ADVICE: &str = "That region was probably rolled back to an older disk. If it has a \
     table of the same name, save the items that you need and delete that table. Then delete the replica and create \
     it again with `aws dynamodb update-table --replica-updates`. See \
@@ -49,13 +50,13 @@ struct Failure {
     is_reported: bool,
 }
 
-/// The replicas that failed in this node's last check.
+/// The replicas in other regions that did not accept writes in this node's last health check.
 #[derive(Default)]
 pub(crate) struct ReplicaFailures(BTreeMap<ReplicaKey, Failure>);
 
 impl ReplicaFailures {
-    /// Records the errors of one check. Returns the replicas whose failure has just lasted long enough to be reported,
-    /// with their errors.
+    /// Records the errors of one health check of the remote replicas. Returns the replicas whose failure has just
+    /// lasted long enough to be reported, with their errors.
     fn update(&mut self, errors: BTreeMap<ReplicaKey, String>, now: Duration) -> Vec<(ReplicaKey, String)> {
         let (before, mut newly_reported) = (std::mem::take(&mut self.0), Vec::new());
         for (key, error) in errors {
@@ -113,8 +114,8 @@ impl Links {
         self.metrics.failing_replicas.set(failures.reported().count() as i64);
     }
 
-    /// Returns the key of a replica that should accept writes now. Returns `None` for an unreachable region, which gets
-    /// a single warning for all its tables.
+    /// Returns the `ReplicaKey` of a remote replica if it should accept replicated writes now. Returns `None` for an
+    /// unreachable region, which gets a single warning for all its tables.
     fn expected_replica(&self, catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
         let is_reachable = !self.unreachable.lock().contains_key(&catalog.regions().with_id(region)?.name);
         receiving_replica(catalog, table, region).filter(|_| is_reachable)
@@ -161,8 +162,8 @@ impl Links {
     }
 }
 
-/// Returns the key of the replica in `region` if it is active or being created. Returns `None` while the local replica
-/// is backfilling, because other regions may not know of it yet.
+/// Returns the `ReplicaKey` of the replica in `region` if it is active or being created. Returns `None` while the local
+/// replica is backfilling, because other regions may not know of it yet.
 fn receiving_replica(catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
     let replica = catalog.regions().table(table)?.replicas.get(&region)?;
     let is_receiving = matches!(replica.status, ReplicaStatus::Active | ReplicaStatus::Creating)
@@ -201,7 +202,8 @@ mod tests {
 
     const KEY: ReplicaKey = ReplicaKey { table: TableId(1), region: RegionId(2), version: 1 };
 
-    /// Simulates one check. Returns the number of newly reported replicas and the total number of reported replicas.
+    /// Simulates one health check. Returns the number of replicas that are newly reported as failing, and the total
+    /// number reported as failing.
     fn check(failures: &mut ReplicaFailures, failing: &[ReplicaKey], seconds: u64) -> (usize, usize) {
         let errors = failing.iter().map(|key| (*key, "refused".to_owned())).collect();
         (failures.update(errors, Duration::from_secs(seconds)).len(), failures.reported().count())
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn warning_advises_recreating_the_replica_only_if_it_is_missing() {
+    fn warning_advises_recreating_a_failing_replica_only_if_its_region_no_longer_has_it() {
         let missing =
             warning_text("orders", "eu-west-1", &format!("the remote region rejected the items: {NO_REPLICA}"));
         assert!(missing.starts_with("the replica of table orders in region eu-west-1 does not accept writes: "));

@@ -16,8 +16,8 @@ use std::{net::IpAddr, time::Duration};
 
 /// Timeout for forwarding a client request and receiving the other region's reply.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of concurrently forwarded requests. Further requests wait. This is half of a connection's concurrent
-/// calls, which leaves the rest for other messages between regions.
+/// Maximum number of concurrently forwarded requests. Further requests wait. This is half of the concurrent calls that
+/// a connection between regions allows, which leaves the rest for other messages.
 pub(crate) const FORWARDED_MAX: usize = 8;
 
 /// A client's HTTP request as the forwarding region received it, including its signature.

@@ -23,11 +23,11 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum ShareError {
     #[error(transparent)]
     Region(#[from] stator_environment::RegionError),
-    #[error("the region refused the request: {0}")]
+    #[error("the remote region refused the request: {0}")]
     Refused(String),
     #[error("cannot decode the region's response: {0}")]
     Answer(#[from] stator_format::FormatError),
-    #[error("cannot apply the region's response to the catalog: {0}")]
+    #[error("cannot save the remote region's response in this cluster's metadata: {0}")]
     Change(#[from] stator_cluster::ChangeError),
 }
 
@@ -46,8 +46,8 @@ pub async fn share(
     }
 }
 
-/// Shares a table's metadata with every region that receives its writes, including regions first learned of from the
-/// responses.
+/// Exchanges a table's metadata with every region that receives its writes, including regions that this node discovers
+/// only through the responses.
 ///
 /// After `Ok`, this node's catalog has every change of the table's replicas and settings that any of these regions
 /// acknowledged before the call. Fails as soon as one region fails.
@@ -88,7 +88,7 @@ pub(crate) fn catalog_unavailable() -> Answer {
 
 /// Merges another region's view of a global table into the catalog, and responds with the resulting local view.
 pub(crate) async fn answer(node: &Node, SharedTable { description, global }: SharedTable) -> Answer {
-    // The sender deletes data based on this response, so it must not come from an outdated copy of the catalog.
+    // Refresh the catalog first. The response must be up to date, because the sender deletes data based on it.
     if node.fresh_catalog(node.deadline(REFRESH_TIMEOUT)).await.is_none() {
         return catalog_unavailable();
     }
@@ -96,8 +96,8 @@ pub(crate) async fn answer(node: &Node, SharedTable { description, global }: Sha
     if let Err(error) = merge_remote_view(node, global.clone(), description.clone()).await {
         return Answer::Refused(error.to_string());
     }
-    // A fully backfilled replica enables its stream before it starts serving. Wait for that and merge again, so that
-    // the other region does not have to resend the update.
+    // A fully backfilled replica becomes ACTIVE only after it has enabled its stream. Wait until it is ACTIVE, and then
+    // apply the other region's metadata update again, so that the region does not have to resend it.
     if global_table::needs_merge(&node.catalog(), &global) {
         let is_ready = |catalog: &Catalog| {
             let table = global_table::table_of(catalog, group).and_then(|(table, _)| catalog.table_by_id(table));

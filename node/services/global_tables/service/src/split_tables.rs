@@ -18,17 +18,18 @@ use std::{
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after its creation a split table is reported, in milliseconds. The warning expires because the split may be
-/// intentional.
+/// How long to warn about a new table that has the name of a global table but is not part of it, in milliseconds since
+/// its creation. The warning expires because this may be intentional.
 const SPLIT_WARNING_MS: u64 = 24 * 60 * 60 * 1_000;
 const ROLLBACK_PAGE: &str = "docs/global-tables.md#roll-a-global-table-back";
 
-/// For each linked region, the local tables that have split off from one of its global tables, as of that region's last
-/// response.
+/// For each linked region, the local tables that share a name with one of that region's global tables but no longer
+/// belong to that global table. Based on the region's last response.
 pub(crate) type SplitTables = BTreeMap<RegionId, BTreeSet<TableId>>;
 
 impl Links {
-    /// Returns one `problem: advice` line for each table that has split off from a global table.
+    /// Returns one `problem: advice` line for each table that reuses the name of a global table without being part of
+    /// it.
     pub fn warnings(&self, catalog: &Catalog) -> Vec<String> {
         let mut warnings = Vec::new();
         for (region, tables) in self.split_tables.lock().iter() {
@@ -39,7 +40,8 @@ impl Links {
         warnings
     }
 
-    /// Periodically checks for tables that have split off from a global table, for as long as the node runs.
+    /// Periodically checks for tables that reuse the name of a global table without being part of it, for as long as
+    /// the node runs.
     pub(crate) async fn watch_split_tables(self: Arc<Links>) {
         loop {
             self.node().environment().sleep(CHECK_INTERVAL).await;

@@ -15,7 +15,7 @@ pub enum ThrottleReason {
     Region,
     /// The function's reserved concurrency was reached.
     Reserved,
-    /// The limit on requests, shared by all callers, was reached.
+    /// The request limit that all callers share was reached (`CallerRateLimitExceeded`).
     Caller,
 }
 
@@ -94,7 +94,7 @@ impl LambdaError {
         LambdaError::InvalidParameterValue(text.into())
     }
 
-    /// Creates the `ValidationException` for a limit that the model's validation does not check.
+    /// Creates the `ValidationException` for a limit that is not checked by validation against AWS's API model.
     pub(crate) fn constraint(value: impl std::fmt::Display, path: &str, limit: &str) -> LambdaError {
         let violation = format!("Value '{value}' at '{path}' failed to satisfy constraint: Member must have {limit}");
         Error::Validation(format!("1 validation error detected: {violation}")).into()
@@ -230,7 +230,8 @@ fn refusal_response(refusal: FunctionRefusal, owner: &Owner) -> ErrorResponse {
         FunctionRefusal::PolicyFull { .. } => {
             errors::POLICY_LENGTH_EXCEEDED.response("The final policy size is bigger than the limit.")
         }
-        // Status 500 makes the client retry, which succeeds because the retry uploads the code again.
+        // The code upload is too old to be used. Status 500 makes the client retry, which succeeds because the retry
+        // uploads the code again.
         FunctionRefusal::UploadTooOld => errors::SERVICE.response(text),
     }
 }
@@ -248,7 +249,7 @@ fn shared_error_response(error: ApiError) -> ErrorResponse {
     };
     let (name, status) = (shared.short_name(), if refuses_caller { 403 } else { shared.status });
     let text = shared.message.unwrap_or_default();
-    // Exceptions that both APIs have take their members from Lambda's model.
+    // If both DynamoDB and Lambda define the exception, use the response fields that Lambda's API model gives it.
     match [errors::RESOURCE_IN_USE, errors::RESOURCE_NOT_FOUND].into_iter().find(|known| known.name == name) {
         Some(known) => Exception { status, ..known }.response(text),
         None if name == "AccessDeniedException" => ErrorResponse::new(status, name, text).capitalized(),

@@ -53,7 +53,7 @@ pub fn parse_any(
         Operation::UpdateEventSourceMapping => update_mapping(Input::from_http(request)?, catalog, owner).map(drop),
         Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => read_mapping_id(request).map(drop),
         Operation::ListEventSourceMappings => list_mappings(Input::from_http(request)?, catalog, owner).map(drop),
-        // The other operations have no members except a function name and a qualifier.
+        // The remaining operations have no request fields except a function name and a qualifier.
         _ => read_function(request).map(drop),
     }
 }

@@ -8,7 +8,7 @@
 
 use sha2::{Digest, Sha256};
 
-/// The HTTP header that carries the trace.
+/// The name of the AWS X-Ray trace header.
 pub const TRACE_HEADER: &str = "x-amzn-trace-id";
 const PREFIX: &str = "Lineage=";
 
@@ -19,14 +19,16 @@ pub fn hops(trace: &str) -> u8 {
     counts.map(|count: u64| u8::try_from(count).unwrap_or(u8::MAX)).max().unwrap_or(0)
 }
 
-/// Returns the trace header for an invocation of `function`, with the lineage count set to `hops`.
+/// Returns the trace header for an invocation of `function`. Its `Lineage` field, which counts chained invocations to
+/// detect loops, is set to `hops`.
 pub fn with_hops(trace: &str, function: &str, hops: u8) -> String {
     let name = Sha256::digest(function);
     let lineage = format!("{PREFIX}1:{}:{hops}", hex::encode(&name[..4]));
     non_lineage_fields(trace).chain([&*lineage]).collect::<Vec<_>>().join(";")
 }
 
-/// Removes the lineage from a trace header. Used for clients that are not trusted to be functions.
+/// Removes the `Lineage` field (the loop-detection counter) from a trace header. Used for requests that are not known
+/// to come from a function.
 pub fn without_hops(trace: &str) -> String {
     non_lineage_fields(trace).collect::<Vec<_>>().join(";")
 }
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hop_count_is_read_from_and_written_to_the_trace_header() {
+    fn chained_invocation_count_is_read_from_and_written_to_the_trace_header() {
         assert_eq!(hops("Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1"), 0);
         let aws = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=3995c3f42cd8ad8;Sampled=1;\
                    Lineage=25:a87bd80c:0|68fd508a:5|c512fbe3:2";
@@ -58,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn hop_count_tolerates_malformed_trace_headers() {
+    fn reading_the_chained_invocation_count_tolerates_malformed_trace_headers() {
         for (trace, expected) in [
             ("", 0),
             (";;", 0),

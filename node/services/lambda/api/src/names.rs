@@ -1,4 +1,5 @@
-//! Function references and ARNs, and the functions that replace some of the API model's patterns (see `api.toml`).
+//! References to Lambda functions and their ARNs. Also has hand-written validators that replace some regular
+//! expressions of AWS's API model (see `api.toml`).
 
 use crate::error_table::LambdaError;
 use stator_aws::{
@@ -31,9 +32,11 @@ impl FunctionReference {
             parts.drain(..3);
         }
         // A cluster's region may have any name, so also recognize a region by the parts that follow it.
-        let has_region = matches!(parts[..], [region, account, "function", _, ..] if is_word(region) && is_account(account));
+        let has_region =
+            matches!(parts[..], [region, account, "function", _, ..] if is_word(region) && is_account(account));
         let mut parts = parts.as_slice();
-        // A part that looks like a region, an account or `function` is a prefix only if another part follows it.
+        // A colon-separated segment that looks like a region, an account or the word `function` is an ARN prefix only
+        // if another segment follows it. Otherwise it is the function's name.
         let mut take = |matches_prefix: fn(&str) -> bool| match parts {
             [first, rest @ ..] if !rest.is_empty() && matches_prefix(first) => {
                 parts = rest;
@@ -78,7 +81,8 @@ impl FunctionReference {
         Ok(reference)
     }
 
-    /// Builds a reference from the validated `FunctionName` of a request that applies to the whole function.
+    /// Builds a function reference from the validated `FunctionName` of a request that applies to the function as a
+    /// whole, not to one version or alias.
     pub fn whole(text: &str) -> Result<FunctionReference, LambdaError> {
         FunctionReference::with_qualifier(text, None)?.unqualified()
     }
@@ -177,7 +181,7 @@ mod tests {
     use stator_dynamodb_api::ApiError;
 
     #[test]
-    fn pattern_functions_accept_valid_and_reject_invalid_strings() {
+    fn validators_accept_only_well_formed_variable_names_regions_and_arns() {
         for (matches, good, bad) in [
             (is_variable_name as fn(&str) -> bool, "AB_1", "A"),
             (is_variable_name, "Ab", "1B"),

@@ -1,7 +1,8 @@
-//! The Lambda API operations, one module for each family. They apply the rules that the API model cannot express, and
-//! convert requests to catalog changes and catalog state to responses.
+//! The Lambda API operations, with one module for each group of related operations. They apply the rules that AWS's API
+//! model cannot express, and convert requests to catalog changes and catalog state to responses.
 
-/// Builds a `$to` from the listed members of `$from`. The model repeats them in a create and an update request.
+/// Builds a `$to` struct by copying the listed fields of `$from`. Lambda's create and update requests are separate
+/// types with the same fields.
 macro_rules! copy_members {
     ($from:ident => $to:ident: $($member:ident)*) => {
         $to { $($member: Clone::clone(&$from.$member),)* ..Default::default() }
@@ -120,7 +121,7 @@ fn version_text(version: Option<u64>) -> String {
     version.map_or_else(|| LATEST.to_owned(), |number| number.to_string())
 }
 
-/// Converts an `integer` member, which validation has limited to 32 bits.
+/// Converts an `integer` request field to `u32`. Validation has already limited it to 32 bits.
 fn to_u32(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

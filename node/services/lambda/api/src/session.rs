@@ -11,8 +11,8 @@ use std::fmt;
 
 /// The prefix of a function's access key id: AWS's prefix for temporary keys, plus `F` for function.
 const PREFIX: &str = "ASIAF";
-/// The number of hex digits in each field of an access key id: function id, expiry time and a random number. The last
-/// four digits identify the cluster key that issued the session.
+/// The number of hex digits in each field of an access key id: function id, expiry time and a random number. The id's
+/// last four digits identify the cluster key from which the credentials were derived.
 const DIGITS: [usize; 3] = [16, 16, 16];
 
 /// Issues and verifies the temporary credentials of a cluster's functions.
@@ -41,7 +41,8 @@ impl fmt::Debug for Session {
 }
 
 impl SessionKey {
-    /// Derives the key from the cluster CA. Returns `None` if the cluster is not initialized yet.
+    /// Derives the key for issuing function credentials from the cluster CA. Returns `None` if the cluster is not
+    /// initialized yet.
     pub fn of(catalog: &Catalog, now_ms: u64) -> Option<SessionKey> {
         TrustedAuthorities::of(catalog).keys("sessions of functions", now_ms).map(SessionKey)
     }
@@ -53,15 +54,16 @@ impl SessionKey {
         derive(&self.0.current, function, expires_ms, access_key)
     }
 
-    /// Reconstructs the session for an access key id. Returns `None` if the id is malformed or expired. This does not
-    /// authenticate the client, whose signature must still be checked against the secret.
+    /// Reconstructs a function's temporary credentials from their access key id. Returns `None` if the id is malformed
+    /// or expired. This does not authenticate the client, whose signature must still be checked against the secret.
     pub fn open(&self, access_key: &str, now_ms: u64) -> Option<Session> {
         let digits = access_key.strip_prefix(PREFIX)?;
         (digits.len() == DIGITS.iter().sum::<usize>()).then_some(())?;
         digits.bytes().all(|digit| digit.is_ascii_digit() || (b'A'..=b'F').contains(&digit)).then_some(())?;
         let number = |from: usize| u64::from_str_radix(digits.get(from..from + 16)?, 16).ok();
         let (function, expires_ms, random) = (FunctionId(number(0)?), number(16)?, number(32)?);
-        // Ids issued by the previous release carry no key fingerprint, so fall back to the current key.
+        // Access key ids issued by the previous release do not identify the cluster key that they were derived from, so
+        // fall back to the current key.
         let key = self.0.all().find(|key| key_fingerprint(key) == random & 0xFFFF).unwrap_or(&self.0.current);
         (now_ms < expires_ms).then(|| derive(key, function, expires_ms, access_key.to_owned()))
     }
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn session_is_reconstructed_from_its_access_key_until_it_expires() {
+    fn function_secret_key_can_be_derived_from_its_access_key_id_until_it_expires() {
         let session = key(1).issue(FunctionId(7), 5_000, 42);
         assert_eq!(key(1).open(&session.access_key, 4_999), Some(session.clone()));
         assert_eq!(key(1).open(&session.access_key, 5_000), None);
@@ -109,7 +111,7 @@ mod tests {
             longer.secret != session.secret && longer.token != session.token,
             "changing the expiry time should change the secret and the token"
         );
-        // During a CA rotation, and for a while afterwards, sessions issued with the other key remain valid.
+        // During a CA rotation, and for a while afterwards, function credentials derived from either CA remain valid.
         let both = SessionKey(ClusterKeys { current: [2; 32], others: vec![[3; 32], [1; 32]] });
         assert_eq!(both.open(&session.access_key, 0), Some(session.clone()));
         assert_ne!(both.issue(FunctionId(7), 5_000, 42), session);

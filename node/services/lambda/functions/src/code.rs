@@ -80,7 +80,8 @@ impl CodeCache {
             }
         };
         let mut state = self.state.lock();
-        // With only two references left (the map's and ours), no other task is waiting for the lock.
+        // If only two references to this zip file's lock remain (one in `fetching` and one here), no other task is
+        // waiting for it.
         if Arc::strong_count(&lock) == 2 {
             state.fetching.remove(&sha256);
         }
@@ -142,7 +143,9 @@ impl CodeCache {
             let aside = self.folder.join(format!("removed-{used}"));
             match fs::rename(self.path(sha256), &aside) {
                 Ok(()) => taken.push(aside),
-                Err(error) => tracing::warn!(%error, "cannot rename the folder of evicted function code"),
+                Err(error) => tracing::warn!(%error,
+                    "cannot remove a function's code from the disk cache: renaming its folder failed"
+                ),
             }
         }
         taken
@@ -157,7 +160,7 @@ fn remove(folders: Vec<PathBuf>) {
     let work = move || {
         for folder in folders {
             if let Err(error) = fs::remove_dir_all(&folder) {
-                tracing::warn!(%error, "cannot delete evicted function code");
+                tracing::warn!(%error, "cannot delete a function's code from the disk cache");
             }
         }
     };

@@ -15,7 +15,7 @@ fn zip(entries: &[(&str, &[u8])]) -> Bytes {
 fn unpacked_files_are_world_readable() {
     let folder = tempfile::tempdir().unwrap();
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
-    // `bsdtar` writes this entry first when it zips the current folder.
+    // `bsdtar` writes the entry `./` first when it zips the current folder.
     writer.add_directory("./", SimpleFileOptions::default()).unwrap();
     writer.start_file("bootstrap", SimpleFileOptions::default().unix_permissions(0o700)).unwrap();
     writer.start_file("deep/er/data", SimpleFileOptions::default().unix_permissions(0o600)).unwrap();
@@ -92,7 +92,7 @@ async fn cache_fetches_code_once_and_evicts_least_recently_used() {
     assert_eq!(source.fetches.load(std::sync::atomic::Ordering::Relaxed), 1);
     let handle = cache.acquire(hashes[1]).await.unwrap();
     drop(cache.acquire(hashes[2]).await.unwrap());
-    // All three zip files are cached. The two unused ones exactly fill the size limit.
+    // All three zip files are cached. The two unused ones exactly fill the cache's size limit for unused code.
     assert!(cache.path(hashes[0]).exists());
     drop(handle);
     assert!(!cache.path(hashes[0]).exists(), "the least recently used code must be evicted");

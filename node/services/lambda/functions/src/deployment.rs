@@ -101,9 +101,10 @@ pub enum RunError {
     Code(#[from] CodeError),
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The settings require a complete sandbox, but this machine cannot provide one. Holds the missing sandbox layers.
+    /// The settings require a complete sandbox, but this machine cannot provide one. Holds the missing isolation
+    /// features.
     #[error(
-        "this node cannot run functions because its machine lacks these sandbox layers: {0}. To run functions \
+        "this node cannot run functions because its host lacks these isolation features: {0}. To run functions \
          without them, start the node with --functions-sandbox best-effort"
     )]
     Sandbox(String),

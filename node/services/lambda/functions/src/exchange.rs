@@ -83,7 +83,8 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// Creates an exchange, and a channel that receives the outcome of the instance's initialization.
+    /// Creates the `Exchange` that passes events to one function instance, and a channel that receives the outcome of
+    /// the instance's initialization.
     pub fn new() -> (Exchange, oneshot::Receiver<InitOutcome>) {
         let (starting, started) = oneshot::channel();
         let state = State { slot: EventSlot::Free, answered: None, starting: Some(starting), ended: None };
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn event_accepts_exactly_one_response() {
+    async fn function_can_respond_to_an_invocation_only_once_and_only_after_fetching_it() {
         let (exchange, started) = Exchange::new();
         let answered = exchange.offer(event("a"));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! A function instance: the processes that run one deployment and handle its events one at a time.
+//! A function instance: the processes that run one version of a function and handle its events one at a time.
 
 use crate::{
     deployment::{Deployment, FailureKind, Invocation, InvocationResult, Outcome},
@@ -71,7 +71,7 @@ impl Instance {
         self.log.drain();
         if timing.init.is_none() {
             // Discard output printed between two invocations, so that it is not in the log tail that Invoke returns.
-            // Only a cold start keeps its earlier output.
+            // After a cold start, keep the output of the initialization.
             self.log.take_tail();
         }
         self.log.write_line(&report::start_line(&self.deployment, &invocation.request_id));
@@ -157,8 +157,8 @@ impl Instance {
         InvocationResult { outcome, log_tail: self.log.take_tail(), duration, billed, init, max_memory_mb }
     }
 
-    /// Maps a process exit to a fault. An out-of-memory kill looks like any other `SIGKILL`, so this checks whether the
-    /// memory limit was hit.
+    /// Converts a process exit to the reason why the invocation failed. An out-of-memory kill looks like any other
+    /// `SIGKILL`, so this checks whether the memory limit was hit.
     pub fn fault_of(&self, exit: Exit) -> Fault {
         match exit {
             Exit::Signal(libc::SIGKILL) if self.memory.was_exceeded() => Fault::OutOfMemory,

@@ -82,8 +82,8 @@ impl Interpreters {
         self.find(settings, "nodejs", &candidates, &["-e", NODE_PROBE]).await
     }
 
-    /// Returns the first candidate interpreter that passes the probe. Caches only successes, because a missing
-    /// interpreter may be installed at any time.
+    /// Returns the first candidate interpreter that successfully runs the script that reports its paths. Caches only
+    /// successes, because a missing interpreter may be installed at any time.
     async fn find(
         &self,
         settings: &RunnerSettings,
@@ -145,7 +145,8 @@ console.log(JSON.stringify({ program: process.execPath, folders, module_path }))
 
 async fn probe(program: &Path, arguments: &[&str]) -> Result<ProbeOutput, String> {
     let mut command = tokio::process::Command::new(program);
-    // Functions do not inherit the server's Python variables, so the probe must not see them either.
+    // Functions do not inherit the server's Python environment variables, so the script that reports the interpreter's
+    // paths must not see them either.
     command.args(arguments).env_remove("PYTHONPATH").env_remove("PYTHONHOME").current_dir("/").kill_on_drop(true);
     command.stdin(Stdio::null()).stderr(Stdio::null());
     let output = tokio::time::timeout(PROBE_TIMEOUT, command.output())
@@ -159,8 +160,9 @@ async fn probe(program: &Path, arguments: &[&str]) -> Result<ProbeOutput, String
 }
 
 impl ProbeOutput {
-    /// Converts the probe output to an `Interpreter`. Drops folders that are missing, relative, system folders, or
-    /// nested in another listed folder. Also drops every folder that contains the data directory, such as `/`.
+    /// Converts the paths that an interpreter reported to an `Interpreter`. Drops folders that are missing, relative,
+    /// system folders, or nested in another listed folder. Also drops every folder that contains the data directory,
+    /// such as `/`.
     fn into_interpreter(self, data: &Path) -> Interpreter {
         let data = data.canonicalize().unwrap_or_else(|_| data.to_path_buf());
         let is_system = |path: &Path| SYSTEM_FOLDERS.iter().any(|system| path.starts_with(system));
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn interpreter_folders_exclude_parents_of_the_data_directory() {
+    fn folders_exposed_to_an_interpreter_never_contain_the_data_directory() {
         let data = tempfile::tempdir().unwrap();
         let inner = data.path().join("inner");
         std::fs::create_dir_all(inner.join("deep")).unwrap();

@@ -36,26 +36,29 @@ const BOOTSTRAPS: [(&str, &str); 2] = [
 pub(crate) struct Machine {
     pub layers: Layers,
     pub cgroups: Cgroups,
-    /// The unavailable sandbox layers with the reasons, or `None` if the sandbox is complete.
+    /// The unavailable isolation features (namespaces, Landlock, seccomp) with the reasons, or `None` if the sandbox is
+    /// complete.
     pub missing: Option<String>,
-    /// The folder with the files for functions: the runner's folder, or a temporary one if the function's user cannot
-    /// access that.
+    /// The folder with the files that functions need. This is `RunnerSettings::folder`, or a temporary folder if the
+    /// Unix user that runs functions cannot access that one.
     pub folder: PathBuf,
     pub code: Arc<CodeCache>,
 }
 
 impl Machine {
-    /// Probes which sandbox layers work on this machine. `code` is the code cache in the runner's folder.
+    /// Probes which isolation features (namespaces, Landlock, seccomp) work on this machine. `code` is the code cache
+    /// in `RunnerSettings::folder`.
     pub async fn detect(settings: &RunnerSettings, code: &Arc<CodeCache>) -> Result<Machine, RunError> {
         let ProbeResult { layers, reasons, is_usable } = launch::probe(&settings.helper, &base_plan(settings))
             .await
             .map_err(|error| RunError::Start(format!("cannot probe the sandbox: {error}")))?;
         let cgroups = Cgroups::detect(settings.cgroup.as_deref());
         if cgroups == Cgroups::None {
-            // Only warn: cgroups limit memory and CPU but do not protect data, and per-process limits can replace them.
+            // Only warn if cgroups are unavailable: they limit memory and CPU but do not protect data, and per-process
+            // limits can replace them.
             tracing::warn!(
-                "this node cannot create cgroups, so the memory of functions is limited per process instead of \
-                 per instance"
+                "this node cannot create cgroups, so a Lambda function's memory limit applies to each of its \
+                 processes separately, not to their total"
             );
         }
         let missing = layers.missing();
@@ -67,8 +70,8 @@ impl Machine {
         let can_run = missing.is_none() || settings.sandbox == SandboxMode::BestEffort;
         warn_about_missing_layers(layers, missing.as_deref(), can_run);
         let (folder, code) = match function_user(settings) {
-            // A separate folder is needed only if the sandbox has no Linux namespaces. With namespaces, the function's
-            // files are mounted into its private root file system.
+            // Functions need a folder outside the data directory only if the sandbox has no Linux namespaces. With
+            // namespaces, a function's files are mounted into its private root file system.
             Some(user) if can_run && !layers.namespaces => {
                 let folder = create_folder_for_user(user, &settings.data)
                     .and_then(|folder| prepare_folder(&folder).map(|()| folder))
@@ -86,10 +89,17 @@ impl Machine {
 fn warn_about_missing_layers(layers: Layers, missing: Option<&str>, can_run: bool) {
     let Some(missing) = missing else { return };
     if !can_run {
-        tracing::warn!(missing, "this node will not run functions, because sandbox layers are missing");
+        tracing::warn!(
+            missing,
+            "this node will not run Lambda functions, because the host lacks isolation features that their sandbox \
+             needs"
+        );
         return;
     }
-    tracing::warn!(missing, "functions run with an incomplete sandbox, because some layers are missing");
+    tracing::warn!(
+        missing,
+        "Lambda functions run with an incomplete sandbox, because the host lacks some isolation features"
+    );
     if !layers.namespaces && !layers.landlock {
         tracing::warn!("functions can read every file that the server's user can read, and can connect to any address");
     } else if !layers.namespaces {
@@ -105,8 +115,8 @@ pub(crate) fn function_user(settings: &RunnerSettings) -> Option<u32> {
     rustix::process::geteuid().is_root().then_some(settings.user)
 }
 
-/// Returns the sandbox configuration common to all functions. Used unchanged, it tests all sandbox layers without
-/// running a function.
+/// Returns the sandbox configuration common to all functions. If used unchanged, it only tests that the isolation
+/// features work, without running a function.
 pub(crate) fn base_plan(settings: &RunnerSettings) -> Plan {
     Plan {
         probe: true,

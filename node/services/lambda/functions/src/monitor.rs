@@ -54,8 +54,8 @@ impl InstanceMonitor {
         {
             tracing::warn!(%error, "cannot delete a function's scratch folder");
         }
-        // Release these last and in this order: first the cached code, then the pool capacity that admits another
-        // instance.
+        // Release the instance's remaining resources last and in this order: first its handle to the cached code, then
+        // its pool capacity, which lets another instance start.
         drop(self.code);
         drop(self.lease);
     }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 /// Maximum time to wait for evicted instances to exit before the invocation is throttled.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Identifies a deployment. Instances with the same key are interchangeable.
+/// Identifies one revision of a function's code and configuration. Instances with the same key are interchangeable.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct InstanceKey {
     pub arn: String,
@@ -36,8 +36,8 @@ pub(crate) struct Lease {
     pool: Arc<Pool>,
 }
 
-/// The state that a capacity lease shares with the pool. The pool cannot hold the `Lease` itself, because dropping a
-/// lease locks the pool.
+/// The state of one instance's capacity reservation (`Lease`) that the pool also needs. The pool cannot hold the
+/// `Lease` itself, because dropping a `Lease` locks the pool.
 struct LeaseState {
     key: InstanceKey,
     retired: AtomicBool,
@@ -84,7 +84,8 @@ impl Pool {
         Pool { state: Mutex::default(), freed: Notify::new(), environment, metrics, instances_max, memory_max_mb }
     }
 
-    // Never drop an instance while the pool is locked: that may drop its lease, which locks the pool again.
+    // Never drop an instance while the pool is locked: that may release the instance's reserved capacity, which locks
+    // the pool again.
 
     /// Takes the most recently used idle instance for `key` out of the pool.
     pub fn take(&self, key: &InstanceKey) -> Option<Instance> {

@@ -119,12 +119,13 @@ impl Runner {
         if RuntimeFamily::of(runtime) == Some(RuntimeFamily::Wasm) {
             return None;
         }
-        // Ignore other probe errors here. The function's first invocation reports them.
+        // Ignore other errors from detecting this machine's sandbox features. The function's first invocation reports
+        // them.
         self.inner.starter.machine().await.err().filter(|error| matches!(error, RunError::Sandbox(_)))
     }
 
-    /// Returns the error that an incomplete sandbox causes, without probing the machine. Returns `None` if no probe has
-    /// run yet.
+    /// Returns an error if a complete sandbox is required and this machine is already known to lack one. Does not test
+    /// the machine, so returns `None` if it has not been tested yet.
     pub fn known_sandbox_error(&self) -> Option<RunError> {
         self.inner.starter.sandbox_error()
     }

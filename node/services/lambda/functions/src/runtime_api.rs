@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn runtime_can_report_an_error_during_init_for_an_invocation_or_in_response_trailers() {
+    async fn runtime_api_accepts_init_errors_invocation_errors_and_errors_in_http_trailers() {
         let mut fixture = Fixture::new().await;
         let init = r#"{"errorType":"Own","errorMessage":"words"}"#;
         assert_eq!(fixture.post("init/error", "", init).await.0, 202);

@@ -5,10 +5,11 @@ use std::{path::PathBuf, time::Duration};
 /// Determines whether functions may run in an incomplete sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SandboxMode {
-    /// Functions run with the sandbox layers that this machine supports. Missing layers are logged.
+    /// Functions run with whichever isolation features (namespaces, Landlock, seccomp) this machine supports. Missing
+    /// ones are logged.
     #[default]
     BestEffort,
-    /// Functions run only if all sandbox layers are available.
+    /// Functions run only if all isolation features (namespaces, Landlock, seccomp) are available.
     Required,
 }
 

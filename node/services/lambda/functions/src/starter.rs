@@ -65,7 +65,7 @@ pub(crate) struct StartingInstance {
     pub started: oneshot::Receiver<InitOutcome>,
 }
 
-/// The paths and ports as the function sees them. They depend on the available sandbox layers.
+/// The paths and ports as the function sees them. They depend on the isolation features that this machine supports.
 struct Layout {
     task: PathBuf,
     runtime: PathBuf,
@@ -194,7 +194,8 @@ impl Starter {
         let (clock, group) = (self.environment.clock.clone(), deployment.log_group.clone());
         let log = InstanceLog::new(None, self.logs.clone(), clock, group, stream).map_err(start)?;
         let (exchange, started) = Exchange::new();
-        // A module cannot use credentials, so it gets none and its instance has no credential expiry.
+        // A WebAssembly module has no network access and cannot use credentials. So it gets none, and its instance
+        // never has to be replaced because they expire.
         let instance = self.instance(deployment, lease, exchange, log, MemoryUsage::new(None, None), u64::MAX);
         match program {
             Ok(program) => Worker::spawn(&instance, program, variables).map_err(start)?,
@@ -214,14 +215,14 @@ impl Starter {
         Ok(done.ok_or_else(|| RunError::Start(format!("the {phase} phase timed out")))??)
     }
 
-    /// Returns this machine's sandbox features, probing them on first use. Fails if a required layer is missing.
+    /// Returns this machine's sandbox features, probing them on first use. Fails if a required feature is missing.
     pub async fn machine(&self) -> Result<&Machine, RunError> {
         let machine = self.machine.get_or_try_init(|| Machine::detect(&self.settings, &self.code)).await?;
         self.sandbox_error().map_or(Ok(machine), Err)
     }
 
-    /// Returns the error for a required sandbox layer that is missing. Returns `None` if the machine has not been
-    /// probed yet.
+    /// Returns an error if a required sandbox feature is missing. Returns `None` if the machine has not been probed
+    /// yet.
     pub fn sandbox_error(&self) -> Option<RunError> {
         let missing = self.machine.get()?.missing.clone()?;
         (self.settings.sandbox == SandboxMode::Required).then_some(RunError::Sandbox(missing))

@@ -11,7 +11,7 @@ use std::time::Duration;
 const COUNTS: &str = "count = 0\ndef handler(event, context):\n    global count\n    count += 1\n    return count\n";
 const SLEEPS: &str = "import time\ndef handler(event, context):\n    time.sleep(event)\n    return 'slept'\n";
 
-/// A handler that blocks on a request to the endpoint until the test opens the gate.
+/// A Python handler that sends a request to the fake Stator endpoint, where it blocks until the test releases it.
 const WAITS: &str = "import os, urllib.request\ndef handler(event, context):\n    \
     urllib.request.urlopen(os.environ['AWS_ENDPOINT_URL'] + '/gate')\n    return 'waited'\n";
 
@@ -54,7 +54,7 @@ async fn memory_limit_applies_to_the_total_of_all_instances() {
 }
 
 #[tokio::test]
-async fn instances_of_a_retired_function_version_get_no_more_events() {
+async fn instances_of_an_outdated_function_version_get_no_more_events() {
     let fixture = Fixture::new();
     let deployment = fixture.python(COUNTS);
     assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
@@ -71,7 +71,7 @@ async fn instances_of_a_retired_function_version_get_no_more_events() {
 }
 
 #[tokio::test]
-async fn busy_instance_of_a_retired_function_version_finishes_its_current_event() {
+async fn busy_instance_of_an_outdated_function_version_finishes_its_current_event() {
     let fixture = Fixture::new();
     let waits = fixture.python(WAITS);
     let (waited, ()) = tokio::join!(fixture.answer(&waits, "{}"), async {
@@ -92,7 +92,8 @@ async fn instance_is_replaced_before_its_credentials_expire() {
     *fixture.stubs.expires_at_ms.lock() = stator_environment::SystemClock.wall_ms() + 90_000;
     assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
     *fixture.stubs.expires_at_ms.lock() = u64::MAX;
-    // Credentials that expire in 90 s do not cover the function's 60 s timeout plus the one-minute margin.
+    // The instance is not reused, because its credentials expire in 90 s but must outlast the function's 60 s timeout
+    // by one minute.
     assert_eq!(fixture.answer(&deployment, "{}").await, json!(1), "the instance must be replaced");
     assert_eq!(fixture.answer(&deployment, "{}").await, json!(2));
     assert_eq!(*fixture.stubs.issued.lock(), 2);

@@ -165,7 +165,8 @@ def handler(event, context):
     }
     if !answer["processes"].is_null() {
         assert_eq!(answer["processes"], json!(["1", "2"]));
-        // Only standard input, output and error, the Runtime API connection, and the folder being listed are open.
+        // The function's only open file descriptors are standard input, output and error, the Runtime API connection,
+        // and the one used to list the descriptors.
         assert_eq!(answer["descriptors"], json!(["0", "1", "2", "3", "4"]));
     }
     assert_eq!((answer["user"].as_u64(), answer["host"].as_str()), (Some(1000), Some("function")));
@@ -384,7 +385,7 @@ fn without_namespaces() -> Fixture {
 }
 
 #[tokio::test]
-async fn landlock_and_seccomp_confine_functions_without_namespaces() {
+async fn landlock_and_seccomp_confine_functions_if_namespaces_are_unavailable() {
     let fixture = without_namespaces();
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let code = "
@@ -427,7 +428,7 @@ def handler(event, context):
 }
 
 #[tokio::test]
-async fn function_without_namespaces_cannot_reach_server_sockets_or_process() {
+async fn function_cannot_reach_the_server_even_if_linux_namespaces_are_unavailable() {
     let fixture = without_namespaces();
     let listeners = [
         fixture.data.path().join("admin.sock"),

@@ -134,7 +134,7 @@ async fn module_can_use_clocks_and_random_numbers_but_not_files() {
 }
 
 #[tokio::test]
-async fn module_exits_and_traps_are_reported_as_function_errors() {
+async fn wasm_function_that_exits_or_traps_returns_a_function_error() {
     let fixture = Fixture::new();
     let recurses = "(func $deep (call $deep) (call $deep))";
     let cases = [
@@ -233,7 +233,7 @@ async fn oversized_module_response_fails_the_invocation_but_the_instance_is_reus
 }
 
 #[tokio::test]
-async fn concurrent_module_invocations_get_their_own_responses() {
+async fn concurrent_calls_of_a_wasm_function_each_get_their_own_response() {
     let fixture = Fixture::with(|settings| settings.module_cache_bytes = 0);
     let echo = Arc::new(deploy(&fixture, "", ECHO));
     let fixture = Arc::new(fixture);

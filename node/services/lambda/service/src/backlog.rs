@@ -12,9 +12,10 @@ use stator_cluster::{
 use stator_system_tables::{number, text};
 use std::time::Duration;
 
-/// Returns one entry for each non-empty event queue that this node leads. A queue makes progress only when its first
-/// event changes, so a stuck event is noticed even if later ones overtake it. A throttled event moves back in the queue
-/// with each retry, so its total backoff counts as time without progress.
+/// Describes, for stall detection, the first event of each non-empty asynchronous event queue that this node processes.
+/// A queue counts as making progress only when its first event changes, so a stuck event is noticed even if later ones
+/// overtake it. A throttled event moves back in the queue with each retry, so its total backoff counts as time without
+/// progress.
 pub(crate) async fn pending_events(queues: &EventQueue, settings: &Settings, deadline: Deadline) -> Vec<PendingWork> {
     let (items, now_ms) = (&queues.items, queues.environment.clock.wall_ms());
     let Some(table) = items.existing_table(SystemTable::FunctionEvents) else { return Vec::new() };
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn throttled_time_of_an_event_is_the_sum_of_its_completed_retry_backoffs() {
+    fn time_an_async_invocation_was_throttled_is_the_sum_of_its_past_retry_delays() {
         let time = |throttles: u64| time_throttled(&Settings::default(), throttles);
         assert_eq!([0, 1, 2, 4, 11].map(|throttles| time(throttles).as_secs()), [0, 0, 1, 7, 811]);
         assert!(time(u64::MAX) > WorkKind::Events.stall_limit());

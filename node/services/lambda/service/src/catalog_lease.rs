@@ -10,10 +10,11 @@ use stator_lambda_api::LambdaError;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
-/// Duration of the catalog lease. Must not grow between releases, because nodes of the older release wait only this
-/// long after a change.
+/// How long a node may use its copy of the catalog without checking with the catalog leader. Must not grow between
+/// releases, because nodes of the older release wait only this long before they acknowledge a function change.
 const LEASE: Duration = Duration::from_millis(100);
-/// Extra time to wait after a change, because the nodes' clocks run at slightly different rates.
+/// Extra time to wait for other nodes' catalog leases to expire after a function change, because the nodes' clocks run
+/// at slightly different rates.
 const DRIFT_MARGIN: Duration = Duration::from_millis(5);
 
 /// This node's lease on its copy of the catalog.
@@ -21,7 +22,7 @@ pub(crate) struct CatalogLease {
     tables: Arc<dyn Tables>,
     environment: Environment,
     /// The lease's expiry on the monotonic clock. Locked during a renewal, so that concurrent invocations share one
-    /// request.
+    /// request to the catalog leader.
     expires: Mutex<Duration>,
 }
 
@@ -48,7 +49,8 @@ impl CatalogLease {
     /// Applies a change to the catalog, and waits until no node can start an invocation without seeing the change.
     pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
         let outcome = self.tables.change(change, deadline).await?;
-        // A single node need not wait, because its own copy of the catalog already has the change.
+        // A single-node cluster need not wait for leases to expire, because its only copy of the catalog already has
+        // the change.
         let has_other_nodes = self.tables.catalog().joined_nodes().count() > 1;
         if has_other_nodes {
             self.environment.sleep(LEASE + DRIFT_MARGIN).await;

@@ -1,10 +1,11 @@
-//! Stores function code in a system table: as chunks under the code's hash, plus one entry in a list of all uploads.
+//! Stores function code in a system table. Each zip file is stored as chunks under its hash, and has one entry in a
+//! list of all uploads.
 //!
 //! Each chunk and entry records the start time of its upload. An upload writes the entry and then every chunk, even if
 //! the same code is already stored. A function version may refer to the code only after that, and at most
-//! [`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX) after the upload started. The sweep reads the entries
-//! *before* the catalog, and deletes unreferenced chunks only if their upload started long ago. It therefore keeps the
-//! chunks of an upload in progress, and no version can refer to incomplete code.
+//! [`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX) after the upload started. Garbage collection reads the
+//! entries *before* the catalog, and deletes unreferenced chunks only if their upload started long ago. It therefore
+//! keeps the chunks of an upload in progress, and no version can refer to incomplete code.
 
 use crate::control::change_error;
 use bytes::{Bytes, BytesMut};
@@ -25,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-/// URL path prefix from which clients download function code. A token follows the prefix.
+/// URL path prefix from which clients download function code. A signed download token follows the prefix.
 pub const CODE_PATH: &str = "/functions/code/";
 
 /// Size of a code chunk. With its key and other attributes, it stays well below the item size limit.
@@ -34,7 +35,8 @@ const CHUNK_BYTES: usize = 350_000;
 const CHUNKS_CONCURRENT_MAX: usize = 4;
 /// Maximum number of chunks per zip file, enough for the 50 MB limit.
 const CHUNKS_MAX: u64 = 200;
-/// The hash key under which the upload entries are listed. It cannot collide with a code hash.
+/// The partition key of the items that list all code uploads. It cannot collide with the other partition keys, which
+/// are hashes of code.
 const ENTRIES: &str = "uploads";
 /// Number of upload entries that the garbage collection of unused code reads per page.
 const ENTRIES_PAGE: u64 = 100;
@@ -124,8 +126,8 @@ impl StoredCode {
         }
         let before_ms = now_ms.saturating_sub(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
         let old = self.old_entries(table, before_ms, deadline).await?;
-        // Fetch the catalog from its leader, and only after reading the entries. An older copy could lack a version
-        // that refers to one of them.
+        // Fetch the catalog from its leader, and only after reading the list of uploads. An older catalog could lack a
+        // function version that uses one of these uploads.
         let Some(catalog) = self.items.tables.fresh(deadline).await else { return Ok(0) };
         let used = referenced_hashes(&catalog);
         let mut removed = 0;
@@ -135,7 +137,8 @@ impl StoredCode {
                     .delete(table, (name, &chunk_name(chunk)), Some(upload_started_by(before_ms)), deadline)
                     .await?;
             }
-            // Delete the entry last, so that the next sweep still finds partly deleted code.
+            // Remove the code from the list of uploads only after deleting its chunks, so that the next garbage
+            // collection still finds partly deleted code.
             removed += usize::from(
                 self.items.delete(table, (ENTRIES, name), Some(upload_started_by(before_ms)), deadline).await?,
             );

@@ -1,8 +1,8 @@
-//! Invokes functions with stream records, with one session per event source mapping for each partition that this node
-//! leads. [`stator_trigger::Batches`] decides when each batch is due; this module adds tasks and I/O.
+//! Invokes functions with stream records. Each partition that this node leads runs one task (a *trigger session*) per
+//! event source mapping. [`stator_trigger::Batches`] decides when each batch is due; this module adds tasks and I/O.
 //!
-//! Guarantee: a partition accepts position updates only from the newest session, identified by its number, so a delayed
-//! update from an earlier session has no effect.
+//! Guarantee: sessions are numbered, and a partition accepts updates of the mapping's read position only from the
+//! newest session. A delayed update from an earlier session therefore has no effect.
 
 mod calls;
 mod destination;
@@ -34,8 +34,8 @@ use std::{
     },
 };
 
-/// Budget in bytes for the records that all sessions of a node buffer. Above it, only sessions with an empty buffer
-/// read more.
+/// Memory budget in bytes for the stream records that a node buffers for all event source mappings. Above it, only
+/// stream readers with an empty buffer read more.
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) struct Triggers {
@@ -71,7 +71,7 @@ impl Triggers {
         })
     }
 
-    /// Returns a tracker that counts one session's buffered records against the node's budget.
+    /// Returns a tracker that counts the records buffered by one stream reader against the node's memory budget.
     fn track_buffer(self: &Arc<Triggers>) -> BufferUsage {
         BufferUsage { triggers: self.clone(), bytes: 0 }
     }
@@ -104,7 +104,7 @@ pub fn function_name(arn: &str) -> &str {
     arn.split(':').nth(6).unwrap_or(arn)
 }
 
-/// Counts one session's buffered bytes against the node's budget until it is dropped.
+/// Counts the bytes buffered by one stream reader against the node's memory budget, until this value is dropped.
 struct BufferUsage {
     triggers: Arc<Triggers>,
     bytes: usize,
@@ -117,7 +117,8 @@ impl BufferUsage {
         self.bytes = bytes;
     }
 
-    /// Returns whether the session may read more records. A session with an empty buffer always may.
+    /// Returns whether the node's memory budget allows this stream reader to buffer more records. A reader with an
+    /// empty buffer always may.
     pub fn may_grow(&self) -> bool {
         self.bytes == 0 || self.triggers.buffered_bytes.load(Ordering::Relaxed) < BUFFERED_BYTES_MAX
     }

@@ -19,7 +19,7 @@ use stator_lambda_api::{FunctionReference, LambdaError, generated::*, operation:
 use stator_lambda_state::{Function, LambdaCatalog};
 use std::sync::Arc;
 
-/// The JSON body of a successful response, which is empty for no content, or an error.
+/// The result of a Lambda API operation: an error, or the JSON response body (empty if the response has no content).
 type Body = Result<Vec<u8>, LambdaError>;
 
 /// Converts a failed catalog change to the error for the client.
@@ -190,7 +190,8 @@ impl ControlCall<'_> {
             Operation::GetRuntimeManagementConfig => {
                 Ok(get_runtime_management(&self.read_function().await?.1, owner).to_json())
             }
-            // No function has a code signing configuration. Clients only need success.
+            // Code signing is not supported, so return a response without a configuration. Clients only need the call
+            // to succeed.
             Operation::GetFunctionCodeSigningConfig => {
                 let (_, reference) = self.read_function().await?;
                 Ok(GetFunctionCodeSigningConfigResponse { function_name: reference.name }.to_json())
@@ -229,7 +230,7 @@ impl ControlCall<'_> {
         found.ok_or_else(|| LambdaError::no_such_function(&reference.name, None))
     }
 
-    /// Fetches the function of a request that has only a function name and an optional qualifier.
+    /// Parses a request that has only a function name and an optional qualifier, and looks up that function.
     async fn read_function(&self) -> Result<(Arc<Function>, FunctionReference), LambdaError> {
         let reference = read_function(self.request)?;
         Ok((self.find(&reference).await?, reference))

@@ -50,8 +50,8 @@ async fn advance(node: &Node, mapping: &Mapping) -> Result<(), Refusal> {
         MappingState::Deleting => {
             broadcast(node, mapping.table, &TriggerChange::End { mapping: id }).await?;
         }
-        // Each trigger session sees the change in the catalog, finishes its invocations and then marks itself as
-        // disabled.
+        // Each partition's leader sees in the catalog that the mapping is being disabled, finishes its invocations, and
+        // then marks the mapping as disabled in the partition.
         MappingState::Disabling => {
             let triggers = broadcast(node, mapping.table, &ShowTrigger { mapping: id }).await?;
             if !triggers.into_iter().flatten().flatten().all(|trigger| trigger.is_disabled) {

@@ -85,7 +85,7 @@ impl Destinations<'_> {
         for message in messages {
             if let Err(error) = self.deliver(&message).await {
                 tracing::info!(function = %message.function, request = %finished.queued.event.request_id, %error,
-                    "a destination is unavailable; its message is queued");
+                    "the destination of an asynchronous invocation is unavailable; the result is queued for a retry");
                 undelivered.push(message);
             }
         }
@@ -187,7 +187,9 @@ impl Destinations<'_> {
         };
         self.functions.metrics.delivery_failures.inc();
         tracing::warn!(function = %message.function, request = %delivery.request_id, destination = %delivery.arn,
-            %reason, "cannot deliver an event's outcome to its destination; the message is discarded");
+        %reason,
+            "cannot deliver the result of an asynchronous invocation to its destination; the result is discarded"
+        );
         Ok(())
     }
 
@@ -231,7 +233,8 @@ impl Destinations<'_> {
     }
 
     /// Writes a message to a destination table, keyed by the event's request id so that a repeated delivery adds no
-    /// item. A dead letter that is too large for one item continues under the keys `ID#2`, `ID#3` and so on.
+    /// item. A dead-letter message that is too large for one item is split, and its further parts get the keys `ID#2`,
+    /// `ID#3` and so on.
     async fn write_items(
         &self,
         table: &TableDescription,
@@ -241,7 +244,7 @@ impl Destinations<'_> {
     ) -> Result<(), Refusal> {
         let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
         let count = parts.len();
-        // Write the first part last, so that a reader who sees it also finds all other parts.
+        // Write the message's first part last, so that a reader who sees it also finds all other parts.
         for (index, part) in parts.into_iter().enumerate().rev() {
             let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
             let mut item = Item::from([
@@ -251,7 +254,8 @@ impl Destinations<'_> {
             if count > 1 {
                 item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
             }
-            // Insert the key last, because its attribute may have the same name as one of the attributes above.
+            // Insert the table's key attribute last, because it may have the same name as another attribute of the item
+            // and must not be overwritten.
             item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
             let key = Key { hash: KeyPart::String(id), range: None };
             let route = (table.id, key.token());

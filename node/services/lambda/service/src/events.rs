@@ -1,4 +1,5 @@
-//! Asynchronous invocation. Events are stored in queues and processed by the node that leads each queue's partition.
+//! Asynchronous invocation. Events are stored in queues in a system table. Each queue is processed by the node that
+//! leads the partition that stores it.
 
 use crate::{
     destinations::{Destinations, FinalOutcome, FinishedEvent},
@@ -32,14 +33,16 @@ const SCAN_PAGE: u64 = 256;
 /// If an event's due time exceeds the longest retry delay by more than this, the node that queued it must have had a
 /// clock that was ahead.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-/// Number of poll intervals between scans for events that were written with a clock that was ahead.
+/// Number of poll intervals between scans for events that are dated too far in the future, because the node that queued
+/// them had a clock that was ahead.
 const FUTURE_SCAN_POLLS: u32 = 50;
 
 /// The update to apply to the queue after one attempt to process an event.
 enum QueueUpdate {
     /// Replace the event with this copy, which is due later.
     Postpone(Box<QueueEntry>),
-    /// Enqueue these undelivered destination messages, and remove the event.
+    /// Remove the event from its queue, and enqueue these messages about its outcome, which could not yet be delivered
+    /// to the function's destinations.
     Finish(Vec<QueueEntry>),
 }
 
@@ -50,9 +53,11 @@ struct Dispatcher {
     /// Events whose tasks have finished. Their concurrency slots are released only between polls, because a queue page
     /// that was read earlier may still list these events, which would then run twice.
     finished: Arc<Mutex<Vec<EventId>>>,
-    /// The position at which the scan of each queue continues.
+    /// For each event queue, the position from which to read the next page when searching the rest of the queue (beyond
+    /// its head) for due events.
     cursors: BTreeMap<u64, Position>,
-    /// The time of the next scan step, on the monotonic clock.
+    /// When to read the next page in the search for due events in the rest of each queue (beyond its head), on the
+    /// monotonic clock.
     next_scan: Duration,
     /// The time of the next scan for events dated too far in the future, on the monotonic clock.
     next_future_scan: Duration,
@@ -60,15 +65,15 @@ struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Starts due events from the head of each queue that this node leads. The head may hold only events of functions
-    /// that are at their concurrency limit, so a scan also cycles through the rest of each queue.
+    /// Starts due events from the head of each queue that this node processes. The head may hold only events of
+    /// functions that are at their concurrency limit, so this also scans the rest of each queue, a page at a time.
     async fn poll(&mut self) {
         let finished = std::mem::take(&mut *self.finished.lock());
         for event in &finished {
             self.slots.release(event);
         }
         let mut queues = self.functions.queue.led_queues();
-        // Rotate the order of the queues for fairness, because the first one gets the free slots.
+        // Rotate the order of the event queues for fairness, because the first queue gets any free concurrency slots.
         self.polls = self.polls.wrapping_add(1);
         let first = self.polls % queues.len().max(1);
         queues.rotate_left(first);
@@ -111,8 +116,8 @@ impl Dispatcher {
         has_any
     }
 
-    /// Reads one page of due events and starts those that get a slot. Returns the page's end position if more events
-    /// may follow.
+    /// Reads one page of due events from a queue, and starts as many as the concurrency limits allow. Returns the
+    /// page's end position if more events may follow.
     async fn start_page(&mut self, queue: u64, after: Option<Position>, events_max: u64) -> Option<Position> {
         let deadline = self.functions.deadline(PAGE_READ_TIMEOUT);
         let page = self.functions.queue.due(queue, after, events_max, deadline).await;
@@ -174,14 +179,15 @@ impl Functions {
 
     async fn delete_unused_chunks(self: Arc<Functions>, request_id: String, chunks: u64) {
         for failures in 0..STORE_ATTEMPTS {
-            // Wait first, because a write that timed out may still be in flight.
+            // Wait before deleting the payload's chunks, because a write that timed out may still be in flight.
             self.environment.sleep(self.settings.backoff(failures)).await;
             if self.queue.delete_chunks(&request_id, chunks, self.deadline(STEP_TIMEOUT)).await.is_ok() {
                 return;
             }
         }
         tracing::warn!(
-            request = %request_id, "cannot delete the payload of an event that was not accepted; it stays on disk"
+            request = %request_id,
+                "cannot delete the payload of a rejected asynchronous invocation; the payload stays on disk"
         );
     }
 
@@ -221,7 +227,7 @@ impl EventProcessor<'_> {
         for failures in 0..STORE_ATTEMPTS {
             let Err(error) = self.update_queue(&queued, &mut update).await else { return };
             tracing::warn!(function = %queued.function, request = %queued.event.request_id, %error,
-                "cannot store the outcome of an event; it may run again");
+                "cannot store the result of an asynchronous invocation; the function may be invoked again");
             self.functions.environment.sleep(self.functions.settings.backoff(failures)).await;
             if !self.functions.queue.leads(queued.queue) {
                 return;
@@ -296,8 +302,8 @@ impl EventProcessor<'_> {
         }
     }
 
-    /// Applies the result of an attempt to the queue. Safe to retry after an error, because stored messages are removed
-    /// from `update`.
+    /// Updates the queue after an attempt to process an event. Safe to retry after an error, because each destination
+    /// message is removed from `update` once it has been enqueued.
     async fn update_queue(&self, queued: &QueueEntry, update: &mut QueueUpdate) -> Result<(), LambdaError> {
         let deadline = self.functions.deadline(STEP_TIMEOUT);
         match update {

@@ -29,7 +29,8 @@ const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The `Retry-After` value for throttled requests, in seconds.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
-/// Function code, environment variables and event filters are never logged.
+/// The request fields that may appear in the audit log. Function code, environment variables and event filters are
+/// never logged.
 const AUDITED_FIELDS: Allowlist = Allowlist {
     strings: "FunctionName FunctionVersion Name Role Runtime Handler EventSourceArn StartingPosition StatementId \
         Action Principal SourceArn RecursiveLoop S3Bucket",
@@ -46,7 +47,7 @@ impl Header for Headers<'_> {
     }
 }
 
-/// The Lambda service. Without a backend, every operation is reported as unknown.
+/// The HTTP handler of the Lambda API. If it holds `None`, every operation is reported as unknown.
 pub struct Lambda(pub Option<Arc<Functions>>);
 
 impl Handler for Lambda {
@@ -117,7 +118,7 @@ impl Handler for Lambda {
     }
 
     fn audit_parameters(&self, (_, category): (&str, Category), head: &request::Parts, body: &[u8]) -> Value {
-        // The body of an invocation is the function's payload.
+        // Do not log the body of an invocation, because it is the function's payload.
         let mut logged = AUDITED_FIELDS.parameters(if category == Category::Data { &[] } else { body });
         let in_path =
             Operation::route(head.method.as_str(), head.uri.path()).into_iter().flat_map(|routed| routed.members);
@@ -159,7 +160,8 @@ impl Service for Lambda {
     }
 }
 
-/// Returns the session of a function's access key id. A session becomes invalid when its function is deleted.
+/// Returns the temporary credentials that belong to a function's access key id. They become invalid when the function
+/// is deleted.
 fn function_session(catalog: &Catalog, access_key: &str, now_ms: u64) -> Option<Session> {
     let session = SessionKey::of(catalog, now_ms)?.open(access_key, now_ms)?;
     let function = catalog.functions().iter().find(|function| function.id == session.function)?;
@@ -191,7 +193,8 @@ fn resource_arn(owner: &Owner, given: &str, qualifier: Option<String>) -> String
 /// Returns the bytes of memory to reserve for the parsed form of a request body.
 fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError> {
     match operation {
-        // Reserve nothing: a payload is never parsed into a tree, and a long invocation must not block other requests.
+        // Reserve no parsing memory for an invocation: its payload is never parsed into a JSON tree, and a long
+        // invocation must not hold memory that other requests wait for.
         Operation::Invoke | Operation::InvokeAsync => Ok(0),
         Operation::CreateFunction | Operation::UpdateFunctionCode => memory::of_upload(body).ok_or_else(|| {
             let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
@@ -210,7 +213,8 @@ impl Lambda {
         let Some(_permit) = gateway.request_permit() else {
             return try_again();
         };
-        // The token is checked first, so that an unauthenticated client cannot queue for memory.
+        // Check the download token before reserving memory, so that an unauthenticated client cannot join the queue for
+        // memory.
         let download = match functions.fetch_code(token) {
             Ok(Some(download)) => download,
             Ok(None) => return refuse(),
@@ -239,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invoke_reserves_no_parsing_memory_and_code_upload_with_too_many_json_values_is_rejected() {
+    fn estimate_of_memory_needed_to_parse_a_request_depends_on_the_operation() {
         let zip = format!(r#"{{"ZipFile":"{}"}}"#, "A".repeat(1 << 20));
         let charged = parsed_bytes(Operation::UpdateFunctionCode, zip.as_bytes())
             .expect("an upload with one JSON value should be accepted");
@@ -258,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn function_resource_is_the_same_arn_for_every_form_of_the_name() {
+    fn function_name_partial_arn_and_full_arn_resolve_to_the_same_resource_arn() {
         let (owner, arn) =
             (Owner::new("eu-west-1", "000000000000"), "arn:aws:lambda:eu-west-1:000000000000:function:f:1");
         for (given, qualifier) in [("f:1", None), ("f", Some("1")), ("000000000000:function:f:1", None), (arn, None)] {

@@ -124,7 +124,7 @@ impl Functions {
         }
     }
 
-    /// Returns the trace id to pass to the function, with its hop count incremented.
+    /// Returns the trace id to pass to the function, with its count of chained invocations incremented.
     ///
     /// # Errors
     /// Returns `RecursiveInvocation` if the chain of calls would exceed `HOPS_MAX`.
@@ -132,7 +132,9 @@ impl Functions {
         let hops = lineage::hops(trace).saturating_add(1);
         if hops > HOPS_MAX && !function.allows_recursion {
             self.metrics.record_loop(&function.name);
-            tracing::warn!(function = %function.name, hops, "a loop of functions was stopped");
+            tracing::warn!(function = %function.name, hops,
+                "rejected a Lambda invocation, because functions are invoking each other in a recursive loop"
+            );
             return Err(LambdaError::RecursiveInvocation(RECURSIVE_LOOP_MESSAGE.to_owned()));
         }
         Ok(lineage::with_hops(trace, &function.name, hops))
@@ -194,8 +196,8 @@ fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersio
         ephemeral_mb: configuration.ephemeral_mb,
         environment: configuration.environment.as_ref().map_or_else(BTreeMap::new, |variables| variables.0.clone()),
         code_sha256: version.code.sha256,
-        // Include the function id, because a name can be reused. Include the network tag, because changing it does not
-        // change the version.
+        // Instances are reused only if this revision string matches. It includes the function id, because a name can be
+        // reused, and the network access setting, because that is a tag and changing it does not change the version.
         revision: format!("{:x}-{:032x}-{}", function.id.0, version.revision, u8::from(open_network)),
         open_network,
         log_group: log_group(&function.name, Some(version)),

@@ -27,8 +27,8 @@ pub trait Invoker: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>>;
 
-    /// Returns the first event of each asynchronous queue that this node processes. The default implementation has no
-    /// queues and returns nothing.
+    /// Returns the first event of each asynchronous invocation queue that this node processes, for stall detection. The
+    /// default implementation has no queues and returns nothing.
     fn pending_events(&self, _deadline: Deadline) -> BoxFuture<'_, Vec<PendingWork>> {
         Box::pin(std::future::ready(Vec::new()))
     }

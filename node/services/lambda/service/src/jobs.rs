@@ -1,4 +1,5 @@
-//! Starts the consumer and the controller of event source mappings, and lists the unfinished work of functions.
+//! Starts the background tasks of event source mappings, and lists unprocessed events and stream records so that stalls
+//! can be detected.
 
 use crate::{
     Invoker,
@@ -48,8 +49,8 @@ impl WorkSource for FunctionWork {
         }
     }
 
-    /// Lists queued events and unprocessed stream records. This replaces `in_partition`, so that the mappings are
-    /// grouped by table only once.
+    /// Lists queued events and unprocessed stream records for the whole node. This is not done in `in_partition`,
+    /// because that would repeat the grouping of event source mappings by table for every partition.
     fn on_node<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Vec<PendingWork>> {
         Box::pin(async move {
             let mut pending = self.0.pending_events(node.deadline(MONITOR_INTERVAL)).await;

@@ -22,8 +22,8 @@ use std::time::Duration;
 /// Number of event queues, which spread the work across nodes. Must not change, because stored events are found by
 /// queue name.
 const QUEUES: u64 = 16;
-/// Number of extra queues for messages to Lambda destinations. These queues are separate because older nodes (format
-/// version 5) would run such messages as events.
+/// Number of extra queues for messages to Lambda destinations. These queues are separate because nodes of an older
+/// release (cluster format version 5) would mistake such messages for events and invoke the function with them.
 const DELIVERY_QUEUES: u64 = 2;
 /// Maximum size of a payload that is stored in the event's own item. Kept small, because each poll reads the items of
 /// due events.
@@ -50,11 +50,12 @@ pub(crate) struct Delivery {
 #[derive(Clone, Debug)]
 pub(crate) struct QueueEntry {
     pub function: String,
-    /// The id of the target function. `None` if a node of format version 5 wrote the item; the event then goes to the
-    /// function that currently has the name.
+    /// The id of the target function. `None` if a node of an older release (cluster format version 5) queued the event,
+    /// which then goes to the function that currently has the name.
     pub function_id: Option<FunctionId>,
     pub qualifier: Option<String>,
-    /// The event. A chunked payload is empty until [`EventQueue::load_payload`] is called.
+    /// The event. If its payload is stored in separate chunks, the payload is empty until [`EventQueue::load_payload`]
+    /// is called.
     pub event: Event,
     /// The recipient, if this entry is a message for a destination.
     pub delivery: Option<Delivery>,
@@ -97,7 +98,8 @@ impl QueueEntry {
         QueueEntry { throttles: self.throttles + 1, due_ms: self.next_due_ms(now_ms, wait), ..self.clone() }
     }
 
-    /// Computes the next due time. It always differs from the current one, because the postponed item needs a new key.
+    /// Computes when a postponed event is due. The result always differs from the current due time, because the due
+    /// time is part of the item's key and the postponed item needs a new key.
     fn next_due_ms(&self, now_ms: u64, wait: Duration) -> u64 {
         let due_ms = ms_after(now_ms, wait);
         due_ms.saturating_add(u64::from(due_ms == self.due_ms))
@@ -157,7 +159,8 @@ impl EventQueue {
         Ok(())
     }
 
-    /// Chooses a queue for a new entry. Prefers a queue that this node leads, so that processing can start immediately.
+    /// Chooses a queue for a new entry. Prefers a queue whose partition this node leads, so that processing can start
+    /// immediately.
     fn choose(&self, queued: &QueueEntry) -> u64 {
         let (lowest, count) = if queued.delivery.is_some() { (QUEUES, DELIVERY_QUEUES) } else { (0, QUEUES) };
         let first = self.environment.random.next_u64() % count;
@@ -171,7 +174,7 @@ impl EventQueue {
         table.is_some_and(|table| self.items.tables.leads(table, SystemItems::token(&queue_name(queue))))
     }
 
-    /// Returns the queues that this node leads.
+    /// Returns the event queues whose partitions this node leads.
     pub fn led_queues(&self) -> Vec<u64> {
         (0..QUEUES + DELIVERY_QUEUES).filter(|queue| self.leads(*queue)).collect()
     }

@@ -12,16 +12,17 @@ pub struct Settings {
     pub retry_delays: [Duration; 2],
     /// Initial and maximum backoff for an event whose function could not be called. Default: 1 second and 5 minutes.
     pub throttle_waits: [Duration; 2],
-    /// Number of slots for concurrent asynchronous events on a node. One function gets at most half of them. If none is
-    /// free, a function without a slot still gets one, up to four times this number in total. Default: 64.
+    /// Maximum number of asynchronous events that a node processes concurrently. One function gets at most half of
+    /// them. A function with no running event may start one even at the limit, up to four times the limit in total.
+    /// Default: 64.
     pub events_max: usize,
     /// Interval at which a node polls its queues for due events. Default: 200 ms.
     pub event_poll_interval: Duration,
-    /// Interval between sweeps for code that no function version refers to. Default: 10 minutes.
+    /// Interval between garbage collections of code that no function version refers to. Default: 10 minutes.
     pub code_sweep_interval: Duration,
-    /// The time for which unreferenced code is kept after its upload. Must be well above the time in which a new
-    /// version may refer to the upload ([`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX)). Default: 1
-    /// hour.
+    /// The time for which unreferenced code is kept after its upload. Must be well above the longest time allowed
+    /// between an upload and the creation of the function version that uses it
+    /// ([`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX)). Default: 1 hour.
     pub unused_code_retention: Duration,
     /// Timeout for a control plane request. Default: 5 s.
     pub control_timeout: Duration,

@@ -3,8 +3,8 @@
 use crate::queue::EventId;
 use std::collections::BTreeMap;
 
-/// Functions without a slot may push the total up to this multiple of the capacity. The cap bounds the payloads held in
-/// memory.
+/// A function with no running event may start one even if all concurrency slots are taken. This is allowed until the
+/// number of slots in use reaches this multiple of the node's capacity, which bounds the memory for event payloads.
 const OVERCOMMIT: usize = 4;
 
 /// Tracks the concurrency slots of the asynchronous events that this node is processing.
@@ -19,15 +19,15 @@ impl Slots {
         Slots { capacity, taken: BTreeMap::new() }
     }
 
-    /// Returns whether the overcommit limit is reached, so that no function can get a slot.
+    /// Returns whether the slots in use have reached `OVERCOMMIT` times the capacity, so that no function can get one.
     pub fn is_full(&self) -> bool {
         self.taken.len() >= self.capacity.saturating_mul(OVERCOMMIT)
     }
 
-    /// Takes a slot for an event. Fails if the event already has one, or if its function holds at least as many slots
-    /// as are free. A slow function thus leaves half of the slots to others (Choudhury and Hahne, "Dynamic queue length
-    /// thresholds", 1998). Seven slow functions can still fill 64 slots, so a function gets its first slot even if none
-    /// is free.
+    /// Takes a concurrency slot for an event. Fails if the event already has one, or if its function already holds at
+    /// least as many slots as remain free. One slow function can thus take only half of the slots (Choudhury and Hahne,
+    /// "Dynamic queue length thresholds", 1998). Seven slow functions together can still fill 64 slots, so a function
+    /// that holds no slot gets one even if none is free.
     pub fn take(&mut self, event: &EventId, function: &str) -> bool {
         let held = self.taken.values().filter(|holder| *holder == function).count();
         let free = self.capacity.saturating_sub(self.taken.len());
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_function_gets_one_slot_after_others_have_used_up_the_capacity() {
+    fn busy_functions_leave_each_other_function_one_concurrent_event_up_to_a_total_limit() {
         let mut slots = Slots::new(64);
         let taken: Vec<usize> = (0..300)
             .map(|function| format!("f{function}"))
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_gets_no_second_slot_until_it_is_released() {
+    fn event_cannot_take_a_second_concurrency_slot_until_it_releases_the_first() {
         let (mut slots, event) = (Slots::new(8), (0, "event".to_owned()));
         assert!(slots.take(&event, "f"));
         assert!(!slots.take(&event, "f"));

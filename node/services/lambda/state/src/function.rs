@@ -337,7 +337,7 @@ pub enum FunctionChangeKind {
         is_arm: Option<bool>,
         /// Whether to also publish a new version.
         publish: bool,
-        /// The configured limit on total code size, as in `Create`.
+        /// The configured limit on the total code size of all functions, in bytes. `None` uses the default.
         code_bytes_max: Option<u64>,
     },
     /// Changes the settings of `$LATEST` (UpdateFunctionConfiguration).
@@ -353,7 +353,7 @@ pub enum FunctionChangeKind {
         sha256: Option<[u8; 32]>,
         /// The new version's description. `None` copies the description of `$LATEST`.
         description: Option<String>,
-        /// The configured limit on total code size, as in `Create`.
+        /// The configured limit on the total code size of all functions, in bytes. `None` uses the default.
         code_bytes_max: Option<u64>,
     },
     /// Adds an alias to the function.
@@ -418,7 +418,7 @@ pub enum FunctionChangeKind {
     },
     /// Sets Lambda's `RecursiveLoop` setting.
     SetRecursion {
-        /// Whether the setting is `Allow`.
+        /// Whether Lambda's `RecursiveLoop` setting becomes `Allow`.
         allows_recursion: bool,
     },
 }

@@ -20,7 +20,7 @@ struct FunctionEdit<'a> {
 }
 
 impl Functions {
-    /// Applies a change to a function. `last_id` is the most recently assigned function id.
+    /// Applies a change to a Lambda function. `last_id` is the most recently assigned function id.
     pub(crate) fn change(
         &mut self,
         change: FunctionChange,

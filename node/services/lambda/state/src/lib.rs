@@ -1,4 +1,5 @@
-//! Lambda's sections of the catalog: functions and event source mappings, and the changes to them.
+//! Lambda's state in the catalog (the cluster's metadata): functions and event source mappings, and the changes to
+//! them.
 //!
 //! This crate is pure and deterministic. It knows neither Lambda's wire protocol nor how functions run.
 
@@ -18,14 +19,14 @@ pub use mapping::*;
 
 use stator_catalog::{Catalog, section};
 
-/// Enables this process to decode Lambda's sections of the catalog.
+/// Enables this process to decode the functions and event source mappings that the catalog stores.
 pub fn register() {
     section::register::<Functions>();
     section::register::<Mappings>();
     section::register::<sections::LatestDescriptions>();
 }
 
-/// Accessors for Lambda's sections of the catalog.
+/// Accessors for the Lambda functions and event source mappings that the catalog stores.
 pub trait LambdaCatalog {
     /// Returns all Lambda functions.
     fn functions(&self) -> &Functions;

@@ -15,7 +15,7 @@ pub const MAPPINGS_MAX: usize = 10_000;
 /// The `State` of an event source mapping in the Lambda API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum MappingState {
-    /// Not all partitions have recorded the mapping's starting position yet.
+    /// The mapping is being created: not all of the table's partitions have recorded where it starts reading.
     Creating,
     /// The mapping was enabled, but not all partitions have applied that yet.
     Enabling,
@@ -167,8 +167,8 @@ impl Mapping {
         matches!(self.state, MappingState::Enabling | MappingState::Enabled | MappingState::Updating)
     }
 
-    /// Returns whether all partitions have recorded the mapping's starting position, and the mapping is not being
-    /// deleted.
+    /// Returns whether all of the table's partitions have recorded where in the stream the mapping starts reading, and
+    /// the mapping is not being deleted.
     pub fn has_started(&self) -> bool {
         !matches!(self.state, MappingState::Creating | MappingState::Deleting)
     }
@@ -228,7 +228,7 @@ pub enum MappingChange {
     Ready {
         /// The mapping's UUID.
         id: MappingId,
-        /// The applied version.
+        /// The version of the event source mapping that all partitions have applied.
         version: u64,
     },
     /// Records the result of the mapping's most recent invocations.

@@ -8,7 +8,8 @@ use stator_catalog::{CatalogRefusal, MappingId, Outcome, Stamp, TableDescription
 use std::sync::Arc;
 
 impl Mappings {
-    /// Applies a change. `described` is the description of the table that a `Create` names, if that table exists.
+    /// Creates, changes or deletes an event source mapping. For a `Create`, `described` is the description of the
+    /// stream's table, if that table exists.
     pub(crate) fn change(
         &mut self,
         change: MappingChange,
@@ -156,8 +157,8 @@ impl Mappings {
     /// Disables all mappings.
     pub(crate) fn disable_all(&mut self, at: &Stamp) {
         for mapping in self.0.values_mut().filter(|mapping| mapping.enabled) {
-            // A mapping that is still being created becomes disabled as soon as the partitions have its
-            // starting position in the stream.
+            // A mapping that is still being created becomes disabled later, once the table's partitions have recorded
+            // where in the stream it starts reading.
             let state = if mapping.has_started() { MappingState::Disabling } else { mapping.state };
             let (version, modified_ms) = (mapping.version + 1, at.now_ms);
             *mapping = Arc::new(Mapping { enabled: false, state, version, modified_ms, ..Mapping::clone(mapping) });

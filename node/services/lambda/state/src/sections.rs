@@ -1,4 +1,4 @@
-//! Connects Lambda's state to the catalog.
+//! Implements the traits through which the catalog stores and updates Lambda's functions and event source mappings.
 
 use crate::{
     Function, FunctionChange, FunctionId, FunctionRefusal, Functions, LambdaCatalog, Mapping, MappingChange, Mappings,
@@ -11,11 +11,13 @@ use stator_catalog::{
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format in which a changed function description causes a new version to be published.
+/// The first cluster format version in which PublishVersion creates a new function version even if only the function's
+/// description has changed.
 const DESCRIPTION_FORMAT: u32 = 5;
 
-/// The description that `$LATEST` had when a function's last version was published, if PublishVersion gave that version
-/// a different one. PublishVersion creates a new version if the description of `$LATEST` has changed since then.
+/// For each function, the description of `$LATEST` at the last PublishVersion call. It is stored only if the published
+/// version got a different description. The next PublishVersion call uses it to detect whether the description of
+/// `$LATEST` has changed.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LatestDescriptions(pub BTreeMap<FunctionId, String>);
 
@@ -105,7 +107,8 @@ impl Section for Mappings {
         let mappings = catalog.section_mut::<Mappings>();
         match event {
             Event::StreamsRemoved { table, now_ms } => mappings.delete_without_stream(table, now_ms),
-            // The mappings' stream positions were stored in the table's partitions, so nothing is left to clean up.
+            // Remove the table's event source mappings immediately. They need no cleanup, because their read positions
+            // in the stream were deleted with the table's partitions.
             Event::DeletedTableRemoved(table) => mappings.0.retain(|_, mapping| mapping.table != table),
             Event::Cloned(at) => mappings.disable_all(at),
             _ => {}

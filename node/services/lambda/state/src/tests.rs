@@ -1,4 +1,4 @@
-//! Tests Lambda's sections through the catalog's state machine.
+//! Tests Lambda functions and event source mappings by applying changes to the catalog's state machine.
 
 mod functions;
 mod mappings;
@@ -13,7 +13,7 @@ use stator_item::{TableId, Token};
 use std::collections::BTreeMap;
 
 #[test]
-fn changes_keep_their_encoding_deduplication_and_cluster_format() {
+fn commands_that_change_functions_and_mappings_stay_compatible_with_older_nodes() {
     let kind = FunctionChangeKind::Delete { version: None };
     let function = FunctionChange { function: "f".into(), kind, revision: 1, expected_revision: None };
     check_change(function.into(), &[28, 1, b'f', 3, 0, 1, 0], (true, 0));
@@ -21,19 +21,19 @@ fn changes_keep_their_encoding_deduplication_and_cluster_format() {
 }
 
 #[test]
-fn refusals_keep_their_encoding() {
+fn function_exists_error_has_a_stable_encoding() {
     check_encoding(CatalogRefusal::from(FunctionRefusal::FunctionExists("f".into())), &[35, 1, 1, b'f']);
 }
 
 #[test]
-fn function_descriptions_keep_their_snapshot_record() {
+fn encoding_of_function_descriptions_in_a_catalog_snapshot_is_stable() {
     let mut catalog = Catalog::default();
     catalog.section_mut::<sections::LatestDescriptions>().0.insert(FunctionId(7), "d".into());
     check_snapshot(&catalog, 26, &[1, 1, 7, 1, b'd']);
 }
 
 #[test]
-fn mapping_keeps_its_encoding_as_outcome_and_in_a_snapshot() {
+fn event_source_mapping_has_a_stable_encoding_in_change_results_and_catalog_snapshots() {
     let mapping = std::sync::Arc::new(Mapping {
         id: MappingId(7),
         table: TableId(2),

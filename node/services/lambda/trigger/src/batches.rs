@@ -28,7 +28,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Reading pauses once this many bytes of records are buffered. The last read may exceed the limit.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
-/// The lower and upper bound for the number of records to buffer, which is otherwise two batches per lane.
+/// The number of buffered stream records is limited to two batches per concurrent function call. That limit is clamped
+/// to this range.
 const BUFFER_RECORDS: (usize, usize) = (1_000, 20_000);
 /// The maximum number of records per read. AWS's GetRecords also returns up to 1,000.
 const READ_RECORDS_MAX: u64 = 1_000;
@@ -42,7 +43,7 @@ pub struct Now {
     pub elapsed: Duration,
     /// The wall-clock time, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// The sequence number of the latest known change record.
+    /// The sequence number of the latest known record in the partition's change log.
     pub last_change: SequenceNumber,
     /// A random number, used for the jitter of retry delays.
     pub random: u64,
@@ -63,11 +64,11 @@ pub struct Batches {
     pending: BTreeSet<SequenceNumber>,
     /// The total size of the pending records.
     buffered_bytes: usize,
-    /// The checkpoint that this session resumed from. It lists finished records and batches to retry.
+    /// The saved checkpoint from which processing of the shard resumed. It lists finished records and batches to retry.
     resumed: TriggerPosition,
     window: Option<TriggerWindow>,
-    /// The lowest Lambda recursion depth among the calls of the open tumbling window, or 1 if an earlier delivery
-    /// session opened the window.
+    /// The lowest Lambda recursion depth among the function calls of the open tumbling window, or 1 if the window was
+    /// restored from a checkpoint.
     window_hops: u8,
     is_stopping: bool,
     has_read: bool,
@@ -83,7 +84,7 @@ impl Batches {
         source: Arc<Source>,
         (shard, position): (ShardId, TriggerPosition),
     ) -> Batches {
-        // A tumbling window covers the whole shard, so windows require a single lane.
+        // A tumbling window covers the whole shard, so with windows only one function call may run at a time.
         let lanes_count = if settings.tumbling_window_s > 0 { 1 } else { settings.parallelization.max(1) };
         Batches {
             lanes: (0..lanes_count).map(|_| Lane::default()).collect(),
@@ -138,7 +139,7 @@ impl Batches {
         record.is_visible && self.filter.accepts(&record.json)
     }
 
-    /// Stops starting new reads, calls and reports.
+    /// Stops starting new stream reads, function calls, and reports to the on-failure destination.
     pub fn stop(&mut self) {
         self.is_stopping = true;
     }
@@ -176,7 +177,7 @@ impl Batches {
         self.lanes.iter().any(|lane| lane.work.as_ref().is_some_and(waits))
     }
 
-    /// Returns whether the shard has ended and all its records and windows have been processed or discarded.
+    /// Returns whether the shard has ended and all its records and tumbling windows have been processed or discarded.
     pub fn is_done(&self) -> bool {
         self.is_at_end && self.pending.is_empty() && self.window.is_none() && !self.is_waiting()
     }
@@ -208,8 +209,8 @@ impl Batches {
         let pending = self.pending.iter().copied().filter(is_pending);
         let mut position = TriggerPosition::new(Some(self.shard), self.last_read, pending);
         if self.lanes.len() == 1 {
-            // With a single lane, records complete in order. Any finished record after the first pending one was
-            // therefore filtered out, and need not be saved.
+            // Without parallel function calls, records complete in order. Any finished record after the first pending
+            // one was therefore filtered out, and need not be listed in the checkpoint.
             position.finished.clear();
         }
         let known = self.resumed.retries.iter().copied().filter(|retry| retry.records.first > self.last_read);
@@ -224,7 +225,7 @@ impl Batches {
         self.lanes.iter().any(|lane| lane.calling().any(|record| record.sequence == sequence))
     }
 
-    /// Returns the actions that are due now. Each action is returned only once.
+    /// Returns the function calls and on-failure reports that the caller must start now. Each is returned only once.
     pub fn poll(&mut self, now: &Now) -> Vec<Action> {
         if self.is_stopping {
             return Vec::new();
@@ -246,7 +247,8 @@ impl Batches {
         if is_due { self.begin(lane, now) } else { None }
     }
 
-    /// Returns the next monotonic time at which to poll. Overdue work is ignored, because it waits for an event.
+    /// Returns the monotonic time at which `poll` should next be called. Deadlines that have already passed are
+    /// ignored, because such work is waiting for something other than time.
     pub fn wake_at(&self, now: &Now) -> Option<Duration> {
         if self.is_stopping {
             return None;
@@ -263,10 +265,12 @@ impl Batches {
         Duration::from_secs(u64::from(self.settings.batching_window_s))
     }
 
-    /// Returns the next job of an idle lane: a batch of records, or the final call of the tumbling window.
+    /// Returns the next job of an idle lane (a queue that makes one function call at a time): a batch of records, or
+    /// the final call of the tumbling window.
     fn next_job(&mut self, lane: usize, now: &Now) -> Option<Job> {
         if self.window.is_some() && self.settings.tumbling_window_s == 0 {
-            // Tumbling windows were turned off. The window that is still open gets its final call before any batch.
+            // Tumbling windows were turned off while one was open. Make that window's final function call before
+            // sending any further batch.
             return (lane == 0).then_some(Job::WindowEnd(WindowEnd::default()));
         }
         if let Some(end) = self.window_end(lane, now) {
@@ -275,14 +279,16 @@ impl Batches {
         let first = self.lanes[lane].queue.front()?;
         let (sequence, since) = (first.record.sequence, first.since);
         if let Some(retry) = self.resumed.retries.iter().copied().find(|retry| retry.records.first == sequence) {
-            // This batch failed under an earlier leader. Wait for all its records, to retry the same batch.
+            // This batch failed under an earlier partition leader. Wait until all its records have been read again, so
+            // that the retry sends the same batch.
             if self.last_read < retry.records.last && !self.is_at_end && !self.is_full() {
                 return None;
             }
             self.resumed.retries.retain(|other| *other != retry);
             let count =
                 self.lanes[lane].queue.iter().take_while(|queued| queued.record.sequence <= retry.records.last).count();
-            // If the batch exceeds the current limits, its records form new batches with fresh attempt counts.
+            // Retry the batch only if it fits the current limits. Otherwise its records form new batches with fresh
+            // attempt counts.
             if count <= self.next_batch(lane).0 {
                 return Some(Job::Records(vec![Chunk { is_resumed: true, ..Chunk::new(count, retry.attempts) }]));
             }
@@ -292,7 +298,7 @@ impl Batches {
         is_due.then(|| Job::Records(vec![Chunk::new(count, 0)]))
     }
 
-    /// Returns the number of records in the lane's next batch, and whether that batch is unable to grow further.
+    /// Returns the number of records in the next batch of the record queue `lane`, and whether that batch is full.
     fn next_batch(&self, lane: usize) -> (usize, bool) {
         let (count_max, bytes_max) = (self.settings.batch_size.max(1) as usize, self.event_bytes_max());
         let queue = &self.lanes[lane].queue;
@@ -315,7 +321,8 @@ impl Batches {
         EVENT_BYTES_MAX.saturating_sub(state_bytes)
     }
 
-    /// Starts the lane's current job, and returns the function call or discard report that it needs.
+    /// Starts the current job of the record queue `lane`. Returns the action to perform: a function call, or a report
+    /// of discarded records to the on-failure destination.
     fn begin(&mut self, lane: usize, now: &Now) -> Option<Action> {
         let age_max_ms = self.age_max_ms();
         self.lanes[lane].split_off_old(age_max_ms, now);
@@ -339,8 +346,9 @@ impl Batches {
                 (Phase::Reporting, Action::Report { lane, discard })
             }
             None => {
-                // Use the lowest Lambda recursion depth in the batch. With the highest, unrelated records would inherit
-                // it, and the depth could grow without any real loop.
+                // Base the call's Lambda recursion depth on the lowest depth among the batch's records. With the
+                // highest depth, writes caused by unrelated records of the batch would inherit it, so the depth could
+                // keep growing without any real loop.
                 let hops = records.clone().map(|record| record.hops).min().unwrap_or(0).saturating_add(1);
                 let event = event::event(records, self.window_of_call(false, false));
                 self.window_hops = self.window_hops.min(hops);
@@ -357,7 +365,7 @@ impl Batches {
         configured_ms.min(STREAM_RETENTION_MS)
     }
 
-    /// Handles the result of the lane's function call.
+    /// Handles the result of the function call that was made for the record queue `lane`.
     pub fn call_finished(&mut self, lane: usize, result: CallResult, now: &Now) {
         self.has_moved = true;
         let Some(Work { phase: Phase::Calling, job, .. }) = &self.lanes[lane].work else {
@@ -394,7 +402,8 @@ impl Batches {
         }
     }
 
-    /// Marks the first `up_to` records of the lane's current function call as processed, and any others as failed.
+    /// Handles the result of the current function call for the record queue `lane`: the first `up_to` records were
+    /// processed, and the rest failed.
     fn partly_done(&mut self, lane: usize, up_to: usize, state: Option<Bytes>, now: &Now) {
         if up_to == 0 {
             return self.handle_failure(lane, Failure::FirstRecord, now);
@@ -403,7 +412,7 @@ impl Batches {
             && !self.keep_state(lane, up_to, state)
         {
             // The tumbling window's state is too large, so the window ends early. The records count as processed only
-            // after its final call.
+            // after the window's final function call.
             return;
         }
         self.finish(lane, up_to);
@@ -422,8 +431,8 @@ impl Batches {
         self.lanes[lane].clear_if_done();
     }
 
-    /// Handles a failed function call of the lane: bisects the call's records or counts the attempt, and schedules a
-    /// retry.
+    /// Handles a failed function call of the record queue `lane`: splits the call's records in half or counts the
+    /// attempt, and schedules a retry.
     fn handle_failure(&mut self, lane: usize, failure: Failure, now: &Now) {
         let bisects = self.settings.bisects;
         let Some(Work { job: Job::Records(chunks), .. }) = &mut self.lanes[lane].work else { return };
@@ -431,12 +440,13 @@ impl Batches {
         chunk.is_function_error = failure == Failure::FunctionError;
         chunk.is_resumed = false;
         if bisects && failure == Failure::LaterRecord {
-            // The response has already split the batch at the failed record, so do not bisect it again.
+            // The function's response named the failed record, and the batch is already split there, so do not bisect
+            // it.
         } else if bisects && chunk.count > 1 {
             let first = chunk.count / 2;
             chunk.count -= first;
-            // Reset the attempt count, so that failures from before bisection was enabled do not cause the good half to
-            // be discarded.
+            // Reset the attempt count. It may include failures from before `BisectBatchOnFunctionError` was enabled,
+            // which could cause the half without the failing record to be discarded.
             chunk.attempts = 0;
             let half = Chunk { count: first, ..*chunk };
             chunks.push(half);
@@ -446,7 +456,8 @@ impl Batches {
         self.lanes[lane].back_off(now);
     }
 
-    /// Handles the result of reporting a discard. Returns `true` if the last attempt failed and the report is lost.
+    /// Handles the result of reporting discarded records to the on-failure destination. Returns `true` if the last
+    /// attempt failed and the report is lost.
     pub fn report_finished(&mut self, lane: usize, is_accepted: bool, now: &Now) -> bool {
         self.has_moved = true;
         let Some(work) = self.lanes[lane].work.as_mut().filter(|work| matches!(work.phase, Phase::Reporting)) else {
@@ -469,7 +480,7 @@ impl Batches {
         is_lost
     }
 
-    /// Removes the lane's first `count` records, which have been processed or discarded.
+    /// Removes the first `count` records from the queue `lane`, because they have been processed or discarded.
     fn finish(&mut self, lane: usize, count: usize) {
         for queued in self.lanes[lane].queue.drain(..count) {
             self.pending.remove(&queued.record.sequence);

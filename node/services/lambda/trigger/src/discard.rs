@@ -42,7 +42,7 @@ pub struct Discard {
     pub shard: ShardId,
     /// The discarded records. Empty if `window` is set.
     pub records: Vec<BufferedRecord>,
-    /// The discarded window, or `None` if records were discarded.
+    /// The discarded tumbling window, or `None` if records were discarded.
     pub window: Option<DiscardedWindow>,
     /// The reason for the discard.
     pub condition: Condition,
@@ -55,11 +55,11 @@ pub struct Discard {
 /// A tumbling window whose final call never succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiscardedWindow {
-    /// The start of the window, in milliseconds since the Unix epoch.
+    /// The start of the tumbling window, in milliseconds since the Unix epoch.
     pub start_ms: u64,
-    /// The JSON event of the final call, which contains the window's state.
+    /// The JSON event of the tumbling window's final function call, which contains the window's state.
     pub event: Bytes,
-    /// The length of the chain of function invocations that produced the window's records.
+    /// Lambda's recursion depth: the number of successive function invocations that led to the window's records.
     pub hops: u8,
 }
 
@@ -130,9 +130,9 @@ impl Discard {
         })
     }
 
-    /// Returns the items for an on-failure destination that is a table: one per record, or the parts of a window's
-    /// final event. `key_name` is the name of the table's partition key. Keys are deterministic, so a repeated report
-    /// overwrites the same items.
+    /// Returns the items to write to an on-failure destination that is a table: one per discarded record, or the pieces
+    /// of a tumbling window's final event. `key_name` is the name of the table's partition key. Keys are deterministic,
+    /// so a repeated report overwrites the same items.
     pub fn items(&self, key_name: &str, context: ReportContext<'_>) -> Vec<Item> {
         match &self.window {
             Some(window) => self.window_items(window, key_name, context),
@@ -140,7 +140,7 @@ impl Discard {
         }
     }
 
-    /// Returns the attributes that all items of this discard share.
+    /// Returns the attributes that are the same in all items that this report writes to the destination table.
     fn common_attributes(&self, context: ReportContext<'_>) -> Item {
         let text = |text: &str| Value::String(text.to_owned());
         Item::from([
@@ -153,8 +153,8 @@ impl Discard {
         ])
     }
 
-    /// Returns a window's final event, split over as many items as needed. It is not truncated, because the window's
-    /// state is stored nowhere else.
+    /// Returns a tumbling window's final event, split over as many table items as needed. The event is not truncated,
+    /// because the window's state is stored nowhere else.
     fn window_items(&self, window: &DiscardedWindow, key_name: &str, context: ReportContext<'_>) -> Vec<Item> {
         let event = String::from_utf8_lossy(&window.event);
         let mut rest: &str = &event;
@@ -165,7 +165,8 @@ impl Discard {
             parts.push(part);
             rest = tail;
         }
-        // A window that ends early has the same start as the next one, so the key includes a hash of the event.
+        // A tumbling window that ends early has the same start time as the next one, so add a hash of the event to make
+        // the item's key unique.
         let id =
             format!("{}/{}/window-{}-{:016x}", context.mapping, self.shard, window.start_ms, xxh3_64(&window.event));
         let count = parts.len() as u64;

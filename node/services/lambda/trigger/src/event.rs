@@ -12,8 +12,8 @@ use stator_dynamodb_api::{
 use stator_item::{TableId, json::write_string};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The maximum size of an event's records and state: Lambda's 6 MB quota for a synchronous payload, minus space for the
-/// surrounding JSON.
+/// The maximum size of the stream records and tumbling window state in one event: Lambda's 6 MB quota for a synchronous
+/// payload, minus space for the surrounding JSON.
 pub const EVENT_BYTES_MAX: usize = 6 * 1024 * 1024 - 8 * 1024;
 
 /// The table stream that a trigger reads.

@@ -47,7 +47,7 @@ pub enum BatchOutcome {
     Done {
         /// The number of leading records that succeeded.
         up_to: usize,
-        /// The window's state in JSON, for the next invocation.
+        /// The tumbling window's state in JSON, for the next invocation.
         state: Option<Bytes>,
     },
     /// The whole batch failed, because the response is invalid.
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_item_failures_mark_first_failed_record_or_fail_batch_if_invalid() {
+    fn batch_item_failures_response_fails_the_batch_from_the_earliest_listed_record() {
         for complete in ["", "null", "{}", r#"{"batchItemFailures": []}"#, r#"{"batchItemFailures": null}"#, r#""ok""#]
         {
             assert_eq!(outcome(complete, REPORTED), done(3), "{complete}");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn window_state_is_kept_verbatim_and_oversized_state_fails_the_call() {
+    fn tumbling_window_state_from_a_function_is_kept_unchanged_unless_it_is_too_large() {
         let windowed = ResponseOptions { reports_failures: false, state: StateMode::Required };
         let state = r#"{"sum": 51.248178375505404, "id": 123456789012345678901234567890}"#;
         let kept = BatchOutcome::Done { up_to: 3, state: Some(state.into()) };
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn windowed_response_without_state_object_fails_the_call() {
+    fn function_call_for_a_tumbling_window_fails_if_the_response_has_no_state_object() {
         let windowed = ResponseOptions { reports_failures: true, state: StateMode::Required };
         let state = Some(Bytes::from_static(br#"{"n": 1}"#));
         assert_eq!(outcome(r#"{"state": {"n": 1}}"#, windowed), BatchOutcome::Done { up_to: 3, state: state.clone() });

@@ -3,7 +3,7 @@
 
 use crate::error_table::LogsError;
 
-/// A position in a log stream. A stream's events are ordered by timestamp and then by number.
+/// A position in a log stream. A stream's events are ordered by timestamp and then by sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Cursor {
     /// The event's timestamp, in milliseconds since the Unix epoch.
@@ -12,8 +12,8 @@ pub struct Cursor {
     pub number: u64,
 }
 
-/// The greatest timestamp in a cursor. It is later than any real event, and fits in the 15 digits that the key of a
-/// stored event batch has for it.
+/// The greatest timestamp in a cursor. It is later than any real log event, and fits in the 15 digits that storage keys
+/// reserve for a timestamp.
 const AT_MS_MAX: u64 = 999_999_999_999_999;
 const NUMBER_MAX: u64 = 999_999_999_999;
 
@@ -161,7 +161,8 @@ mod tests {
             }
         }
 
-        /// Events before a group cursor were already returned, so the stream's cursor must skip exactly those.
+        /// A resumed search must skip, in each log stream, exactly the events that precede its cursor in the log group,
+        /// because it has already returned them.
         #[test]
         fn resuming_a_log_group_search_skips_exactly_the_earlier_events_of_each_stream(
             position in (0..3_u64, "[ab]", 0..3_u64),

@@ -64,7 +64,7 @@ pub struct Stream {
     pub first_ms: u64,
     /// The timestamp of the last event when this metadata was saved (`lastEventTimestamp`). Later events may exist.
     pub last_ms: u64,
-    /// The time of the last ingestion when this metadata was saved (`lastIngestionTime`).
+    /// When the stream last received events (`lastIngestionTime`), as of the time at which this metadata was saved.
     pub ingested_ms: u64,
     /// An upper bound on the timestamps of the stream's events. It is raised before a later event is stored.
     pub until_ms: u64,

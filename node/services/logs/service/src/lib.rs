@@ -75,7 +75,7 @@ pub struct Logs {
     streams: Streams,
     metrics: Metrics,
     settings: Settings,
-    /// Wakes the log shipper when a batch of lines may be due.
+    /// Wakes the task that stores buffered log lines, when a batch of them may be ready.
     wake: Notify,
     /// Set at shutdown, so that lines are stored immediately instead of waiting for a fuller batch.
     is_closing: AtomicBool,

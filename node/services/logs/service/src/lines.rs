@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_batched_after_a_delay_and_taken_in_order() {
+    fn log_lines_are_written_in_delayed_batches_one_batch_per_stream_at_a_time() {
         let mut queue = LineQueue::new(10_000);
         push(&mut queue, "a", &["1", "2"], 0);
         push(&mut queue, "b", &["3"], 50);

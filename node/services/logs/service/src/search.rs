@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// Number of stored batches fetched per read.
+/// Number of stored batches of log events that one read fetches.
 const BATCHES_PER_READ: u64 = 8;
 /// Time limit of a search. When it is reached, the search returns the events found so far and a continuation token.
 const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(3);

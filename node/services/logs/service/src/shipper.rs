@@ -22,7 +22,8 @@ use tokio::sync::Semaphore;
 pub(crate) const BATCH_BYTES: usize = 64 << 10;
 /// The time that a log line waits for more lines to fill its batch.
 const BATCH_WAIT: Duration = Duration::from_millis(100);
-/// Intervals between checks for due batches: while lines are buffered, and while the buffer is empty.
+/// Intervals between checks for log lines that are ready to be stored: while lines are buffered, and while the buffer
+/// is empty.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of batches that are stored concurrently.
@@ -32,8 +33,9 @@ const BATCHES_CONCURRENT_MAX: usize = 8;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const TOTAL_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_WAITS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
-/// The time for which this node caches a log group. A deleted group can receive lines for this long plus one write
-/// attempt, so [`sweep`](crate::sweep) waits longer than that.
+/// How long this node caches a log group. After a group is deleted, the node may still write lines to it for this long,
+/// plus the duration of one write attempt. The cleanup of deleted groups ([`sweep`](crate::sweep)) therefore runs for
+/// longer than that.
 const GROUP_CACHE_TTL: Duration = Duration::from_secs(30);
 /// A log stream's metadata item stores `until`, an upper bound on its event times. These constants set how far ahead of
 /// the last event that bound is placed, and how often a write refreshes the item.

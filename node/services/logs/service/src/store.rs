@@ -314,7 +314,7 @@ fn number_value(number: u64) -> Value {
     Value::Number(Number::from_u64(number))
 }
 
-/// Sets the item's expiry to the end of the group's retention, counted from the last event.
+/// Sets the item's TTL to the time of its last log event plus the log group's retention period.
 fn with_expiry(mut item: Item, group: &Group, last_ms: u64) -> Item {
     if let Some(days) = group.retention_days {
         let end_ms = last_ms.saturating_add(u64::from(days) * DAY_MS);
@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tombstone_round_trips_through_its_key() {
+    fn deleted_log_group_or_stream_can_be_decoded_from_its_tombstone_key() {
         let name = "2026/01/02/[$LATEST]0a".to_owned();
         for deleted in [
             Tombstone::Group { id: "1".to_owned(), name: "/aws/lambda/f".to_owned() },

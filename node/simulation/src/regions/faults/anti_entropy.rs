@@ -1,4 +1,4 @@
-//! Scenarios for anti-entropy.
+//! Scenarios for anti-entropy, which compares a global table between its regions and repairs or reports differences.
 
 use super::{FIRST, INITIAL_ITEMS, Regions, SYNC_TIME};
 use crate::{
@@ -28,8 +28,7 @@ use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Advances the first region's replication cursors for the second region past all changes, as a bug in the sender
-/// might.
+/// Makes the first region treat all its changes as already sent to the second region, as a replication bug might.
 async fn skip_changes(regions: &Regions) -> Result<(), String> {
     let node = regions.clusters[0].node(FIRST).ok_or("the first node is down")?;
     let (table, region, catalog) = (regions.table(0)?, regions.clusters[1].site.region_id(), node.catalog());
@@ -80,7 +79,8 @@ async fn lose_writes(regions: &Regions) -> Result<(), String> {
     sleep(SYNC_TIME).await;
     regions.links.heal_all();
     regions.cut(1, 2);
-    // Advance the first region's replication watermarks past the delete. The tombstone must still be kept.
+    // Make the first region consider the delete fully replicated, by advancing its replication watermarks. The
+    // tombstone must still be kept.
     for _ in 0..4 {
         for (region, at) in (0..3).flat_map(|region| (2..INITIAL_ITEMS).step_by(2).map(move |at| (region, at))) {
             regions.put(region, &format!("before-{at}"), number(region)).await?;
@@ -162,7 +162,8 @@ async fn repairs_and_reports(regions: &Regions) -> Result<(), String> {
     }
 }
 
-/// The only scenario in which anti-entropy passes are allowed to find differences.
+/// Runs a scenario in which a region loses writes. It is the only scenario in which anti-entropy passes are allowed to
+/// find differences.
 pub(crate) fn loses_writes(seed: u64) -> ScenarioResult {
     let result = runtime(seed).block_on(run_on_regions(seed, &AllSettings::default(), repairs_and_reports));
     ScenarioResult { checks: 1, violations: result.err().into_iter().collect() }
@@ -181,8 +182,8 @@ pub(crate) fn expiries_in_flight(seed: u64) -> ScenarioResult {
             regions.send_until_ok(0, Operation::PutItem, json!({"Item": item})).await?;
         }
         // In the second region, a transaction locks the item for a while, so that region can neither expire the item
-        // nor apply the replicated delete. Meanwhile the item differs between regions, although it is older than the
-        // replication watermark.
+        // nor apply the replicated delete. Meanwhile the item differs between regions, although its last write is old
+        // enough to count as fully replicated.
         let table = regions.table(1)?;
         for at in 0..ITEMS {
             let pk = format!("expiring-{at}");

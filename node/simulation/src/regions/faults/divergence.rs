@@ -90,7 +90,8 @@ pub(crate) fn expiry_unsent(seed: u64) -> ScenarioResult {
     run_with_settings(seed, &with_partitions(1), async |regions| {
         regions.create_global_table().await?;
         regions.put(0, "expiring", number(now_s(regions)?)).await?;
-        // Later writes raise all replication watermarks above the item's version.
+        // Later writes advance every region's replication watermark (the time up to which it has sent all writes) past
+        // the item's timestamp.
         for _ in 0..3 {
             sleep(SYNC_TIME).await;
             for region in 0..3 {
@@ -163,13 +164,14 @@ pub(crate) fn misses_replica(seed: u64) -> ScenarioResult {
         regions.send_until_ok(1, Operation::DeleteTable, json!({})).await?;
         regions.request_replica("table", NAMES[2]).await?;
         regions.await_replica("table", NAMES[2]).await?;
-        // With even seeds, the first region's replica is deleted too. That replica is the only other one that the
-        // second region knows of.
+        // With even seeds, also delete the table in the first region. That replica and its own are the only ones that
+        // the second region knows of.
         if seed.is_multiple_of(2) {
             regions.send_until_ok(0, Operation::DeleteTable, json!({})).await?;
         }
         sleep(3 * SYNC_TIME).await;
-        // Keep the new replica from contacting the second region until that region has had time to leave.
+        // Keep the new replica from contacting the second region until that region has had time to leave the global
+        // table.
         regions.links.heal_all();
         regions.cut(1, 2);
         sleep(3 * SYNC_TIME).await;
@@ -269,19 +271,21 @@ pub(crate) fn policy_first(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Watches the messages from one region to another, and checks that no item is older than an announced watermark.
+/// Watches the replication messages from one region to another. Once the sender has announced a watermark (a time up to
+/// which it has sent all writes), it must send no older item.
 #[derive(Default)]
 struct WatermarkChecker {
     watermark_ms: u64,
-    /// Whether to drop the next message with items, which ends the sender's replication session.
+    /// Whether to drop the next message that carries items, which forces the sender to restart replication.
     drops_items: bool,
-    /// Whether to set `drops_items` when the next watermark message is seen.
+    /// Whether to set `drops_items` when the sender next announces its replication watermark.
     is_armed: bool,
     violation: Option<String>,
 }
 
 impl WatermarkChecker {
-    /// Checks a message against the last watermark. Returns `false` if the message should be dropped.
+    /// Checks that a message has no item older than the sender's last announced replication watermark. Returns `false`
+    /// if the message should be dropped.
     fn observe(&mut self, message: Message) -> bool {
         match message {
             Message::Watermark { up_to_ms, .. } => (self.watermark_ms, self.drops_items) = (up_to_ms, self.is_armed),
@@ -307,8 +311,8 @@ pub(crate) fn watermark(seed: u64) -> ScenarioResult {
             (from, to) != link || stator_format::decode(body).is_ok_and(|message| observed.lock().observe(message))
         }));
         for round in 0..3 {
-            // This write triggers a watermark message. The next watermark is due ten seconds later, between two saves
-            // of the sender's progress.
+            // This write makes the sending region announce its replication watermark. The next announcement is due ten
+            // seconds later, between two checkpoints of the sender's progress.
             regions.put(1, "first", number(round)).await?;
             sleep(Duration::from_millis(9_500)).await;
             checker.lock().is_armed = true;

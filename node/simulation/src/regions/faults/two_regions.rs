@@ -1,4 +1,5 @@
-//! Scenarios with two regions of one node each, which need their own cluster format or anti-entropy interval.
+//! Scenarios with two regions of one node each. Each scenario needs a non-default cluster format version or
+//! anti-entropy interval.
 
 use super::{FIRST, INITIAL_ITEMS, NAMES, Regions, SYNC_TIME};
 use crate::{
@@ -122,8 +123,8 @@ pub(crate) fn tombstones_in_old_format(seed: u64) -> ScenarioResult {
             return Err("a tombstone was dropped before the other region had it".to_owned());
         }
         regions.links.heal_all();
-        // Writes advance the replication watermarks. Each region must wait until these writes are delivered before it
-        // drops the tombstone.
+        // Write again, to advance each region's replication watermark (the time up to which it has sent all writes). A
+        // region must not drop the tombstone before these writes are delivered.
         for value in 0..POLLS_MAX {
             regions.put(0, "before-0", number(value)).await?;
             regions.put(1, "before-2", number(value)).await?;

@@ -1,4 +1,5 @@
-//! Scenarios in which point-in-time recovery moves from one backup chain to the next.
+//! Scenarios in which point-in-time recovery moves from one backup chain (a base snapshot and the changes after it) to
+//! the next.
 
 use super::fixture::{ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_fixture};
 use crate::{
@@ -21,8 +22,8 @@ use stator_workloads::{
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Milliseconds by which a write's timestamp may be ahead of the clock, because each backup barrier moves later writes
-/// to the next millisecond.
+/// Milliseconds by which a write's timestamp may be ahead of the clock. Timestamps get ahead because each backup or
+/// restore chooses a cut-off timestamp, and later writes must use at least the next millisecond.
 const AHEAD_MS: u64 = 5;
 
 /// The object store is unavailable until the partitions exceed their quota of changes waiting for upload. Writes must
@@ -94,10 +95,11 @@ pub(in crate::scenarios) fn roll_over(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A node whose clock is slightly ahead assigns a restore to a backup chain whose successor has no base snapshot yet.
-/// The restore is queued behind others, so the chain's end time is chosen before the restore starts.
+/// A node whose clock is slightly ahead starts a restore from a backup chain that is about to be replaced by a new one.
+/// The restore is queued behind others, so the old chain's end time is chosen before the restore runs.
 pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
-    /// The number of restores that run concurrently, so that one more has to wait.
+    /// The maximum number of restores that run concurrently. The scenario starts this many, so that one more has to
+    /// wait.
     const OTHERS: usize = 4;
     with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
         fixture.enable_pitr().await?;
@@ -127,8 +129,8 @@ pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Several days pass, with a recovery period of one day. A backup chain must be kept exactly as long as the period or a
-/// backup needs it.
+/// Several days pass, with a point-in-time recovery period of one day. A backup chain must be kept exactly as long as
+/// the recovery period or a backup needs it.
 pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
     const LATER_MS: u64 = DAY_MS * 3 / 4;
     let (chain_age_max, clock_jump_wait_max) = (Duration::from_secs(3_600), Duration::from_secs(2));
@@ -143,7 +145,8 @@ pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
             fixture.restart_all(LATER_MS as i64).await?;
             fixture.write(KEYS / 2).await?;
             states.push(fixture.items.clone());
-            // After a restart, the nodes first wait for the archive lease of their previous processes to expire.
+            // After a restart, the nodes first wait until their previous processes' lease on the backup archive
+            // expires.
             sleep(Duration::from_secs(12)).await;
             fixture.wait_until_idle().await?;
         }
@@ -202,7 +205,7 @@ pub(in crate::scenarios) fn scheduled_backups(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A backup chain is about to end while its segments cannot be uploaded. It must not end before its last changes are
+/// A backup chain is about to end while uploads of its changes fail. The chain must not end before its last changes are
 /// stored.
 pub(in crate::scenarios) fn chain_end_during_outage(seed: u64) -> ScenarioResult {
     with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {

@@ -29,7 +29,7 @@ const OBJECTS: i64 = 12;
 const RECORDS: i64 = 3;
 
 impl ArchiveFixture<'_> {
-    /// After the given delay, crashes and restarts the catalog leader, which runs the jobs.
+    /// After the given delay, crashes and restarts the catalog leader, which runs export, import and bulk put jobs.
     async fn crash_controller(&self, after: Duration) -> StepResult {
         sleep(after).await;
         let controller = self.controller().await?;
@@ -167,7 +167,8 @@ pub(crate) fn crash_during_import(seed: u64) -> ScenarioResult {
             fixture.await_job_end((Api::DescribeImport, import), counts).await?;
             fixture.check_contents(&name, &[&expected]).await?;
         }
-        // Add an object before the crash, so that the resumed import lists objects that do not match its checkpoint.
+        // Add an input object before the crash, so that the bucket listing no longer matches the import's checkpoint
+        // when it resumes.
         let (changed, import) = fixture.start_import(csv_in(BUCKET)).await;
         fixture.await_import_checkpoint(1).await?;
         fixture
@@ -223,7 +224,7 @@ pub(crate) fn crash_during_bulk_puts(seed: u64) -> ScenarioResult {
         let puts = fixture.start_bulk_puts(BUCKET).await;
         request_ok(fixture.ctx, Api::CancelBulkOperation, puts.clone()).await;
         fixture.await_job_end((Api::DescribeBulkOperation, puts), json!({"BulkOperationStatus": "CANCELLED"})).await?;
-        // A failure to store the reports must not stop any write.
+        // The bulk put job must write all items even if it cannot store its report files.
         let puts = fixture.start_bulk_puts("missing").await;
         fixture
             .await_job_end((Api::DescribeBulkOperation, puts), with(counts, json!({"FailureCode": "S3NoSuchBucket"})))

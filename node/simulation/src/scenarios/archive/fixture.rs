@@ -44,7 +44,7 @@ pub struct ArchiveFixture<'a> {
     write_count: i64,
 }
 
-/// Returns archive settings with short intervals and with files that hold only three or four items.
+/// Returns backup settings with short intervals and with files that hold only three or four items.
 pub fn small_settings() -> Settings {
     let (interval, deletion_delay) = (Duration::from_secs(1), Duration::from_secs(2));
     Settings { interval, deletion_delay, file_bytes: 128, ..Settings::default() }
@@ -57,7 +57,7 @@ pub fn short_stall_settings() -> Settings {
     Settings { stall_timeout: STALL_TIMEOUT, ..small_settings() }
 }
 
-/// Runs an archive scenario on a prefilled table, and then checks that the archive finishes all its work.
+/// Runs a backup scenario on a prefilled table, and then checks that all background backup work finishes.
 pub fn with_fixture(
     seed: u64,
     settings: Settings,
@@ -293,8 +293,8 @@ impl ArchiveFixture<'_> {
 
     /// Returns the current time as a restore source, together with the items that the table contains now.
     pub async fn point_in_time(&self) -> (RestoreSource, Items) {
-        // A write's timestamp may be a few milliseconds ahead of the clock, because each backup barrier moves later
-        // writes to the next millisecond.
+        // Wait, because a write's timestamp may be a few milliseconds ahead of the clock: each time a backup or restore
+        // chooses its point in time, the timestamps of later writes skip to the next millisecond.
         sleep(POLL_INTERVAL).await;
         let point_in_time = (RestoreSource::Time(self.now_ms()), self.items.clone());
         sleep(POLL_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Archive scenarios: wrong clocks on all nodes, a copy of the cluster that holds the archive's lease, and one hot
-//! partition.
+//! Backup scenarios: wrong clocks on all nodes, a copy of the cluster that holds the lease on the backup archive, and
+//! one hot partition.
 
 use super::{
     backup_operation,
@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns the keys of all objects in the archive except the lease.
+/// Returns the keys of all objects in the backup archive, except the object that holds the archive's lease.
 fn files(fixture: &ArchiveFixture<'_>) -> BTreeSet<String> {
     fixture.stores.archive.contents().into_keys().filter(|key| key != LEASE).collect()
 }
@@ -101,8 +101,8 @@ pub(crate) fn start_far_ahead(seed: u64) -> ScenarioResult {
     })
 }
 
-/// Another cluster holds the archive's lease while this cluster has changes to store and a backup to delete, and while
-/// its clocks jump. No archive file may change until the other cluster stops.
+/// Another cluster holds the lease on the backup archive. Meanwhile this cluster has changes to upload and a backup to
+/// delete, and its clocks jump. No archive file may change until the other cluster stops.
 pub(crate) fn lease_held_by_cluster_copy(seed: u64) -> ScenarioResult {
     with_fixture(seed, small_settings(), async |fixture| {
         fixture.enable_pitr().await?;
@@ -137,8 +137,8 @@ pub(crate) fn lease_held_by_cluster_copy(seed: u64) -> ScenarioResult {
     })
 }
 
-/// A new backup chain starts only when the segments outgrow the whole table, not just one hot partition, and only after
-/// the current chain has reached its minimum age.
+/// Checks that a new base snapshot is taken only when the uploaded changes are larger than the whole table, not just
+/// than one hot partition, and only after the current backup chain has reached its minimum age.
 pub(crate) fn hot_partition(seed: u64) -> ScenarioResult {
     const MIN_AGE: Duration = Duration::from_secs(20);
     with_fixture(seed, Settings { chain_bytes_min: 0, chain_age_min: MIN_AGE, ..small_settings() }, async |fixture| {
@@ -150,7 +150,7 @@ pub(crate) fn hot_partition(seed: u64) -> ScenarioResult {
         put(fixture, false, 0, 20_000).await;
         fixture.enable_pitr().await?;
         sleep(MIN_AGE).await;
-        // Each write adds 2 KB to the segments.
+        // Each write adds 2 KB to the changes that are uploaded to the backup archive.
         for (writes, chains) in [(5, 1), (15, 2), (20, 2)] {
             for number in 0..writes {
                 put(fixture, true, number, 1_000).await;

@@ -1,5 +1,5 @@
-//! Scenarios for how a partition leader stores its changes as archive segments, and how it handles segments that other
-//! writers have stored.
+//! Scenarios for how a partition leader uploads its changes to the backup archive as segment files, and how it handles
+//! segments that other writers have uploaded.
 
 use super::fixture::{ArchiveFixture, KEYS, StepResult, ensure, ensure_eq, small_settings, with_fixture};
 use crate::{
@@ -58,8 +58,8 @@ impl ChainFiles {
         keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))).collect()
     }
 
-    /// Deletes, as an operator would, the table's files that the cluster kept because they may belong to a diverged
-    /// history.
+    /// Deletes the table's remaining backup files, as an operator would. The cluster keeps them because they may belong
+    /// to a diverged copy of the cluster.
     async fn delete_remaining(&self, fixture: &ArchiveFixture<'_>) -> StepResult {
         for key in fixture.stores.archive.contents().into_keys().filter(|key| key.contains("/table/")) {
             self.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
@@ -67,7 +67,7 @@ impl ChainFiles {
         Ok(())
     }
 
-    /// Returns the backup chain's upload cursor in each partition.
+    /// Returns, for each partition, the position up to which its changes have been uploaded to the backup chain.
     fn cursors(&self, fixture: &ArchiveFixture<'_>) -> Vec<(PartitionId, LogProgress)> {
         let leaders = replicas(&fixture.ctx.cluster).filter(|replica| replica.leadership().leads);
         let cursors = leaders.filter_map(|replica| {
@@ -77,8 +77,8 @@ impl ChainFiles {
         cursors.collect()
     }
 
-    /// Checks that the segments are contiguous, that no change is at or before the previous segment's resolved
-    /// timestamp, and that `cursor` matches the segments' totals.
+    /// Checks that a partition's backup segments are contiguous, that each segment's changes are later than the time up
+    /// to which the previous one claimed to be complete, and that `cursor` matches the segments' totals.
     async fn check(&self, partition: PartitionId, cursor: LogProgress) -> StepResult {
         let segments = self.segments(partition).await;
         let mut sum =
@@ -114,8 +114,8 @@ fn stall_writes(fixture: &ArchiveFixture<'_>) {
 
 pub(in crate::scenarios) fn segments(seed: u64) -> ScenarioResult {
     const CHAIN_BYTES: u64 = 15_000;
-    // The backup chain's size limit comes from the settings with even seeds, and from the size of the items with odd
-    // seeds.
+    // With even seeds, the settings limit the backup chain's size. With odd seeds, the limit follows from the size of
+    // the table's items.
     let (chain_bytes_min, item_bytes) = if seed.is_multiple_of(2) { (CHAIN_BYTES, 0) } else { (0, CHAIN_BYTES) };
     with_fixture(
         seed,
@@ -144,7 +144,8 @@ pub(in crate::scenarios) fn segments(seed: u64) -> ScenarioResult {
             fixture.stores.heal();
             fixture.wait_available(&arn).await?;
             wait_until_stored(fixture).await?;
-            // The partition that gets no write must advance its resolved timestamp too.
+            // Even the partition that gets no write must advance its resolved timestamp, the time up to which its
+            // backup is complete.
             fixture.write(1).await?;
             sleep(3 * SECOND).await;
             let cursors = files.cursors(fixture);
@@ -195,26 +196,26 @@ pub(in crate::scenarios) fn full_segment(seed: u64) -> ScenarioResult {
     })
 }
 
-/// An archive segment uploaded by another writer. The numbers are indexes into the changes that the leader has not
-/// uploaded yet.
+/// A backup segment file uploaded by a writer other than the current leader. The variants' numbers are indexes into the
+/// list of changes that the leader has not uploaded yet.
 #[derive(Clone, Copy, Debug)]
 enum ForeignSegment {
     /// Contains the changes in this index range, exactly as they are in the log.
     Matching(usize, usize),
     /// Contains the changes in this index range, but the last one differs from the log.
     Altered(usize, usize),
-    /// Contains the first two changes, but claims to end after the first.
+    /// A segment that contains the first two changes, but claims to end after the first.
     ExtraChange,
-    /// Contains all changes, and claims to extend beyond the end of the log.
+    /// A segment that contains all changes, and claims to extend beyond the end of the partition's change log.
     BeyondLog,
-    /// Contains this many changes, and claims that no others have happened up to now.
+    /// A segment that contains this many changes, and claims that no other changes have happened up to now.
     Resolved(usize),
     Damaged,
     ForkMarker,
 }
 
-/// Stores another writer's segment right after the upload cursor of the table's first partition (token 0). Returns the
-/// segment's object key.
+/// Stores a backup segment as if another writer had uploaded it, right after the last uploaded change of the table's
+/// first partition. Returns the segment's object key.
 async fn store_foreign_segment(
     fixture: &ArchiveFixture<'_>,
     files: &ChainFiles,
@@ -260,8 +261,8 @@ async fn store_foreign_segment(
     files.store.objects.put(&key, "nothing".into()).await.map(|_| key).map_err(|error| error.to_string())
 }
 
-/// Makes the running leader find the segments `others` when it uploads its own, and checks that it reports a forked
-/// history if and only if `is_fork` is set.
+/// Makes the running leader find another writer's backup segments (`others`) when it uploads its own. Checks that it
+/// reports a diverged (forked) table history if and only if `is_fork` is set.
 async fn check_fork_detection(
     fixture: &mut ArchiveFixture<'_>,
     others: &[ForeignSegment],
@@ -300,9 +301,9 @@ async fn check_fork_detection(
     Ok(())
 }
 
-/// Restarts the cluster with the segments `others` in one partition, doing `writes` writes before and after the
-/// restart. Waits for a new backup chain, and returns the old chain with the object keys that it had before the
-/// restart.
+/// Restarts the cluster after adding another writer's backup segments (`others`) for one partition. Does `writes`
+/// writes before and after the restart. Waits for a new backup chain, and returns the old chain with the object keys
+/// that it had before the restart.
 async fn restart_with(
     fixture: &mut ArchiveFixture<'_>,
     others: &[ForeignSegment],
@@ -347,14 +348,14 @@ pub(in crate::scenarios) fn forks(seed: u64) -> ScenarioResult {
         ] {
             check_fork_detection(fixture, others, is_fork).await?;
         }
-        // Contradictory segments must be marked as a forked history, even if their writers stopped before noticing the
-        // conflict.
+        // Backup segments that contradict each other must be marked as a diverged (forked) table history, even if their
+        // writers stopped before noticing the conflict.
         let (forked, _) =
             restart_with(fixture, &[ForeignSegment::Matching(0, 1), ForeignSegment::Altered(0, 1)], KEYS).await?;
         let mark = forked.store.forked_ms(&forked.folder).await.map_err(|error| error.to_string())?;
         ensure(mark.is_some(), || "a fork is not marked after a restart".to_owned())?;
-        // If the archive is ahead of the cluster but does not contradict it, the cluster must notice at startup, even
-        // without writes, and must not change any file.
+        // In these cases the backup archive is ahead of the cluster: it has additional changes, but no conflicting
+        // ones. The cluster must detect this at startup, even without writes, and must not modify any archive file.
         let mut diverged = Vec::new();
         for (others, writes) in [
             (&[ForeignSegment::BeyondLog][..], 0),
@@ -384,12 +385,14 @@ async fn end_all_chains(fixture: &ArchiveFixture<'_>) -> StepResult {
 
 pub(in crate::scenarios) fn chain_started_twice(seed: u64) -> ScenarioResult {
     with_fixture(seed, Settings { deletion_delay: 10 * SECOND, ..small_settings() }, async |fixture| {
-        // The first backup chain's manifest and encryption key are reused to fake the files of a diverged history.
+        // Reuse the first backup chain's manifest and encryption key to fake the files of a diverged copy of the
+        // cluster.
         fixture.enable_pitr().await?;
         let other = ChainFiles::of(fixture);
         let manifest = other.store.manifest(&other.folder.manifest(None)).await.map_err(|error| error.to_string())?;
         end_all_chains(fixture).await?;
-        // Without a manifest, only the encryption key distinguishes the two histories.
+        // Without a manifest, only the encryption key distinguishes this cluster's backup chain from that of a diverged
+        // copy.
         for has_manifest in [true, false].into_iter().filter(|has_manifest| *has_manifest || other.key.is_some()) {
             fixture.stores.inject_faults(|call| {
                 (call.is_write && call.key.starts_with("data/")).then_some(StoreFault::Unavailable)

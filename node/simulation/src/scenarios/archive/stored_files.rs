@@ -65,7 +65,7 @@ async fn restore_fails(fixture: &ArchiveFixture<'_>, source: &RestoreSource) -> 
 }
 
 pub(crate) fn manifests(seed: u64) -> ScenarioResult {
-    // Use an odd seed, so that the archive starts without an encryption key.
+    // Use an odd seed, because the fixture then starts the backup archive without an encryption key.
     with_fixture(2 * seed + 1, small_settings(), async |fixture| {
         let described = request_ok(fixture.ctx, Api::DescribeTable, json!({"TableName": ScenarioContext::TABLE})).await;
         let tags = json!({"ResourceArn": described["Table"]["TableArn"], "Tags": [{"Key": "k", "Value": "v"}]});
@@ -178,7 +178,8 @@ pub(crate) fn damaged_files(seed: u64) -> ScenarioResult {
 
 pub(crate) fn slow_restores(seed: u64) -> ScenarioResult {
     with_fixture(seed, short_stall_settings(), async |fixture| {
-        // Waiting for the base snapshot must not count towards the restore's stall timeout.
+        // Waiting for the table's base snapshot must not count towards the timeout for a restore that makes no
+        // progress.
         fixture.stores.inject_faults(|call| call.key.contains("/copy-").then_some(StoreFault::Unavailable));
         fixture.call(BackupCall::Recovery { enabled: true }).await?;
         fixture.wait_until("a backup chain", |fixture| fixture.chains().iter().any(|chain| chain.from_ms > 0)).await?;
@@ -187,7 +188,8 @@ pub(crate) fn slow_restores(seed: u64) -> ScenarioResult {
         fixture.stores.heal();
         fixture.check_contents(&name, &[&fixture.items]).await?;
 
-        // One partition's files are unavailable for most of the stall timeout, and then the other partition's files.
+        // Make each partition's backup files unavailable in turn. Each outage is somewhat shorter than the timeout
+        // after which a restore without progress fails.
         fixture.write(KEYS / 2).await?;
         let (catalog, folder) = (fixture.catalog(), Folder::from(&*fixture.chains()[0]).data());
         let copies = catalog.routing().partitions(fixture.ctx.table).map(|one| format!("{folder}{}/copy-", one.id.0));
@@ -222,7 +224,8 @@ pub(crate) fn old_stream(seed: u64) -> ScenarioResult {
         request_ok(fixture.ctx, Api::UpdateTable, disable).await;
         let streams =
             |fixture: &ArchiveFixture<'_>| fixture.catalog().table("streamed").map(|table| table.streams.len());
-        // Nodes distrust a clock that jumps forward while they run, so the stream is kept until they restart.
+        // Nodes ignore a forward clock jump that happens while they are running, so the stream expires only after they
+        // restart.
         TABLE_NODES.into_iter().for_each(|node| fixture.ctx.cluster.jump(node, 2 * DAY_MS as i64));
         sleep(Duration::from_secs(5)).await;
         ensure_eq("streams", streams(fixture), Some(1))?;

@@ -1,5 +1,5 @@
-//! Scenarios in which a trigger must resume at its position after a change of its settings, leader, shard or stream
-//! policy.
+//! Scenarios in which a trigger must continue reading the stream where it left off, after a change of its settings,
+//! leader, shard or stream policy.
 
 use super::{TABLE, calling, calls, create_mapping, received, update, wait_for_calls, write};
 use crate::{
@@ -74,8 +74,8 @@ pub(in crate::scenarios) fn changed_trigger(seed: u64) -> ScenarioResult {
             expected,
         ));
 
-        // Simulate a late message from a former leader that opens another delivery session. The current session can no
-        // longer save its stream position and must restart.
+        // Simulate a late message with which a former leader claims the delivery of this trigger's records. The current
+        // leader can then no longer save its stream checkpoint, and must restart delivery.
         let (node, open) = (
             ctx.cluster.node(TABLE_NODES[0]).expect("the node is running"),
             TriggerChange::Open { mapping: id, session: 1 },
@@ -98,7 +98,8 @@ pub(in crate::scenarios) fn mapping_before_stream(seed: u64) -> ScenarioResult {
         let node = ctx.cluster.node(SINGLE_NODE[0]).expect("the node is running");
         let stream =
             node.catalog().table(TABLE).and_then(|table| table.stream()).expect("the table has a stream").label;
-        // A partition stores this stream position if it learns of the event source mapping before the stream.
+        // Store a position that names no shard. A partition does this if it learns of the event source mapping before
+        // it learns of the stream.
         let position = Box::new(TriggerPosition::at(None, Default::default()));
         let begin = TriggerChange::Begin { mapping: MappingId::of_random(1), stream, position, is_disabled: false };
         let stored = node
@@ -132,8 +133,8 @@ pub(in crate::scenarios) fn saved_positions(seed: u64) -> ScenarioResult {
             received(ctx, SLOW, 3).await,
             vec![0, 1, 2, 3],
         ));
-        // These triggers filter out every record, so they all save their stream positions at the same time. Saves that
-        // the full queue rejects must be retried.
+        // These triggers filter out every record, so they all save their stream checkpoints at the same time. Saves
+        // that are rejected because the partition's command queue is full must be retried.
         for number in 2..20 {
             let filters = vec![json!({"eventName": ["REMOVE"]}).to_string()];
             create_mapping(
@@ -251,8 +252,8 @@ pub(in crate::scenarios) fn denied_trigger(seed: u64) -> ScenarioResult {
             (calls(ctx, HEALTHY).len(), mapping_result(ctx, id)),
             expected,
         ));
-        // Send no requests: wait for the policy's denial to expire, and then until the mapping may report its next
-        // processing result.
+        // Without sending any request, wait until the stream policy stops denying access, and then until the event
+        // source mapping may next update its `LastProcessingResult`.
         sleep(5 * SECOND).await;
         result.record(check_eq(
             "(calls, processing result) soon after the denial has expired",

@@ -107,8 +107,8 @@ pub(in crate::scenarios) fn destinations(seed: u64) -> ScenarioResult {
             json!({"TableName": "ranges", "KeySchema": keys(&["pk", "sk"]), "AttributeDefinitions": of_two}),
         )
         .await;
-        // This index makes the table reject reports, because their `approximateInvokeCount` is a number and not a
-        // string.
+        // This index makes the destination table reject failure reports, because their `approximateInvokeCount` is a
+        // number and the index key is a string.
         add_index(ctx, ScenarioContext::TABLE, "hindering", ("approximateInvokeCount", "S")).await;
         create_streamed_table(ctx, TABLE, "KEYS_ONLY").await;
         fill(ctx, TABLE, 0..RECORDS, 0).await;
@@ -175,8 +175,8 @@ pub(in crate::scenarios) fn denied_destination(seed: u64) -> ScenarioResult {
 }
 
 pub(in crate::scenarios) fn own_destination(seed: u64) -> ScenarioResult {
-    /// The client's record, plus the failure reports that follow from it. Each report becomes a new record, until the
-    /// recursion limit of 16 calls ends the loop.
+    /// The expected number of stream records: the client's write, plus the failure reports that follow from it. Each
+    /// report is written to the same table and fails too, until the recursion limit of 16 calls ends the loop.
     const RECORDS: u8 = 18;
     run_scenario_on(&SINGLE_NODE, seed, with_partitions(1), async |ctx| {
         let mut result = ScenarioResult::default();

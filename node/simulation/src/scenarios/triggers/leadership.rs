@@ -16,7 +16,7 @@ use stator_lambda_state::MappingSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Starts the first of three slow calls, and returns the leader that makes it.
+/// Starts the first of three slow function calls, and returns the partition leader that makes the call.
 async fn start_slow_calls(ctx: &mut ScenarioContext) -> NodeId {
     create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
     // Wait until leadership is balanced across the nodes.

@@ -1,9 +1,9 @@
-//! Tests of DAX attribute list quotas, and of clearing the lists.
+//! Tests of the quotas on the lists of attribute names that DAX clients register, and of clearing these lists.
 
 use super::*;
 use stator_catalog::{AcceleratorChange, Secret, SystemTable};
 
-/// Defines an attribute list with a single name. On failure, returns the error reply as text.
+/// Registers a DAX attribute list that holds a single attribute name. On failure, returns the error reply as text.
 async fn define(client: &mut Client, name: &str) -> Result<(), String> {
     let mut request = b"\x01\x3a\x49\x59\x27\xbb\x81".to_vec();
     write_text(name, &mut request);
@@ -34,7 +34,7 @@ async fn user(accelerator: &DaxServer, id: &str) -> Client {
 }
 
 #[tokio::test]
-async fn list_over_64_kib_is_rejected_and_not_stored() {
+async fn dax_attribute_name_list_over_64_kib_is_rejected_and_not_stored() {
     let accelerator = DaxServer::start(no_auth()).await;
     let mut client = accelerator.connect().await;
     let name = "a".repeat(65_530);
@@ -44,7 +44,7 @@ async fn list_over_64_kib_is_rejected_and_not_stored() {
 }
 
 #[tokio::test]
-async fn new_list_is_rejected_when_the_cluster_quota_is_exhausted() {
+async fn new_dax_attribute_name_list_is_rejected_when_the_cluster_quota_is_exhausted() {
     let few_lists = ListLimits { lists_max: 2, ..ListLimits::default() };
     for limits in [few_lists, ListLimits { bytes_max: 2_500, ..ListLimits::default() }] {
         let accelerator = DaxServer::with_limits(no_auth(), limits).await;
@@ -76,7 +76,7 @@ async fn exhausted_quota_of_one_access_key_does_not_affect_other_keys() {
 }
 
 #[tokio::test]
-async fn clearing_deletes_all_lists_and_resets_the_quotas() {
+async fn clearing_dax_attribute_name_lists_deletes_all_of_them_and_resets_the_quotas() {
     let accelerator =
         DaxServer::with_limits(Settings::default(), ListLimits { lists_max: 4, ..ListLimits::default() }).await;
     let mut client = user(&accelerator, "AKIDFIRST").await;

@@ -115,7 +115,7 @@ fn partition_led_by_another_node_is_neither_throttled_nor_charged() {
 }
 
 #[test]
-fn capacity_debt_and_requests_for_more_are_cleared_when_node_leads_no_more_partitions() {
+fn throttling_state_is_cleared_when_the_node_stops_leading_its_last_partition() {
     let (table, mut throttle) = (with_index(9, provisioned_table(1, 10)), node(0..2, 2));
     consume(&mut throttle, &table, 0, 500, NOW);
     throttle.record_full(INDEX, TokenRange::ALL, SECOND, NOW);
@@ -139,7 +139,7 @@ fn losing_a_partition_caps_burst_capacity_at_five_minutes_of_the_reduced_rate() 
 }
 
 #[test]
-fn bucket_is_refilled_once_per_period_at_the_rate_in_effect_during_that_period() {
+fn throughput_change_or_clock_rollback_adds_no_extra_capacity_for_past_seconds() {
     let (low, high, mut throttle) = (provisioned_table(1, 1), provisioned_table(1, 10), node(0..1, 1));
     for (table, second, expected) in [
         (&low, 0, 1),
@@ -154,7 +154,7 @@ fn bucket_is_refilled_once_per_period_at_the_rate_in_effect_during_that_period()
 }
 
 #[test]
-fn bucket_debt_is_capped_at_the_largest_command_cost_or_five_minutes_of_capacity() {
+fn very_expensive_write_throttles_later_writes_for_only_a_bounded_time() {
     for (units, seconds) in [(16, 4_096), (900, 300)] {
         let (table, mut throttle) = (provisioned_table(1, units), node(0..1, 1));
         throttle.charge(PartitionId(0), &table, (Write, &cost(1_000_000)), NOW);
@@ -164,7 +164,7 @@ fn bucket_debt_is_capped_at_the_largest_command_cost_or_five_minutes_of_capacity
 }
 
 #[test]
-fn capacity_granted_to_another_node_is_limited_to_the_requested_and_the_spare_amount() {
+fn node_grants_another_node_no_more_throughput_than_was_requested_or_is_unused() {
     let (table, mut throttle) = (provisioned_table(10, 1), node(0..1, 1));
     assert!(
         throttle.grant(&table, Pool::Read, units(5), NOW).is_empty(),
@@ -184,7 +184,7 @@ fn capacity_granted_to_another_node_is_limited_to_the_requested_and_the_spare_am
 }
 
 #[test]
-fn partition_limit_follows_warm_throughput_and_excludes_global_index_writes() {
+fn partition_write_limit_grows_with_warm_throughput_and_ignores_global_index_writes() {
     let warm = |write_units| table(Billing::OnDemand { throughput: None }, Throughput { read_units: 1, write_units });
     let mut throttle = node(0..1, 1);
     let with_entry = Cost { own: Units::whole(400), entries: vec![entry("g", 300)] };
@@ -198,7 +198,7 @@ fn partition_limit_follows_warm_throughput_and_excludes_global_index_writes() {
 }
 
 #[test]
-fn capacity_granted_after_a_throughput_decrease_is_limited_to_the_new_burst_capacity() {
+fn node_grants_no_more_than_the_new_burst_capacity_after_table_throughput_is_lowered() {
     let mut throttle = node(0..1, 1);
     consume(&mut throttle, &provisioned_table(1, 10), 0, 1, NOW);
     let granted = throttle.grant(&provisioned_table(1, 1), Pool::Write, units(9_000), SECOND * 1_000);
@@ -206,7 +206,7 @@ fn capacity_granted_after_a_throughput_decrease_is_limited_to_the_new_burst_capa
 }
 
 #[test]
-fn leading_another_partition_raises_the_refill_rate_and_capacity_request_uses_latest_debt() {
+fn bucket_refills_faster_when_the_node_leads_more_partitions() {
     let (table, mut throttle) = (provisioned_table(1, 10), node(0..1, 2));
     consume(&mut throttle, &table, 0, 1, NOW);
     throttle.lead(PartitionId(1), TokenRange::slice(1, 2), SECOND);
@@ -215,7 +215,7 @@ fn leading_another_partition_raises_the_refill_rate_and_capacity_request_uses_la
 }
 
 #[test]
-fn small_partition_gets_the_full_hard_limit_of_one_partition() {
+fn one_of_eight_partitions_can_use_the_full_per_partition_write_limit() {
     let table = table(Billing::OnDemand { throughput: None }, Throughput::default());
     assert_eq!(consume(&mut node(0..1, 8), &table, 0, 1, NOW), PARTITION_WRITE_UNITS);
 }

@@ -33,7 +33,7 @@ fn scheduled() -> ArchiveChange {
 }
 
 #[test]
-fn backup_state_transitions_apply_only_in_valid_states() {
+fn backup_is_changed_only_if_its_current_state_allows_the_change() {
     let point_in_time = PointInTime { at_ms: 1, items: 2, bytes: 3 };
     for (state_index, state) in states().into_iter().enumerate() {
         let mut fixture = Fixture::new();
@@ -70,7 +70,7 @@ fn backup_state_transitions_apply_only_in_valid_states() {
 }
 
 #[test]
-fn new_backup_has_a_unique_id_no_table_tags_and_a_timestamp_that_is_set_only_once() {
+fn create_backup_assigns_a_unique_id_and_keeps_the_first_point_in_time_reported() {
     let mut fixture = Fixture::new();
     let table = fixture.catalog.tables[&fixture.table].clone();
     description_mut(&mut fixture.catalog, fixture.table).tags = numbered_tags(0..1, "");
@@ -223,7 +223,7 @@ fn delete_table_creates_final_backup_only_with_point_in_time_recovery() {
 }
 
 #[test]
-fn client_backup_and_restore_requests_are_deduplicated_on_retry() {
+fn client_requests_for_backup_and_restore_get_an_id_so_that_retries_apply_only_once() {
     let (recovery, delete) = (
         ArchiveChange::Recovery { table: "music".into(), days: Some(1) },
         ArchiveChange::Backup(JobId::default(), BackupChange::Delete),

@@ -23,7 +23,7 @@ impl Fixture {
 }
 
 #[test]
-fn backup_chain_state_transitions_apply_only_in_valid_states() {
+fn backup_chain_changes_state_only_through_allowed_transitions() {
     let key = Some(WrappedKey { key_id: "id".into(), wrapped: "00".into() });
     for (state_index, state) in STATES.into_iter().enumerate() {
         let mut fixture = Fixture::new();
@@ -52,7 +52,7 @@ fn backup_chain_state_transitions_apply_only_in_valid_states() {
 }
 
 #[test]
-fn backup_chain_is_active_until_ended_and_keeps_its_files_until_dropped() {
+fn cluster_cannot_switch_to_another_archive_while_backups_still_have_files() {
     let expected = [(true, true), (true, true), (false, true), (false, false)];
     for (state, (is_writing, has_files)) in STATES.into_iter().zip(expected) {
         let mut fixture = Fixture::new();
@@ -108,7 +108,7 @@ fn time_range_is_not_covered_if_it_spans_a_gap_between_backup_chains() {
 }
 
 #[test]
-fn backup_chain_is_superseded_only_by_a_later_pitr_chain_with_a_base_snapshot() {
+fn continuous_backup_stays_current_until_a_newer_one_has_its_base_snapshot() {
     let mut fixture = Fixture::new();
     let ended = fixture.put(1, Ended { until_ms: 5 }, |_| {});
     assert!(!fixture.catalog.archive.is_current(&ended));
@@ -141,7 +141,7 @@ fn pitr_window_is_kept_if_a_new_backup_chain_fails_before_its_base_snapshot_comp
 }
 
 #[test]
-fn changing_pitr_period_keeps_history_and_disabling_pitr_discards_only_that_tables_history() {
+fn pitr_history_is_kept_when_the_period_changes_and_dropped_when_pitr_is_disabled() {
     let mut fixture = Fixture::new();
     let recover = |fixture: &mut Fixture, days| fixture.step(ArchiveChange::Recovery { table: "music".into(), days });
     assert_eq!(recover(&mut fixture, None), Ok(Outcome::Unchanged));

@@ -31,7 +31,7 @@ fn start_restore(fixture: &mut Fixture, source: RestoreSource, name: &str) -> Ta
 }
 
 #[test]
-fn restore_checkpoint_never_moves_back_and_table_is_loading_until_restore_finishes() {
+fn restore_ignores_progress_reports_that_are_outdated_or_arrive_after_it_finished() {
     let mut fixture = Fixture::new();
     let [other, table] = ["other", "copy"].map(|name| start_restore(&mut fixture, manifest(), name));
     let progress = |after: &'static str, items| RestoreProgress { after: after.into(), items, ..Default::default() };
@@ -95,7 +95,7 @@ fn restore_from_failed_or_deleted_backup_is_rejected() {
 }
 
 #[test]
-fn restore_needs_a_backup_chain_covering_its_time_and_keeps_only_that_chain_from_deletion() {
+fn restore_requires_and_retains_only_the_backup_chain_that_covers_the_restore_time() {
     let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(1));
     let (table, first) = (fixture.table, fixture.open_latest_chain());
@@ -139,7 +139,7 @@ fn restored_table_inherits_only_keys_indexes_capacity_and_encryption() {
 }
 
 #[test]
-fn running_restore_blocks_deletion_of_its_source_backup_only() {
+fn backup_cannot_be_deleted_while_a_table_is_being_restored_from_it() {
     let mut fixture = Fixture::new();
     let backups = [0; 3].map(|_| fixture.backup(daily()));
     for backup in backups {

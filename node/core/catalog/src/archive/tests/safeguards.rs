@@ -18,8 +18,8 @@ impl Fixture {
         self.step(ArchiveChange::Clock(change)) == Ok(Outcome::Done)
     }
 
-    /// Advances the wall clock by `uptime_ms` plus a jump of `jump_ms`, then saves the retention clock as the leader
-    /// would.
+    /// Advances the wall clock by `uptime_ms` plus a jump of `jump_ms`, then updates the clock that decides backup
+    /// expiry, as the catalog's leader would.
     fn advance(&mut self, uptime_ms: u64, jump_ms: i64) {
         self.now_ms = (self.now_ms + uptime_ms).saturating_add_signed(jump_ms);
         let from = self.catalog.archive_clocks.retention;
@@ -67,7 +67,7 @@ fn backup_retention_clock_ignores_a_temporary_wall_clock_jump() {
 }
 
 #[test]
-fn backup_retention_follows_a_clock_jump_after_waiting_the_jump_size_or_at_most_a_day() {
+fn backup_expiry_ignores_a_forward_clock_jump_for_as_long_as_the_jump_up_to_one_day() {
     for (jump_ms, wait_ms) in [(2 * HOUR_MS, 2 * HOUR_MS), (40 * DAY_MS, DAY_MS)] {
         let wall_ms = DAY_MS + jump_ms;
         let seen = RetentionClock::default().advanced(DAY_MS, 0, DAY_MS).advanced(wall_ms, 0, DAY_MS);
@@ -82,7 +82,8 @@ fn backup_retention_follows_a_clock_jump_after_waiting_the_jump_size_or_at_most_
 #[test]
 fn correcting_forward_clock_jump_makes_times_since_the_jump_unrestorable() {
     const HOUR: i64 = HOUR_MS as i64;
-    // Run two cases: the wall clock is corrected before, or after, the retention clock has accepted the jump.
+    // Run two cases: the wall clock is corrected before, or after, the clock that decides backup expiry has followed
+    // the jump.
     for wrong_for_ms in [HOUR_MS / 2, 8 * HOUR_MS] {
         let mut fixture = upgraded();
         fixture.set_recovery_days(Some(35));
@@ -101,7 +102,7 @@ fn correcting_forward_clock_jump_makes_times_since_the_jump_unrestorable() {
 }
 
 #[test]
-fn clock_correction_starts_skew_period_at_earliest_uncorrected_forward_jump_of_same_size() {
+fn setting_the_clock_back_blocks_restores_to_times_since_the_matching_forward_jump() {
     // Each case lists wall clock jumps in hours, made one day apart, and the index of the jump at which the resulting
     // clock skew period is expected to start.
     let cases: [(&[i64], Option<usize>); 5] = [
@@ -165,7 +166,7 @@ fn schedule_continues_after_a_backup_taken_while_the_clock_was_ahead() {
 }
 
 #[test]
-fn clock_skew_periods_are_merged_closed_and_limited_in_number() {
+fn overlapping_periods_of_clock_skew_are_merged_and_at_most_16_are_kept() {
     let mut fixture = upgraded();
     fixture.set_recovery_days(Some(35));
     let (table, base) = (fixture.table, fixture.now_ms);
@@ -204,7 +205,7 @@ fn future_write_timestamp_is_reported_as_clock_skew_unless_already_recorded() {
 }
 
 #[test]
-fn damaged_files_in_an_ended_backup_chain_make_its_time_range_unrestorable() {
+fn missing_file_in_an_older_backup_chain_moves_the_earliest_restorable_time_past_it() {
     let mut fixture = upgraded();
     fixture.set_recovery_days(Some(35));
     let (started_ms, first) = (fixture.now_ms, fixture.open_latest_chain());
@@ -219,7 +220,7 @@ fn damaged_files_in_an_ended_backup_chain_make_its_time_range_unrestorable() {
 }
 
 #[test]
-fn damaged_final_backup_is_retried_even_if_older_backup_chains_have_future_timestamps() {
+fn damaged_backup_of_a_deleted_table_is_retried_even_after_a_clock_was_set_back() {
     let mut fixture = upgraded();
     fixture.inventory().last_chain = ChainId(999 * DAY_MS);
     fixture.set_recovery_days(Some(35));
@@ -309,7 +310,7 @@ fn restored_table_has_at_least_as_many_partitions_as_its_source() {
 }
 
 #[test]
-fn registering_an_archive_writer_replaces_the_nodes_old_one_and_needs_cluster_format_5() {
+fn new_backup_session_of_a_node_replaces_its_previous_session_in_the_catalog() {
     let mut fixture = upgraded();
     let session = |node, id| ArchiveChange::Session { node: NodeId(node), id };
     assert_eq!(Change::from(session(1, 7)).format(), SAFEGUARDS_FORMAT);
@@ -320,7 +321,7 @@ fn registering_an_archive_writer_replaces_the_nodes_old_one_and_needs_cluster_fo
 }
 
 #[test]
-fn retention_change_extends_but_never_shortens_existing_scheduled_backups() {
+fn changing_schedule_retention_can_only_postpone_the_expiry_of_existing_backups() {
     let mut fixture = Fixture::new();
     fixture.catalog.format = KEEP_BACKUPS_FORMAT;
     let keep = |days: u64| ArchiveChange::Schedule {
@@ -336,7 +337,7 @@ fn retention_change_extends_but_never_shortens_existing_scheduled_backups() {
 }
 
 #[test]
-fn table_deletion_waits_for_final_backup_despite_repeated_snapshot_failures() {
+fn final_backup_of_a_deleted_table_is_still_retried_after_many_failures() {
     for (format, is_waiting) in [(KEEP_BACKUPS_FORMAT, true), (SAFEGUARDS_FORMAT, false)] {
         let mut fixture = Fixture::new();
         fixture.catalog.format = format;

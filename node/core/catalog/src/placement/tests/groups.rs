@@ -71,8 +71,8 @@ fn placement_proposes_the_expected_raft_members_for_each_combination_of_node_sta
         ("++-", "1v 2v 3v", "1v 2l", None),
         ("+++", "1v", "1v 2l", Some("1v 2v 3v+")),
         ("++", "1v", "1v 2l!", Some("1v 2l+")),
-        // A voter is removed only if the Raft group then still has as many members as the cluster's size allows, and a
-        // live majority.
+        // A voter is removed only if the Raft group keeps a live majority and still has the target number of replicas
+        // for a cluster of this size.
         ("++g+", "1v", "1v 2v 3v", Some("1v 2v 4v+")),
         ("++gG+", "1v", "1v 2v 3v", Some("1v 2v 5v+")),
         ("++g-", "1v", "1v 2v 3v", None),
@@ -163,7 +163,7 @@ fn decommissioned_node_is_not_removed_while_a_pending_membership_change_includes
 }
 
 #[test]
-fn repeated_decommission_removes_a_leaving_node_immediately_if_it_died() {
+fn second_decommission_request_removes_the_node_immediately_if_it_has_died() {
     let mut catalog = three_node_cluster();
     assert_eq!(refused(&mut catalog, decommission(9, 1..=3)), CatalogRefusal::NoSuchNode(NodeId(9)));
     for (alive, outcome, leaves) in [
@@ -196,7 +196,7 @@ fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
 }
 
 #[test]
-fn replica_lookup_by_node_finds_current_and_planned_raft_members_but_not_lost_ones() {
+fn looking_up_the_replica_on_a_node_finds_planned_members_and_skips_lost_ones() {
     let (mut catalog, view) = given("+++++", "1v", "1v 2v 3v!");
     let former = catalog.placement.partitions[&GROUP].members.clone();
     assert_eq!(catalog.member_on(GROUP, NodeId(3)), None);
@@ -210,7 +210,7 @@ fn replica_lookup_by_node_finds_current_and_planned_raft_members_but_not_lost_on
 }
 
 #[test]
-fn membership_change_is_reversed_depending_on_which_new_and_kept_members_are_alive() {
+fn stalled_membership_change_is_reversed_if_it_waits_for_a_dead_node() {
     for (nodes, of_group, kept, add, age_s, is_reversed) in [
         ("++-+", "1v 2v 3v", 3, &[4][..], 30, false),
         ("+++-+", "1v 2v 3v", 1, &[4, 5], 30, true),
@@ -250,7 +250,8 @@ fn leadership_is_transferred_only_to_a_healthy_voter_and_not_during_a_membership
         ("+++", "1v 2l 3v", 1, Some(3)),
         ("+++", "1v 2v! 3v", 1, Some(3)),
         ("+l++", "1v 2v 3v", 1, Some(3)),
-        // With a limit of two moves, the group gets a membership change instead of a leadership transfer.
+        // If up to two moves of replicas or leaders are allowed, the Raft group gets a membership change instead of a
+        // leadership transfer.
         ("+++", "1v 2v! 3v", 2, None),
     ] {
         assert_eq!(to(&given(nodes, "1v", of_group), moves_max), expected, "{nodes}, {of_group}");
@@ -277,7 +278,8 @@ fn placing_a_new_partition_counts_replicas_that_pending_membership_changes_will_
         "3v 4v 5v",
         "an avoided node must be used if too few other nodes are responsive"
     );
-    // In a two-node cluster, the voter goes to the node that has the catalog's voter, which must be up anyway.
+    // In a two-node cluster, a new partition's only voter is placed on the node with the catalog's voter, because that
+    // node must be up anyway.
     for (format, expected) in [(3, "1l 2v"), (4, "2v")] {
         assert_eq!(placed(Catalog { format, ..given("++", "1l 2v", "2v").0 }, &[]), expected);
     }

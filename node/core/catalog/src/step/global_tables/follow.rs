@@ -24,9 +24,9 @@ use crate::{
 };
 use stator_item::{NodeId, TableId};
 
-/// First cluster format version in which index settings from other regions are postponed while their billing mode
-/// cannot be applied. The rule depends on the format version because all catalog replicas must apply a change
-/// identically.
+/// First cluster format version in which a table postpones index settings received from another region until it has
+/// switched to the billing mode that those settings are for. The rule depends on the format version because all catalog
+/// replicas must apply a change identically.
 const INDEXES_WAIT_FORMAT: u32 = 4;
 /// First cluster format version in which changing a per-region override reapplies only the overridden setting. Earlier
 /// versions reapply all settings.
@@ -72,7 +72,7 @@ pub(super) fn follow(
         catalog.place_partitions(index, warm, partitions, &mut placer);
     }
     let mut table = step.table;
-    // A change of only the time to live leaves the table ACTIVE.
+    // The table stays ACTIVE if only its time to live setting changes.
     if (TableDescription { time_to_live: before.time_to_live.clone(), ..table.clone() }) != *before {
         table.status = TableStatus::Updating;
     }
@@ -129,8 +129,9 @@ pub(crate) fn next_step(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Op
     }
 }
 
-/// Returns the replicated settings that are not yet applied to the table, each with the version to record and its value
-/// in this region. `own` holds this region's overrides, and `applied` holds the overrides that are already applied.
+/// Returns the replicated settings that are not yet applied to the table. Each comes with the version to record and
+/// with the value that it must have in this region. `own` holds this region's overrides, and `applied` holds the
+/// overrides that are already applied.
 fn pending_settings<'s>(
     catalog: &Catalog,
     table: &TableDescription,
@@ -159,7 +160,7 @@ fn pending_settings<'s>(
         // Earlier cluster formats recorded only the version of an applied per-region override, and not its value.
         let was_applied_earlier = adopted == own_version && own_version != setting.version;
         if overrides.differs(applied, name) && !was_applied_earlier {
-            // Keep the write capacity, which auto scaling may have changed.
+            // Keep the table's current write capacity, because auto scaling may have changed it in this region.
             pending.push((name, adopted, value().reads_only(name, table)));
         }
     }
@@ -167,7 +168,8 @@ fn pending_settings<'s>(
 }
 
 impl Step {
-    /// Applies one setting to the table. Returns `false` if the setting needs another step.
+    /// Applies one setting from another region to the table. Returns `false` if it is not fully applied yet and this
+    /// must be called again later.
     fn adopt(
         &mut self,
         catalog: &Catalog,

@@ -13,8 +13,8 @@ use std::sync::Arc;
 /// First cluster format in which a new replica cannot become ACTIVE while its table is still CREATING. The rule is
 /// gated by format because all catalog replicas must apply a change identically.
 const ACTIVE_AFTER_CREATION_FORMAT: u32 = 4;
-/// First cluster format in which a new replica without a stream does not become ACTIVE until it receives a table
-/// description that has a stream.
+/// From this cluster format on, a new replica of a global table needs a stream to become ACTIVE. If it has none, it
+/// waits for a table description that has one.
 const STREAM_REQUIRED_FORMAT: u32 = 5;
 
 /// Merges another region's state of a global table into the table that this region already has.
@@ -64,9 +64,9 @@ pub(super) fn merge(
     done_if(is_changed || catalog.tables.get(&table) != previous_description.as_ref())
 }
 
-/// Records and returns whether the merged global table state deletes this region's replica before that replica was ever
-/// ACTIVE. Such a table must never serve requests, because it may lack items and the resource policy. It has accepted
-/// no client writes, so deleting it loses none.
+/// Checks whether another region deleted this region's replica before the replica ever became ACTIVE. If so, records
+/// the replica as cancelled. Its table must never serve requests, because it may lack items and the resource policy.
+/// The table has accepted no client writes, so deleting it loses none.
 fn record_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable, own: RegionId) -> bool {
     let never_served = catalog.replication.cancelled_replicas.remove(&table) || is_backfilling(catalog, table);
     let is_deleted = merged.is_deleting(own) || merged.has_status(own, &ReplicaStatus::Gone);
@@ -86,9 +86,9 @@ fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescriptio
     }
     let mut description = TableDescription::clone(description);
     if description.status == TableStatus::Active && description.stream().is_none() {
-        // `theirs` has no stream if it is this replica's own description (when the update came in a response) or that
-        // of another new replica. The stream view type is then unknown, so wait until the source region resends the
-        // update with the source table's description.
+        // The new replica's stream needs the view type of the source table's stream. The received description
+        // (`theirs`) has no stream if it describes this replica or another new one. In that case, wait until the source
+        // region sends its own description again.
         let Some(view) = view else { return false };
         // This should not fail: a table that never had a stream cannot exceed the stream limit.
         if catalog.enable_stream(&mut description, view, at).is_err() {
@@ -99,7 +99,8 @@ fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescriptio
         catalog.put_table(description);
         return false;
     }
-    // Copying an empty table can finish before any local partition has reported that it is ready.
+    // The initial copy of an empty table from another region can finish before any local partition has reported that it
+    // is ready.
     let is_still_creating =
         description.status == TableStatus::Creating && catalog.format >= ACTIVE_AFTER_CREATION_FORMAT;
     description.status != TableStatus::Updating && !is_still_creating

@@ -29,7 +29,7 @@ fn creating_or_copying_an_existing_access_key_leaves_it_unchanged() {
 }
 
 #[test]
-fn only_new_access_keys_count_against_the_limit() {
+fn adding_an_access_key_that_already_exists_does_not_count_against_the_key_limit() {
     let mut catalog = linkable();
     let keys: Vec<_> = (0..=ACCESS_KEYS_MAX).map(|number| key(&number.to_string(), "s")).collect();
     done(&mut catalog, copy(&keys[2..]));

@@ -153,7 +153,7 @@ fn ca_rotation_waits_for_linked_regions_until_they_are_unlinked() {
 }
 
 #[test]
-fn ca_rotation_revokes_unused_join_and_region_tokens_when_nodes_switch_to_the_new_ca() {
+fn switch_to_the_new_ca_revokes_unused_tokens_for_joining_nodes_and_linking_regions() {
     let mut catalog = rotatable_cluster();
     let (used, unused) = (RegionTokenHash([1; 32]), RegionTokenHash([2; 32]));
     for token in [used, unused] {

@@ -32,7 +32,7 @@ fn kinds() -> Vec<(Change, bool, u32)> {
 }
 
 #[test]
-fn each_change_type_reports_whether_retries_need_deduplication_and_its_minimum_cluster_format() {
+fn each_catalog_change_has_the_expected_deduplication_rule_and_minimum_format_version() {
     for (mut change, only_once, format) in kinds() {
         let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
         assert_eq!((is_once, change.format()), (only_once, format), "{change:?}");
@@ -41,7 +41,7 @@ fn each_change_type_reports_whether_retries_need_deduplication_and_its_minimum_c
 }
 
 #[test]
-fn retry_is_deduplicated_only_if_the_first_attempt_was_recent_and_changed_the_catalog() {
+fn catalog_remembers_only_the_last_256_effective_changes_to_detect_retries() {
     let mut catalog = cluster(1);
     let delete = |number| Change::DeleteAccessKey { id: "k".into() }.once(ChangeId(number));
     refused(&mut catalog, delete(0));
@@ -55,7 +55,7 @@ fn retry_is_deduplicated_only_if_the_first_attempt_was_recent_and_changed_the_ca
 }
 
 #[test]
-fn catalog_encoding_omits_unused_sections_and_decoding_rejects_unknown_sections() {
+fn decoding_a_catalog_snapshot_with_an_unknown_section_fails() {
     let bytes = cluster(1).encode();
     let mut sections: Vec<(u8, Vec<u8>)> =
         postcard::from_bytes(&bytes[1..]).expect("a list of sections follows the version byte");
@@ -77,7 +77,7 @@ fn created_access_key_is_stored_with_all_its_fields() {
 }
 
 #[test]
-fn clearing_dax_attribute_lists_deletes_the_system_table_and_a_retry_spares_the_new_table() {
+fn retried_request_to_clear_dax_attribute_lists_does_not_delete_lists_created_since() {
     let mut catalog = cluster(1);
     catalog.format = 5;
     let table = SystemTable::AttributeLists;
@@ -94,7 +94,7 @@ fn clearing_dax_attribute_lists_deletes_the_system_table_and_a_retry_spares_the_
 }
 
 #[test]
-fn accelerator_settings_are_followed_by_the_empty_dax_section_in_their_snapshot_record() {
+fn catalog_snapshot_with_a_cache_node_and_no_dax_clusters_has_a_stable_encoding() {
     let mut catalog = Catalog::default();
     catalog.membership.accelerators.insert(NodeId(9));
     samples::check_snapshot(&catalog, 15, &[1, 0, 1, 9, 0, 0, 0, 0]);

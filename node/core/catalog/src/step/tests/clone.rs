@@ -40,7 +40,7 @@ fn resetting_cluster_identity_drops_backup_records() {
 }
 
 #[test]
-fn resetting_cluster_identity_makes_global_tables_single_region_and_raises_their_version() {
+fn cloned_cluster_turns_its_global_tables_into_single_region_tables() {
     let mut catalog = cluster(1);
     let table = active(&mut catalog, spec("t"));
     make_global(&mut catalog, table, ReplicaStatus::Active);

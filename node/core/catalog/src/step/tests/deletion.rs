@@ -106,7 +106,7 @@ fn deleting_a_table_removes_its_catalog_records_but_keeps_those_of_its_stream_un
 }
 
 #[test]
-fn streams_expire_individually_whether_or_not_their_table_was_deleted() {
+fn each_stream_of_a_table_expires_at_its_own_time_even_if_the_table_is_deleted() {
     for is_deleted in [false, true] {
         let (mut catalog, id) = three_tables_with_dependents();
         for stream in [StreamUpdate::Disable, StreamUpdate::Enable(StreamView::NewImage)] {
@@ -133,7 +133,7 @@ fn streams_expire_individually_whether_or_not_their_table_was_deleted() {
 }
 
 #[test]
-fn deleting_table_stays_deleting_when_its_partitions_report_ready_late() {
+fn table_keeps_status_deleting_when_its_partitions_report_ready_late() {
     let (mut catalog, id) = cluster_with(spec("t"));
     let expire =
         Change::ChangeTimeToLive { table: "t".into(), attribute: "a".into(), enabled: true, at_any_time: true };
@@ -148,7 +148,7 @@ fn deleting_table_stays_deleting_when_its_partitions_report_ready_late() {
 }
 
 #[test]
-fn table_being_restored_or_imported_stays_creating_until_loading_is_finished_or_abandoned() {
+fn restored_or_imported_table_becomes_active_only_after_its_data_is_loaded() {
     let mut catalog = cluster(4);
     let new = loading::NewTable { spec: spec("t"), partitions: Some(2), tables_max: Some(1), avoid: vec![NodeId(2)] };
     let at = Stamp { now_ms: 1_000 };

@@ -223,7 +223,7 @@ fn update_of_provisioned_table_changes_only_the_specified_fields() {
 }
 
 #[test]
-fn invalid_table_updates_and_new_tables_that_exceed_a_quota_are_rejected() {
+fn create_table_and_update_table_reject_invalid_or_over_quota_settings() {
     let (mode, too_much) =
         (|mode| with(|request: &mut TableUpdate| request.billing_mode = Some(mode)), TABLE_UNITS_MAX + 1);
     let throughput = |read| TableUpdate { throughput: Some(units(read, 10)), ..TableUpdate::default() };

@@ -113,7 +113,8 @@ fn complete_initial_copy(home: &mut Catalog, away: &mut Catalog) {
     let description = home.table("t").expect("the table exists").clone();
     let mut known = GlobalTable::clone(&home.replication.global_tables[&description.id]);
     known.replicas.get_mut(&own(away)).expect("the region has a replica").status = ReplicaStatus::Active;
-    // The first update that lists the replica as ACTIVE only enables the replica's stream.
+    // The other region reports the new replica as ACTIVE. The first such message only enables the replica's stream, and
+    // the table stays CREATING.
     assert_eq!(done(away, merge_change(known.clone(), &description)), Outcome::Done);
     assert_eq!(served_table(away, "t").map(|table| table.status), Some(TableStatus::Creating));
     done(away, merge_change(known.clone(), &description));
@@ -125,7 +126,7 @@ fn complete_initial_copy(home: &mut Catalog, away: &mut Catalog) {
 }
 
 #[test]
-fn global_table_replica_is_created_becomes_active_after_the_initial_copy_and_is_deleted() {
+fn global_table_replica_goes_through_each_status_from_creation_to_deletion() {
     let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
     let index = LocalIndexSpec {
         name: "by-r".into(),
@@ -214,7 +215,7 @@ fn replica_of_empty_table_is_not_active_until_partitions_and_stream_are_ready() 
 }
 
 #[test]
-fn deleted_replica_is_recreated_by_a_new_request_but_not_by_a_stale_update() {
+fn delayed_message_from_another_region_does_not_recreate_a_deleted_replica() {
     let (mut home, mut away) = two_regions();
     let description = home.table("t").expect("the table exists").clone();
     let mut late = GlobalTable::clone(&home.replication.global_tables[&description.id]);
@@ -261,7 +262,7 @@ fn replica_creation_fails_if_the_region_has_a_table_of_the_same_name() {
 }
 
 #[test]
-fn replica_with_deletion_protection_is_kept_and_delete_table_is_reported_to_other_regions() {
+fn deletion_protection_stops_another_region_from_deleting_the_replica() {
     let (mut home, mut away) = two_regions();
     let (here, there) = (own(&home), own(&away));
     let protect = |on| update("t", TableUpdate { deletion_protection: Some(on), ..TableUpdate::default() });
@@ -387,8 +388,8 @@ fn disassociated_replica_leaves_the_global_table_and_remains_as_a_single_region_
     assert!(refused(&mut away, protect(true)).to_string().contains("only for replicas of global tables"));
 }
 
-/// Sends the global table state of `from` to `to`, without a response. Unlike `share`, this works for any replication
-/// group id.
+/// Sends the global table state of `from` to `to`, without a response. Unlike `share`, this works for any global table
+/// id.
 fn send_state(from: &Catalog, to: &mut Catalog) {
     let description = from.table("t").expect("the sender has the table").clone();
     let known = GlobalTable::clone(&from.replication.global_tables[&description.id]);

@@ -7,7 +7,7 @@ pub(crate) fn check(before: &Catalog, after: &Catalog) {
         after.revision() > before.revision() || after == before,
         "a change must raise the revision, or nodes would not update their copies"
     );
-    // A catalog built by applying changes must equal one that was just decoded.
+    // Encoding and then decoding the catalog must give an equal catalog.
     let read = match is_small(after) {
         true => Catalog::decode(&after.encode()).expect("just encoded"),
         false => edited(after.clone(), Catalog::derive),
@@ -162,8 +162,9 @@ fn check_ids_are_not_reused(before: &Catalog, after: &Catalog) {
     }
 }
 
-/// Checks that versions never decrease and that relevant changes raise them. Partitions accept a description only with
-/// a higher version, and routers accept a membership only with a higher epoch.
+/// Checks that table versions and partition epochs never decrease, and that relevant changes raise them. Partitions
+/// accept a table description only with a higher version, and request routing accepts a membership only with a higher
+/// epoch.
 fn check_versions_are_monotonic(before: &Catalog, after: &Catalog) {
     assert!(before.format() <= after.format());
     let for_partitions = |table: &TableDescription| {
@@ -206,8 +207,9 @@ fn check_table_consistency(table: &TableDescription) {
         in_progress <= 1 || is_new && table.status != TableStatus::Updating,
         "only one index may be created or deleted at a time: {table:?}"
     );
-    // A table's description is sent to its partitions only while the table is not ACTIVE, so these transitional
-    // statuses would never end on an ACTIVE table.
+    // An ACTIVE table must have no index that is CREATING or UPDATING and no stream that is ENABLING or DISABLING. Such
+    // a status would never end, because a table's description is sent to its partitions only while the table is not
+    // ACTIVE.
     let waits = indexes.iter().any(|index| matches!(index.status, IndexStatus::Creating | IndexStatus::Updating))
         || streams.iter().any(|stream| matches!(stream.status, StreamStatus::Enabling | StreamStatus::Disabling));
     assert!(!waits || table.status != TableStatus::Active, "{table:?}");

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn node_join_restart_and_removal_are_validated() {
+fn catalog_rejects_invalid_requests_to_add_restart_or_remove_a_node() {
     let mut catalog = cluster(2);
     let revision = catalog.revision();
     // A node is identified by its data directory.
@@ -126,7 +126,7 @@ fn cluster_format_is_the_newest_that_all_nodes_support_and_never_decreases() {
 }
 
 #[test]
-fn repeated_join_is_revalidated_and_updates_the_node_info() {
+fn node_that_joins_again_keeps_its_id_but_still_needs_a_valid_join_token() {
     let mut catalog = cluster(2);
     let [spent, fresh] = [1, 2].map(|byte| JoinTokenHash([byte; 32]));
     let join = |number, starts, token| Change::AddNode { node: node(number, starts), token: Some(token) };

@@ -87,7 +87,7 @@ fn decommission_requires_a_live_majority_in_every_raft_group_on_the_node() {
 }
 
 #[test]
-fn two_node_cluster_puts_a_new_partitions_voter_on_the_reachable_node_since_cluster_format_3() {
+fn new_table_in_a_two_node_cluster_gets_its_voter_on_the_live_node_from_format_3_on() {
     for (format, voter) in [(2, 1), (3, 2), (4, 2)] {
         let mut catalog = cluster(2);
         catalog.format = format;
@@ -100,7 +100,7 @@ fn two_node_cluster_puts_a_new_partitions_voter_on_the_reachable_node_since_clus
 }
 
 #[test]
-fn recovery_makes_the_surviving_replica_the_only_voter_in_an_unused_epoch() {
+fn recovery_from_quorum_loss_makes_the_surviving_replica_the_only_voter() {
     let (mut catalog, partition) = (cluster(3), PartitionId::CATALOG);
     let first = catalog.partition(partition).expect("the cluster is initialised").members[0];
     let plan = |epoch, keep, add| Change::PlanMembers(MembershipProposal { partition, epoch, keep, add });
@@ -155,7 +155,7 @@ fn recovery_history_keeps_only_the_latest_entries() {
 }
 
 #[test]
-fn cache_only_node_does_not_count_as_a_remaining_node() {
+fn cache_only_node_does_not_count_as_a_remaining_storage_node() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::Accelerator(AcceleratorChange::AddNode { node: node(2, 1), token: None }));
     let recover = Recover { lost: nodes([1]), groups: BTreeMap::new(), known_revision: 0 };
@@ -167,7 +167,7 @@ fn cache_only_node_does_not_count_as_a_remaining_node() {
 }
 
 #[test]
-fn recovery_ends_backup_chains() {
+fn recovery_from_a_lost_majority_ends_active_backup_chains() {
     let (mut catalog, table) = cluster_with(spec("t"));
     done(&mut catalog, archive::ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
     let chain = catalog.archive.last_chain;

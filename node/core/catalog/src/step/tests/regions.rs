@@ -133,7 +133,7 @@ fn link_is_rejected_while_nodes_run_an_older_release() {
 }
 
 #[test]
-fn region_token_links_only_one_cluster_and_cannot_be_used_to_join_a_node() {
+fn token_for_linking_regions_works_for_only_one_cluster_and_is_not_a_node_join_token() {
     let mut catalog = linkable();
     let token = RegionTokenHash([1; 32]);
     let add = Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys: false }));
@@ -217,7 +217,7 @@ fn copying_access_keys_does_not_overwrite_existing_keys() {
 }
 
 #[test]
-fn unlinked_region_is_linked_again_only_by_an_operator_or_a_report_of_a_more_recent_link() {
+fn outdated_report_from_another_region_does_not_link_an_unlinked_region_again() {
     let mut catalog = linkable();
     let eu = region(1, "eu-west-1");
     let reported_link =
@@ -225,8 +225,8 @@ fn unlinked_region_is_linked_again_only_by_an_operator_or_a_report_of_a_more_rec
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Unchanged);
     assert_eq!(done(&mut catalog, reported_link(500)), Outcome::Done);
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Done);
-    // The first reported link was created before the unlinking and is ignored. The second was created afterwards, so it
-    // links the region again.
+    // The first report describes a link from before the region was unlinked, and is ignored. The second describes a
+    // later link, so the region is linked again.
     assert_eq!(done(&mut catalog, reported_link(500)), Outcome::Unchanged);
     assert_eq!(done(&mut catalog, reported_link(1_001)), Outcome::Done);
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Done);
@@ -255,7 +255,7 @@ fn region_with_table_replicas_cannot_be_unlinked() {
 }
 
 #[test]
-fn region_token_limit_counts_only_unexpired_tokens() {
+fn limit_on_tokens_for_linking_regions_counts_only_unexpired_ones() {
     let mut catalog = linkable();
     let add = |number| {
         let token = RegionTokenHash([number; 32]);
@@ -268,7 +268,7 @@ fn region_token_limit_counts_only_unexpired_tokens() {
 }
 
 #[test]
-fn region_counts_as_formerly_linked_only_between_unlinking_and_relinking() {
+fn was_linked_is_true_only_for_a_region_that_was_unlinked_and_not_linked_again() {
     let (mut catalog, eu) = (linkable(), region(1, "eu-west-1"));
     let linked = || link(std::slice::from_ref(&eu));
     for (change, was_linked) in [(linked(), false), (unlink(&eu), true), (linked(), false)] {
@@ -278,7 +278,7 @@ fn region_counts_as_formerly_linked_only_between_unlinking_and_relinking() {
 }
 
 #[test]
-fn region_fields_are_accepted_at_their_limits_and_rejected_beyond() {
+fn linking_a_region_rejects_a_name_id_certificate_or_address_just_beyond_its_limit() {
     let edits: [fn(&mut LinkedRegion, usize); 6] = [
         |region, over| region.name = "a".repeat(40 + over),
         |region, over| region.name = "a".repeat(1 - over),
@@ -299,7 +299,7 @@ fn region_fields_are_accepted_at_their_limits_and_rejected_beyond() {
 }
 
 #[test]
-fn linking_an_already_linked_region_only_adds_contact_addresses_and_evicts_the_oldest() {
+fn linking_an_already_linked_region_changes_only_its_contact_addresses() {
     let mut catalog = linkable();
     let eu = |contacts: std::ops::Range<u8>, linked_ms| LinkedRegion {
         contacts: contacts.map(|number| number.to_string()).collect(),
@@ -320,7 +320,7 @@ fn linking_an_already_linked_region_only_adds_contact_addresses_and_evicts_the_o
 }
 
 #[test]
-fn region_token_is_bound_to_the_cluster_that_presented_it() {
+fn token_for_linking_regions_is_bound_to_the_cluster_that_presented_it() {
     let (mut catalog, eu, ap) = (linkable(), region(1, "eu"), region(2, "ap"));
     let tokens = [1, 2, 3].map(|byte| RegionTokenHash([byte; 32]));
     for token in tokens {
@@ -337,7 +337,7 @@ fn region_token_is_bound_to_the_cluster_that_presented_it() {
 }
 
 #[test]
-fn trailing_newline_in_pem_does_not_count_as_a_shared_certificate() {
+fn relinking_a_region_with_a_different_ca_fails_even_if_both_pem_files_end_in_a_newline() {
     let eu = |text| LinkedRegion { ca_pem: format!("{text}\n-----END CERTIFICATE-----\n"), ..region(1, "eu") };
     let mut catalog = linkable();
     done(&mut catalog, link(&[eu("one")]));

@@ -119,7 +119,7 @@ fn replacing_a_policy_counts_only_the_added_bytes_against_the_total_size_limit()
 }
 
 #[test]
-fn policies_are_deleted_independently_and_revisions_are_monotonic_timestamps() {
+fn table_policy_and_stream_policy_have_separate_revisions_and_are_deleted_separately() {
     let mut catalog = cluster(1);
     let streamed = |name| TableSpec { stream: Some(StreamView::KeysOnly), ..spec(name) };
     let id = samples::active(&mut catalog, streamed("t"));

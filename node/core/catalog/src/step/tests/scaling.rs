@@ -83,7 +83,7 @@ fn scalable_target_can_be_registered_changed_and_deregistered() {
 }
 
 #[test]
-fn auto_scaling_has_the_same_limits_as_update_table_and_records_each_attempt() {
+fn auto_scaling_records_a_failed_activity_if_it_exceeds_the_limit_on_capacity_decreases() {
     let mut catalog = table();
     done(&mut catalog, register(Some(1), Some(40)));
     assert_eq!(scale(&mut catalog, 9, 20, 1_000), Outcome::Unchanged, "the change is based on an outdated capacity");
@@ -117,7 +117,7 @@ fn scalable_target_is_removed_with_its_table() {
 }
 
 #[test]
-fn scalable_dimension_converts_between_names_and_ids_and_returns_its_provisioned_capacity() {
+fn catalog_finds_the_table_or_index_and_the_capacity_for_an_auto_scaling_dimension() {
     let mut catalog = cluster(1);
     let billing = BillingSpec::Provisioned { throughput: units(10, 20) };
     let id = create_table(&mut catalog, TableSpec { billing, ..spec("t") });

@@ -169,7 +169,8 @@ fn function_test(function: &'static str, operands: Vec<Operand>) -> ParseResult<
         "attribute_type" => {
             let [operand, expected_type] = exactly(function, operands)?;
             match operand {
-                // The type of a literal is known at parse time, so compare the two type names.
+                // `attribute_type` on a literal needs no item: compare the name of the literal's type with the
+                // requested type name.
                 Operand::Value(value) => {
                     ValueType::from_operand(&expected_type)?;
                     let given = Operand::Value(Value::String(value.type_name().to_owned()));

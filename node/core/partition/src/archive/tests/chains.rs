@@ -39,7 +39,7 @@ fn with_chains(chains: &[u64]) -> Leader {
 }
 
 #[test]
-fn backup_chain_starts_after_the_latest_change_record_and_never_restarts() {
+fn new_backup_chain_starts_at_the_end_of_the_change_log_and_cannot_restart_once_removed() {
     let started = |after| ChainCursor {
         after: SequenceNumber(after),
         log: logged(after, 0, 0),
@@ -54,7 +54,7 @@ fn backup_chain_starts_after_the_latest_change_record_and_never_restarts() {
 }
 
 #[test]
-fn slowest_backup_chain_holds_back_log_trimming_and_fastest_sets_the_backed_up_time() {
+fn change_record_is_kept_until_every_backup_chain_has_stored_it() {
     for (slow, fast) in [(FIRST, SECOND), (SECOND, FIRST)] {
         let mut leader = with_chains(&[1, 2]);
         let all_bytes = leader.replica.state.change_log().kept_bytes();
@@ -70,7 +70,7 @@ fn slowest_backup_chain_holds_back_log_trimming_and_fastest_sets_the_backed_up_t
 }
 
 #[test]
-fn backed_up_time_is_taken_from_a_backup_chain_with_a_complete_snapshot_if_one_exists() {
+fn last_archived_time_comes_from_the_backup_chain_whose_base_snapshot_is_complete() {
     let mut leader = with_chains(&[1, 2]);
     send_write(&mut leader, MoveChain::BaseSnapshot { chain: FIRST, files: 0, file: None, to: done(1) });
     store(&mut leader, FIRST, logged(1, 0, 0));
@@ -81,7 +81,7 @@ fn backed_up_time_is_taken_from_a_backup_chain_with_a_complete_snapshot_if_one_e
 }
 
 #[test]
-fn backup_snapshot_progress_is_ignored_unless_it_continues_from_the_saved_progress() {
+fn backup_progress_report_is_ignored_if_its_file_count_differs_from_the_saved_count() {
     let mut leader = with_chains(&[1, 2]);
     let other = cursor(&leader, FIRST);
     let file = |bytes| BaseSnapshotFile { sha256: [7; 32], bytes };
@@ -102,7 +102,7 @@ fn backup_snapshot_progress_is_ignored_unless_it_continues_from_the_saved_progre
 }
 
 #[test]
-fn backup_log_progress_is_ignored_unless_it_continues_from_the_saved_progress() {
+fn backup_progress_update_is_ignored_if_it_does_not_start_at_the_stored_position() {
     let mut leader = with_chains(&[1]);
     let saved = LogProgress { segments: 4, bytes: 5, ..logged(1, 2, 3) };
     store(&mut leader, FIRST, saved);
@@ -139,7 +139,7 @@ fn partition_does_not_quiesce_until_every_backup_chain_has_caught_up() {
 }
 
 #[test]
-fn backup_barrier_never_moves_back_and_returns_item_counts() {
+fn backup_barrier_returns_the_item_count_and_size_of_the_partition() {
     let mut leader = Leader::of(table(true, false));
     write_all(&mut leader, ["put a=1 r=1 n=1", "put a=1 r=2"]);
     assert_eq!(
@@ -171,7 +171,7 @@ fn backup_barrier_never_moves_back_and_returns_item_counts() {
 }
 
 #[test]
-fn backup_start_and_restore_completion_affect_later_writes_even_before_being_applied() {
+fn write_is_recorded_for_a_backup_whose_start_is_proposed_but_not_yet_applied() {
     let is_recorded = |leader: &mut Leader, line| leader.evaluate(&command(line)).effects.unwrap().change.is_some();
     let fill = Command::from(fill_of(["a=9"]));
     let mut leader = Leader::of(table(false, false));
@@ -213,7 +213,7 @@ fn backup_chains_end_when_the_table_is_deleted() {
 }
 
 #[test]
-fn partition_split_drops_backup_chains_but_keeps_other_backup_state() {
+fn both_halves_of_a_split_partition_inherit_its_backup_state_except_the_backup_chains() {
     let mut leader = with_chains(&[1]);
     send_writes(&mut leader, [Command::from(Seal), ArchiveBarrier { at_ms: 9 }.into()]);
     let halves = halves(&leader, Token(5)).map(|half| half.archive);

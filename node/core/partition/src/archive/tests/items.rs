@@ -138,7 +138,7 @@ fn ttl_delete_in_global_table_is_archived_at_its_apply_time() {
 }
 
 #[test]
-fn write_after_a_backup_barrier_is_dated_after_it_even_if_other_regions_clocks_lag() {
+fn write_after_a_backup_is_timestamped_after_it_even_if_other_regions_clocks_lag() {
     let mut leader = global_leader();
     (leader.now_ms, leader.ahead_ms) = (60_000, Some(50_000));
     send_write(&mut leader, ArchiveBarrier { at_ms: 60_000 });
@@ -147,7 +147,7 @@ fn write_after_a_backup_barrier_is_dated_after_it_even_if_other_regions_clocks_l
 }
 
 #[test]
-fn local_write_that_another_region_sends_back_is_archived_at_its_apply_time() {
+fn backup_dates_a_write_echoed_by_another_region_by_the_time_it_was_applied_here() {
     let mut leader = global_leader();
     leader.now_ms = 9_000;
     let (written, version) = (put("put a=1"), Timestamp { wall_ms: 2_000, counter: 0, node: 1 << 31 | 1 });
@@ -179,7 +179,7 @@ fn bulk_load_produces_the_same_state_as_individual_puts() {
 }
 
 #[test]
-fn bulk_load_enforces_size_limits_stream_quota_and_token_range() {
+fn bulk_write_is_refused_if_it_is_too_large_is_misrouted_or_the_stream_is_full() {
     let mut leader = Leader::of(table(false, true));
     let many = |count| fill_of((0..count).map(|a| format!("a={a}")));
     let large = |bytes| format!("a=1 s={}", "x".repeat(bytes));
@@ -201,7 +201,7 @@ fn bulk_load_enforces_size_limits_stream_quota_and_token_range() {
 }
 
 #[test]
-fn bulk_load_that_replaces_large_items_is_refused_before_it_outgrows_a_raft_entry() {
+fn bulk_load_is_rejected_if_the_items_it_replaces_are_too_large_for_one_raft_entry() {
     let mut leader = Leader::of(table(false, true));
     let large = "x".repeat(400_000);
     for a in 0..22 {

@@ -28,7 +28,8 @@ fn include_i() -> IndexProjection {
     IndexProjection::Include(vec!["i".to_owned()])
 }
 
-/// Overwrites an item while `in_flight` is evaluated but not applied, and returns the stored images.
+/// Overwrites an item while the command `in_flight` is not applied yet, and returns the old and new images stored in
+/// the change record.
 fn stored_images(table: TableDescription, in_flight: Option<Command>) -> [String; 2] {
     let mut leader = Leader::of(table);
     leader.write(&command(&format!("put {OLD}"))).unwrap();
@@ -53,7 +54,7 @@ fn change_record_stores_only_the_images_of_the_stream_view_type() {
 }
 
 #[test]
-fn change_record_has_the_attributes_for_a_new_consumer_even_before_its_creation_is_applied() {
+fn change_record_keeps_attributes_needed_by_an_index_stream_or_backup_being_added() {
     let describe = |table| Command::Describe(Box::new(TableDescription { version: 2, ..table }));
     for (added, expected) in [
         (keep_chain(), [OLD, NEW]),

@@ -33,8 +33,8 @@ fn populated_replica() -> Replica {
     leader.replica
 }
 
-/// Damages each row under the index number in turn, on a fresh copy of the partition, and asserts the expected findings
-/// in order.
+/// Damages each row of the given index in turn, on a fresh copy of the partition, and asserts that the integrity check
+/// reports the expected problems in order.
 fn assert_found(index: IndexNumber, damage: impl Fn(&mut Replica, Vec<u8>), expected: &[&str]) {
     let intact = populated_replica();
     for row_key in own_rows(&intact, index) {
@@ -58,7 +58,7 @@ fn check_reports_damaged_rows_of_local_indexes_collection_sizes_and_the_ttl_inde
     for index in [1, 2, 3].map(IndexNumber) {
         assert_found(index, gone, &["is missing or wrong", "has 3 entries, and its counter says 4"]);
         assert_found(index, one_more, &["has 5 entries, and its counter says 4"]);
-        // Flip a bit in the last byte of the entry's size field, and then in the last byte of its attributes.
+        // Flip a bit in the last byte of the index entry's size field, and then in the last byte of its attributes.
         for is_size in [true, false] {
             let flipped = |replica: &mut Replica, row_key: Vec<u8>| {
                 let mut stored = rows(replica)[&row_key].to_vec();

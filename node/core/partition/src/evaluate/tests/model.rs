@@ -27,7 +27,7 @@ enum Step {
     Repeat(usize),
     Propose,
     Commit,
-    /// The oldest proposal is lost. With `comes_late` it only appears lost, and is committed before all later
+    /// The oldest Raft proposal is lost. With `comes_late` it only appears lost, and is committed before all later
     /// proposals.
     Lose {
         comes_late: bool,
@@ -115,7 +115,7 @@ fn model_write(model: &mut Model, command: &Command) -> Result<Option<Bytes>, ()
     Ok(old.map(|item| row::item_encoding(&item).into()))
 }
 
-/// The commands evaluated for one Raft entry, with their replies. `entry` is `None` if no command had effects.
+/// The commands evaluated for one Raft entry, with their replies. `entry` is `None` if no command changed anything.
 struct Proposal {
     entry: Option<Entry>,
     calls: Vec<Evaluation>,
@@ -211,8 +211,8 @@ impl Run {
     fn lose(&mut self, comes_late: bool) {
         self.propose();
         let Some(first) = self.in_flight.iter().position(|proposed| proposed.entry.is_some()) else { return };
-        // Also drop earlier proposals that changed nothing: their commands were answered without a Raft entry, or wait
-        // for an entry that is lost.
+        // Drop the lost Raft entry and the batches of commands before it. Those batches changed nothing, so they have
+        // no entry of their own. Their commands were either answered already, or are waiting for an entry that is lost.
         let lost = self.in_flight.drain(..=first).next_back().expect("the range is not empty");
         let discarded = std::mem::take(&mut self.in_flight);
         if comes_late {
@@ -220,8 +220,8 @@ impl Run {
             self.commit();
         }
         for entry in discarded.into_iter().filter_map(|proposed| proposed.entry) {
-            // Apply the later entries only if their predecessor was really lost. After a predecessor that was committed
-            // late, they would be valid and take effect.
+            // Raft entries that follow a lost entry must have no effect. Skip this check if the lost entry was
+            // committed after all, because they would then be valid.
             if !comes_late {
                 let before = self.leader.replica.clone();
                 assert_eq!(self.leader.replica.apply(&entry, TERM), Outcome::NoEffect);
@@ -322,7 +322,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn partition_matches_ordered_map_model_despite_retries_and_lost_entries(steps in steps()) {
+    fn partition_behaves_like_an_ordered_map_despite_retries_and_lost_raft_entries(steps in steps()) {
         let mut run = Run::new();
         for step in steps {
             run.step(step);

@@ -56,7 +56,7 @@ fn delayed_first_attempt_has_no_effect_after_its_retry_was_refused() {
 }
 
 #[test]
-fn write_that_started_below_the_low_water_mark_is_rejected() {
+fn write_that_started_before_the_deduplication_cutoff_is_rejected() {
     let mut leader = Leader::of(table(false, true));
     let add = "update a=1 ADD n :1";
     attempt(&mut leader, 100, 2_000, Attempt::First, add);
@@ -81,7 +81,7 @@ fn write_that_started_below_the_low_water_mark_is_rejected() {
 }
 
 #[test]
-fn retry_records_a_final_outcome_for_deduplication_but_not_a_transient_one() {
+fn error_of_a_retried_write_is_stored_for_later_retries_unless_it_is_transient() {
     let decided = [
         Refusal::ConditionFailed { old_item: None },
         Refusal::Invalid(String::new()),
@@ -126,7 +126,7 @@ fn internal_commands_are_neither_rejected_as_too_old_nor_deduplicated() {
 }
 
 #[test]
-fn retry_is_either_deduplicated_or_rejected_as_too_old_for_any_low_water_mark() {
+fn retried_write_is_never_applied_twice_even_after_old_command_ids_are_dropped() {
     let mut leader = Leader::of(table(false, false));
     let (add, entries) = (command("update a=1 ADD n :1"), [&[12, 15][..], &[11], &[17, 13], &[16]]);
     // Use the lowest start timestamp within each millisecond, which is the boundary case.
@@ -152,7 +152,7 @@ fn retry_is_either_deduplicated_or_rejected_as_too_old_for_any_low_water_mark() 
 }
 
 #[test]
-fn in_flight_command_is_still_deduplicated_after_earlier_entry_is_applied() {
+fn retry_of_an_unapplied_write_is_deduplicated_after_an_earlier_write_is_applied() {
     let mut leader = Leader::of(table(false, false));
     let entries = [100, 101].map(|id| {
         attempt(&mut leader, id, 2_000, Attempt::First, "update a=1 ADD n :1");

@@ -41,7 +41,8 @@ fn expiry_scan_returns_only_due_rows_and_caps_the_count() {
         let row = |second, number: u32| [prefix(TABLE, Token::MIN, second), number.to_be_bytes().to_vec()].concat();
         let mut replica = Replica::new();
         let all = (0..due_count).map(|number| row(NOW_S, number)).chain([row(1, 0), row(NOW_S + 1, 0)]);
-        // A slice (token range) of the expiry index without expired items must not use up a share of the result limit.
+        // The TTL index is divided into ranges of partition key hashes. A range without expired items must not use up a
+        // share of the result limit.
         let later = prefix(TABLE, slice(Token::MAX, Token::MIN), NOW_S + 1);
         rows(&mut replica).extend(all.chain([later]).map(|row_key| (row_key, Bytes::new())));
         let row_keys = (0..3).map(|number| row(NOW_S, number).into()).collect();
@@ -86,7 +87,7 @@ fn ttl_deletion_is_limited_by_item_count_write_size_and_stream_quota() {
 }
 
 #[test]
-fn disabling_ttl_stops_deletions_even_before_the_change_is_applied() {
+fn disabling_ttl_stops_deletions_even_before_its_raft_entry_is_applied() {
     let mut leader = leader(false);
     write_all(&mut leader, expired(1));
     let (due, row_keys) = (expiry_rows(&leader), vec![row_key_of("a=0")]);
@@ -100,7 +101,7 @@ fn disabling_ttl_stops_deletions_even_before_the_change_is_applied() {
 }
 
 #[test]
-fn ttl_backfill_visits_each_item_once_whichever_limit_ends_a_page() {
+fn ttl_backfill_visits_each_item_once_even_with_long_keys_or_large_items() {
     let long_keys: Vec<_> = (0..450).map(|a| put(&format!("put {} n=1", long_key(a)))).collect();
     let large_items = (0..30).map(|a| padded(&format!("put a=k{a} {}=1", ["n", "m"][a % 2]), PAGE_BYTES_MAX / 4));
     for puts in [long_keys, large_items.collect()] {
@@ -122,7 +123,7 @@ fn ttl_backfill_visits_each_item_once_whichever_limit_ends_a_page() {
 }
 
 #[test]
-fn ttl_backfill_indexes_current_item_versions_and_a_late_page_does_not_undo_progress() {
+fn ttl_backfill_stays_correct_if_items_change_meanwhile_or_a_page_arrives_late() {
     let mut leader = Leader::of(described(1, None, false));
     write_all(&mut leader, expired(4));
     describe(&mut leader, Some("n"), false);
@@ -144,7 +145,7 @@ fn ttl_backfill_indexes_current_item_versions_and_a_late_page_does_not_undo_prog
 }
 
 #[test]
-fn new_table_needs_no_ttl_backfill_and_deleted_table_has_no_ttl() {
+fn enabling_ttl_starts_a_backfill_only_if_the_table_already_exists() {
     let ttl_status =
         |leader: &Leader| (leader.replica.state.has_expiries(), leader.replica.state.is_filling_expiries());
     let mut leader = leader(false);
@@ -164,7 +165,7 @@ fn new_table_needs_no_ttl_backfill_and_deleted_table_has_no_ttl() {
 }
 
 #[test]
-fn ttl_index_includes_a_subrange_that_starts_at_the_partitions_last_token() {
+fn splitting_a_hash_range_for_the_ttl_index_keeps_a_final_slice_of_only_one_hash() {
     let (first, last) = (Token(7), slice(Token(u64::MAX / 40), Token::MIN));
     assert_eq!(slices(TokenRange { first, last }).collect::<Vec<_>>(), [first, last]);
 }

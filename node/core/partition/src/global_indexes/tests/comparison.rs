@@ -114,7 +114,7 @@ fn compare_stats(source: &Leader, receiver: &Leader) -> [u64; 4] {
 }
 
 #[test]
-fn item_is_compared_once_its_last_change_has_reached_the_index() {
+fn index_check_skips_an_item_until_its_latest_change_has_reached_the_index() {
     let (mut source, mut receiver) = pair();
     let before = rows(&mut receiver.replica).clone();
     assert_eq!(compare_stats(&source, &receiver), [2, 2, 0, 0]);
@@ -123,7 +123,7 @@ fn item_is_compared_once_its_last_change_has_reached_the_index() {
     deliver_all(&source, &mut receiver);
     assert_eq!(compare_stats(&source, &receiver), [2, 2, 0, 0]);
 
-    // Repeat the comparison with a second index partition that has received nothing from the source yet.
+    // Repeat the comparison with a second index partition that has received nothing from the table partition yet.
     let mut other = Leader::with(Replica::of(PartitionId(8), BY_SI, range(0, 0)), ranged(1, &[BY_SI]));
     rows(&mut receiver.replica).extend(before);
     let beside = |source: &Leader, other: &Leader| {
@@ -143,7 +143,7 @@ fn item_is_compared_once_its_last_change_has_reached_the_index() {
 }
 
 #[test]
-fn compare_index_skips_replicas_that_are_too_far_apart_and_ignores_closed_partitions() {
+fn index_check_skips_partitions_that_are_closed_or_too_far_out_of_sync_to_compare() {
     let ((mut source, mut receiver), (old_source, old_receiver)) = (pair(), pair());
     write_all(&mut source, ["delete a=1 r=2"]);
     deliver_all(&source, &mut receiver);
@@ -170,7 +170,7 @@ fn compare_index_skips_replicas_that_are_too_far_apart_and_ignores_closed_partit
 }
 
 #[test]
-fn existing_item_needs_index_entry_once_backfill_has_reached_it() {
+fn index_check_reports_a_missing_entry_only_after_backfill_has_reached_the_item() {
     let mut source = Leader::of(ranged(1, &[BY_N]));
     write_all(&mut source, (0..3).map(|r| format!("put a=1 r={r} s=p i=1 x=1")));
     send_write(&mut source, ranged(2, &[BY_SI]));

@@ -33,7 +33,7 @@ fn trim_at(source: &mut Leader, cursor: u64) -> Vec<u64> {
 }
 
 #[test]
-fn records_outside_all_streams_are_dropped_once_delivered_to_the_index() {
+fn change_records_that_no_stream_needs_are_dropped_once_the_index_has_them() {
     let mut source = Leader::of(table_with_streams(1, &[true]));
     write_items(&mut source, 1..=2);
     send_write(&mut source, table_with_streams(2, &[false]));

@@ -7,12 +7,12 @@ use stator_catalog::{TimeToLive, TimeToLiveStatus};
 use stator_commands::{Ask, expiry::Expire};
 use stator_rows::expiry::Window;
 
-/// Returns the leader of an index partition that owns the tokens 0 to 99.
+/// Returns the leader of an index partition that owns the partition key hashes 0 to 99.
 fn receiver() -> Leader {
     Leader::with(Replica::of(PartitionId(9), BY_N, range(0, 99)), described(1, &[BY_N, BY_SI]))
 }
 
-/// Returns an empty delivery from a table partition that learned of the index at change record 2.
+/// Returns an empty batch of index changes from a table partition that learned of the index at change record 2.
 fn delivery(source: TokenRange, after: u64, up_to: u64) -> Delivery {
     let (start_sequence, after, up_to) = (SequenceNumber(2), SequenceNumber(after), SequenceNumber(up_to));
     Delivery { index: BY_N, source, start_sequence, after, up_to, changes: Vec::new(), page: Vec::new() }
@@ -22,7 +22,8 @@ fn delivery(source: TokenRange, after: u64, up_to: u64) -> Delivery {
 fn index_rows_and_counters_reflect_the_latest_change_to_each_entry() {
     let mut receiver = receiver();
     let (put, delete) = (|at, token, bytes| index_row(at, token, Some(bytes)), |at, token| index_row(at, token, None));
-    // Each case is a delivery, followed by the expected change log position, write units and index entry sizes.
+    // Each case is a batch of index changes, followed by the expected change log position, write units and index entry
+    // sizes.
     for ((after, up_to), changes, page, (position, units), sizes) in [
         ((2, 4), vec![put(3, 1, 3_000), put(4, 1, 10)], vec![put(4, 2, 2_000)], (4, 6), &[10, 2_000][..]),
         ((4, 4), vec![], vec![put(4, 3, 30)], (4, 0), &[10, 2_000, 30]),
@@ -81,8 +82,8 @@ fn index_partition_counts_a_batch_of_changes_as_received_even_before_it_is_appli
             receiver.replica.apply(entry, entry.term);
         }
         receiver.overlay.release(receiver.replica.state.last_entry());
-        // Each case is a table partition's token range, the expected position in its change log, and the index of the
-        // Raft entry that set the position.
+        // Each case is: a table partition's range of key hashes, the sequence number of the last change that the index
+        // should have received from it, and the position of the Raft entry that delivered this change.
         for (source, position, by) in [
             (range(0, 9), 2, None),
             (range(10, 10), 4, Some(0)),

@@ -52,7 +52,7 @@ fn run_search(cluster: &Cluster, index: TableId, search: &Search) -> (Vec<(f64, 
             let next = Search { after, distance_max: nearest.distance_max(), ..search.clone() };
             let found: SearchResult = match leader.read(&Command::Search(Box::new(next))) {
                 Ok(Reply::SearchResult(found)) => found,
-                // The hash key belongs to the other index partition.
+                // The searched partition key belongs to the other index partition.
                 Err(Refusal::StaleEpoch { .. }) => break,
                 other => panic!("{other:?}"),
             };
@@ -165,7 +165,7 @@ fn search_returns_the_requested_number_of_items_that_match_the_filter() {
 }
 
 #[test]
-fn search_respects_byte_limit_token_range_and_maximum_distance() {
+fn vector_search_applies_its_limits_on_bytes_read_key_range_and_distance() {
     let mut index =
         vector_partition(DistanceFunction::DotProduct, (1..=4).map(|a| put(&format!("put a={a} v=[{a},7]"))));
     let row_keys = own_rows(&index.replica, IndexNumber::ITEMS);

@@ -1,4 +1,5 @@
-//! Tests an index `Session` in isolation: routing of deliveries, handling of confirmations, and advancing the cursor.
+//! Tests `Session`, which sends a table partition's changes to a global index: routing of batches, handling of
+//! confirmations, and advancing the cursor.
 
 use super::*;
 use stator_commands::global_indexes::SessionError;
@@ -11,7 +12,7 @@ fn receivers() -> [Receiver; 2] {
     [Receiver { partition: LEFT, tokens: range(0, 99) }, Receiver { partition: RIGHT, tokens: range(100, 199) }]
 }
 
-/// Returns a session whose cursor is at sequence number 3.
+/// Returns a sender of index changes (`Session`) that has delivered all changes up to sequence number 3.
 fn session(backfill: Backfill) -> Session {
     Session::new(range(5, 6), FeedStatus { index: BY_N, cursor: SequenceNumber(3), backfill })
 }
@@ -20,7 +21,7 @@ fn rows_at(tokens: &[u64]) -> Vec<IndexRow> {
     tokens.iter().map(|token| index_row(0, *token, None)).collect()
 }
 
-/// Returns a batch of index changes with one change for each of `tokens`.
+/// Returns a batch of index changes with one change for each partition key hash in `tokens`.
 fn feed(after: u64, up_to: u64, tokens: &[u64]) -> Feed {
     let (after, up_to, changes) = (SequenceNumber(after), SequenceNumber(up_to), rows_at(tokens));
     Feed {
@@ -50,7 +51,7 @@ fn moved(to: u64, backfill: Backfill) -> Option<MoveFeed> {
 }
 
 #[test]
-fn index_batches_leave_no_gaps_and_the_cursor_waits_for_all_index_partitions() {
+fn index_replication_advances_only_after_every_index_partition_confirms_its_batch() {
     let (mut session, all) = (session(Backfill::Done), receivers());
     assert_eq!((session.is_ahead(), session.save(&all)), (false, None));
     let deliveries = session.deliver(feed(3, 5, &[20, 110, 10]), &all);
@@ -71,7 +72,7 @@ fn index_batches_leave_no_gaps_and_the_cursor_waits_for_all_index_partitions() {
     confirm(&mut session, LEFT, 7).unwrap();
     assert_eq!(session.save(&all), None, "the cursor must not move before the idle receiver is advanced");
     assert_eq!(session.advance_idle_receivers(&all), [(RIGHT, sent(5, 7, &[]))]);
-    // A previous leader has already delivered later records to this receiver.
+    // A previous leader has already delivered later change records to this index partition.
     confirm(&mut session, RIGHT, 9).unwrap();
     assert_eq!(session.save(&all), moved(7, Backfill::Done));
     session.saved();
@@ -96,8 +97,8 @@ fn backfill_advances_only_if_all_affected_index_partitions_applied_the_page() {
     assert_eq!(confirm(&mut session.clone(), LEFT, 3), Err(SessionError::Gap));
     confirm(&mut session, LEFT, 4).unwrap();
 
-    // The backfill progress is reset neither by a batch without a backfill page nor by empty deliveries to idle index
-    // partitions.
+    // Neither a batch without backfilled items nor an empty batch for an idle index partition resets the backfill's
+    // progress.
     assert_eq!(session.deliver(feed(4, 4, &[]), &all), Ok(Vec::new()));
     assert_eq!(session.advance_idle_receivers(&all), []);
     assert_eq!((session.read(1).backfill, session.save(&all)), (Some(further.clone()), moved(4, further)));

@@ -39,7 +39,7 @@ fn index_partition_applies_a_batch_only_if_no_earlier_change_is_missing() {
             position == up_to && (after, up_to) != (0, 3) || before.state.parts.received.is_empty() && moved
         );
     }
-    // When two deliveries share a log entry, the second one sees the effects of the first.
+    // When two batches of index changes share a Raft entry, the second sees the writes of the first.
     receiver.evaluate(&delivery(7, 8));
     let second = receiver.evaluate(&delivery(8, 9));
     let expected = DeliveryReply { up_to: SequenceNumber(9), ..DeliveryReply::default() };
@@ -48,7 +48,7 @@ fn index_partition_applies_a_batch_only_if_no_earlier_change_is_missing() {
 }
 
 #[test]
-fn delivery_consumes_write_units_for_the_index_entries_it_changes() {
+fn index_batch_consumes_write_units_for_the_index_entries_it_changes() {
     let mut source = source();
     let mut receiver = receiver();
     for (line, units) in [("put a=1 n=1", 1), ("put a=1 n=1 y=5", 0), ("put a=1 n=2", 2), ("delete a=1", 1)] {
@@ -71,7 +71,7 @@ fn delivery_consumes_write_units_for_the_index_entries_it_changes() {
 }
 
 #[test]
-fn index_partition_refuses_client_puts_and_once_closed_also_index_updates() {
+fn index_partition_accepts_only_index_updates_and_only_until_it_is_deleted() {
     let mut receiver = receiver();
     assert!(matches!(receiver.write(&command("put a=1")), Err(Refusal::Invalid(_))));
     receiver.write(&delivery(0, 3)).unwrap();
@@ -180,7 +180,7 @@ fn write_reply_lists_the_resulting_global_index_writes() {
 }
 
 #[test]
-fn table_partition_has_pending_work_only_while_its_index_is_behind() {
+fn partition_reports_pending_work_only_while_a_global_index_lags_behind_it() {
     let mut source = Leader::of(described(1, &[]));
     let state = |source: &Leader| {
         (source.replica.state.feeds().next().is_some(), source.replica.state.has_unconsumed_changes())
@@ -226,7 +226,7 @@ fn index_batch_that_overlaps_an_earlier_one_applies_only_the_new_changes() {
 }
 
 #[test]
-fn index_partition_without_changes_gets_one_empty_batch_and_must_confirm_all_of_it() {
+fn index_partition_gets_one_empty_batch_to_skip_table_writes_that_do_not_affect_it() {
     let mut source = source();
     source.write(&command("put a=1")).unwrap();
     source.write(&command("put a=2")).unwrap();

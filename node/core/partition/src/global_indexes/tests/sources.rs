@@ -40,7 +40,7 @@ fn with_two_indexes() -> Leader {
 }
 
 #[test]
-fn index_batch_has_the_changes_after_the_cursor_and_during_backfill_also_a_page_of_items() {
+fn batch_for_a_global_index_contains_the_table_changes_after_the_requested_position() {
     let mut source = with_two_indexes();
     let all = ["2: a=2 n=1 at 3000", "3: gone", "3: a=2 n=2 at 4000", "4: gone"];
     for (request, (after, up_to), changes, oldest_ms) in [
@@ -86,7 +86,7 @@ fn backfill_visits_each_item_of_its_partition_once() {
 }
 
 #[test]
-fn backfill_skips_exactly_the_items_whose_index_key_a_write_would_reject() {
+fn index_backfill_skips_items_whose_index_key_is_invalid() {
     let mut ranged = global_index(BY_SI);
     ranged.range[0].key_type = KeyType::String;
     let text = |bytes| "x".repeat(bytes);
@@ -138,7 +138,7 @@ fn index_entry_has_both_keys_and_projected_attributes_and_is_updated_in_place() 
 }
 
 #[test]
-fn index_cursors_only_advance_and_the_log_is_retained_for_the_slowest() {
+fn change_log_keeps_each_record_until_the_slowest_global_index_has_received_it() {
     let mut source = with_two_indexes();
     let (none, some) = (Backfill::UpTo(Bytes::new()), Backfill::UpTo(row_key_of("a=1")));
     let status = |index, cursor, backfill: &Backfill| FeedStatus {
@@ -176,7 +176,7 @@ fn index_cursors_only_advance_and_the_log_is_retained_for_the_slowest() {
 }
 
 #[test]
-fn slowest_index_throttles_writes_and_table_deletion_removes_all_index_cursors() {
+fn writes_are_refused_when_the_slowest_index_lags_too_far() {
     let mut source = with_two_indexes();
     send_write(&mut source, moved(BY_N, 4, &Backfill::Done));
     source.replica.state.progress.change_bytes = CHANGE_LOG_BYTES_MAX - 1;

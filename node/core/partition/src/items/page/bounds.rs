@@ -50,7 +50,7 @@ pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Re
 
 /// Returns the range of row keys that consist of `prefix` followed by a range key that satisfies `condition`.
 fn range_bounds(prefix: Vec<u8>, condition: &RangeCondition) -> Result<Bounds, Refusal> {
-    // No encoded key part is a prefix of another, so a prefix match finds exactly the rows with a given range key.
+    // No encoded key value is a prefix of another, so a prefix match finds exactly the rows with a given range key.
     let with = |value: &Value| -> Result<Vec<u8>, Refusal> {
         let mut with = prefix.clone();
         key_part(value)?.encode_into(&mut with);

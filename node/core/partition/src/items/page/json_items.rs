@@ -44,7 +44,8 @@ mod tests {
     #[test]
     fn concatenated_buffers_contain_all_items_as_json() {
         let (mut items, mut written, mut expected) = (JsonItems::default(), Vec::new(), Vec::new());
-        // Small items share a buffer and large ones get their own. Escaping doubles the size of each quote.
+        // Small items share a buffer and large ones get their own. JSON escaping doubles the size of each quote
+        // character in the items.
         for length in [0, 10, 9_000, 9_000, 40_000, 5, 16_000, 7] {
             let item = Item::from([("text".into(), Value::String("\"".repeat(length)))]);
             items.add(&item_encoding(&item), &mut written).expect("the item should serialize");

@@ -250,7 +250,7 @@ fn page_includes_the_item_that_reaches_the_byte_limit() {
 }
 
 #[test]
-fn page_resumes_from_a_missing_key_in_every_item_format() {
+fn page_resumes_from_a_nonexistent_start_key_in_every_output_format() {
     let (leader, _) = filled();
     let mut query = page(0, PageRange::Hash { hash: number(1), range: None });
     let half = KeyPart::Number("2.5".parse().expect("the literal should be a valid number"));

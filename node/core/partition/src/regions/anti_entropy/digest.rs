@@ -1,7 +1,8 @@
 //! Digests of the items in a range of keys.
 //!
-//! A digest covers live items below the watermark: key, version and attributes. It leaves out tombstones, because
-//! regions drop them at different times, and because two regions that expire the same item give it different versions.
+//! A digest covers the key, version and attributes of each live item whose version is before a cutoff time (the
+//! watermark). It leaves out tombstones, because regions drop them at different times, and because two regions that
+//! expire the same item give it different versions.
 
 use super::not_replicated;
 use crate::{

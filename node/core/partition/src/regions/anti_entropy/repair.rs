@@ -1,6 +1,8 @@
-//! The write commands of anti-entropy. A repair only replaces an older version. An operator's resolution of a conflict,
-//! and the drop of a tombstone, only apply to the version that the anti-entropy pass saw. A delayed or repeated command
-//! therefore cannot undo a client's write in this region.
+//! The write commands of anti-entropy. A delayed or repeated command cannot undo a client's write in this region:
+//!
+//! - A repair replaces only an older version of the item.
+//! - Resolving a conflict (on an operator's request) or dropping a tombstone takes effect only if the stored version is
+//!   still the one that the anti-entropy pass saw.
 
 use super::not_replicated;
 use crate::{
@@ -34,7 +36,8 @@ impl Write for RaiseFloor {
         if reader.is_closed() {
             return Ok(ctx.refused(Refusal::NoSuchTable));
         }
-        // Do not rely on the local clock alone: if it is ahead, it would push all later versions ahead too.
+        // Raise the lower bound for new item versions only to a time that the regions agree on. A local clock that is
+        // ahead would push all later versions ahead too.
         let Some(agreed_ms) = ctx.now.regions_ms.filter(|_| reader.region().is_some()) else {
             return Ok(ctx.refused(not_replicated()));
         };
@@ -70,16 +73,18 @@ fn repair(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, items: &[ItemRepai
         let (replaced, old) = write::old_image(reader, &row_key)?;
         let stored = version_of(own, replaced);
         let (version, new) = match action {
-            // Replace any older version, because the stale item may have expired since anti-entropy compared it. Skip
-            // the repair if nothing is stored, because a later delete may have arrived and had its tombstone dropped.
+            // Replace any older version, not just the one that anti-entropy compared, because the item may have expired
+            // since. Skip the repair if neither item nor tombstone is stored: a later delete may have removed the item,
+            // and its tombstone may already be dropped.
             RepairAction::Replace { version, .. } if replaced == Timestamp::MIN || stored >= *version => continue,
             RepairAction::Replace { version, item } => (*version, item.clone()),
             RepairAction::Resolve(_) if stored != *expected => continue,
-            // Like an expiry, this delete loses to any client write that is still in flight from another region.
+            // Give this delete a version just above the item's, as a TTL delete has, so that it loses to any client
+            // write still in transit from another region.
             RepairAction::Resolve(Resolution::Delete) => (expiry_version(replaced, own), None),
-            // Give the item a current version. With a version below the replication watermarks, the item could reach
-            // another region after the tombstone of a later delete was dropped. A table copy for a lagging region would
-            // also skip the item.
+            // Give the item a current version, because other regions assume that they already have all older writes.
+            // With an old version, the item could arrive after the tombstone of a later delete was dropped, and a
+            // catch-up copy of the table for a lagging region would skip it.
             RepairAction::Resolve(Resolution::Keep) => {
                 (reader.version(ctx.timestamp, replaced), old.as_ref().map(|image| image.encoded().clone()))
             }

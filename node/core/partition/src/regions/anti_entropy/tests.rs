@@ -55,7 +55,7 @@ fn stored(leader: &Leader, number: u64) -> Option<StoredVersion> {
     ask(leader, ReadVersions { keys: vec![key(number)], item_bytes_max: u64::MAX }).remove(0)
 }
 
-/// Advances the sent and received watermarks to `ms`, so that older tombstones become eligible for dropping.
+/// Marks all writes before `ms` as exchanged with the other regions, so that older tombstones can be dropped.
 fn deliver(leader: &mut Leader, ms: u64) {
     let copy = leader.replica.state.regions().next().expect("the table should be replicated").1;
     let to = SequenceNumber(0);
@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn digest_covers_key_version_and_contents_but_no_tombstones_or_new_items() {
+fn anti_entropy_digest_changes_if_the_key_version_or_contents_of_an_item_change() {
     let digest = |rows: &[(u64, u64, Option<u64>)]| {
         let mut leader = partition();
         rows.iter().for_each(|(number, wall_ms, value)| merge(&mut leader, *number, *wall_ms, *value));
@@ -119,7 +119,7 @@ fn item_written_before_the_table_was_global_has_the_same_digest_in_both_regions(
 }
 
 #[test]
-fn digest_mismatch_is_narrowed_down_to_the_differing_key_and_few_others() {
+fn anti_entropy_narrows_one_differing_item_in_100_down_to_fewer_than_10_keys() {
     let (mut one, mut other) = (partition(), partition());
     for number in 0..100 {
         merge(&mut one, number, 500, Some(1));
@@ -131,7 +131,7 @@ fn digest_mismatch_is_narrowed_down_to_the_differing_key_and_few_others() {
 }
 
 #[test]
-fn digest_of_an_empty_range_or_of_another_partition_is_refused() {
+fn checksum_request_is_refused_for_an_invalid_key_range_or_the_wrong_partition() {
     let leader = Leader::with(Replica::of(PARTITION, TABLE, TokenRange::slice(1, 2)), table(false, false));
     let mut leader = replicated(leader, OWN, OTHER);
     assert!(matches!(refusal(&mut leader, read(1, Detail::Sums)), Some(Refusal::StaleEpoch { .. })));
@@ -143,13 +143,14 @@ fn digest_of_an_empty_range_or_of_another_partition_is_refused() {
 }
 
 #[test]
-fn digest_scheme_does_not_change_by_accident() {
-    // Regions with different digest schemes refuse to compare their tables, so this value must stay stable.
+fn fingerprint_of_the_digest_algorithm_is_stable() {
+    // Regions whose digest algorithms have different fingerprints refuse to compare their tables, so this value must
+    // stay stable.
     assert_eq!(digest_scheme(), 6_163_983_192_321_912_454);
 }
 
 #[test]
-fn comparing_a_key_across_regions_picks_the_newest_version_or_reports_it_as_undecided() {
+fn anti_entropy_classifies_an_item_as_equal_repairable_or_undecided_from_its_versions() {
     let with = |wall_ms, hash| {
         Some(StoredVersion { version: version(wall_ms), content: Some(Content { hash, bytes: 1, item: None }) })
     };
@@ -161,7 +162,7 @@ fn comparing_a_key_across_regions_picks_the_newest_version_or_reports_it_as_unde
     for (stored, expected) in [
         (vec![None, None], Verdict::Equal),
         (vec![item(1), item(1)], Verdict::Equal),
-        // The item was overwritten, deleted or inserted above the watermark in only one region.
+        // In only one region, the item was overwritten, deleted or inserted after the comparison's cutoff time.
         (vec![item(1), item(10)], Verdict::Equal),
         (vec![item(1), tombstone(10)], Verdict::Equal),
         (vec![None, item(10), item(1)], Verdict::Equal),
@@ -181,7 +182,7 @@ fn comparing_a_key_across_regions_picks_the_newest_version_or_reports_it_as_unde
 }
 
 #[test]
-fn read_versions_includes_items_only_within_the_byte_limit() {
+fn read_versions_omits_the_contents_of_items_beyond_the_byte_limit() {
     let mut leader = partition();
     (1..=2).for_each(|number| merge(&mut leader, number, 500, Some(1)));
     let item_bytes_max = put("put a=1 x=1").item.len() as u64;
@@ -196,7 +197,7 @@ fn repair(number: u64, expected_ms: u64, action: RepairAction) -> Repair {
 }
 
 #[test]
-fn repair_takes_effect_only_if_an_older_version_is_stored() {
+fn repair_replaces_an_item_only_if_the_item_exists_in_an_older_version() {
     let replace = |wall_ms| RepairAction::Replace { version: version(wall_ms), item: Some(put("put a=1 x=2").item) };
     let mut leader = partition();
     assert!(
@@ -218,7 +219,7 @@ fn repair_takes_effect_only_if_an_older_version_is_stored() {
 }
 
 #[test]
-fn repair_replaces_an_item_that_expired_after_anti_entropy_compared_it() {
+fn anti_entropy_repair_writes_the_newer_item_even_if_the_old_one_has_since_expired() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, Some(1));
     merge(&mut leader, 1, 501, None);
@@ -244,7 +245,7 @@ fn manual_conflict_resolution_writes_a_new_local_version_and_is_idempotent() {
 }
 
 #[test]
-fn resolving_a_conflict_by_deletion_loses_to_a_write_still_in_transit_from_another_region() {
+fn write_still_in_transit_from_another_region_wins_over_a_delete_made_by_a_repair() {
     let (mut leader, mut writer) = (partition(), partition());
     merge(&mut leader, 1, 500, Some(1));
     send_write(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete)));
@@ -266,7 +267,7 @@ fn repair_reports_an_item_locked_by_a_transaction_as_busy() {
 }
 
 #[test]
-fn minimum_version_for_new_writes_is_raised_to_the_earlier_of_local_and_cross_region_time() {
+fn minimum_timestamp_for_new_writes_can_be_raised_but_never_lowered() {
     let mut leader = partition();
     (leader.now_ms, leader.ahead_ms) = (9_000, None);
     assert!(matches!(refusal(&mut leader, RaiseFloor), Some(Refusal::Unavailable(_))));
@@ -279,7 +280,7 @@ fn minimum_version_for_new_writes_is_raised_to_the_earlier_of_local_and_cross_re
 }
 
 #[test]
-fn digest_lists_only_tombstones_in_its_page_below_the_replication_and_comparison_watermarks() {
+fn anti_entropy_offers_a_tombstone_for_cleanup_only_if_it_is_old_and_was_replicated() {
     let mut leader = partition();
     (0..20).for_each(|number| merge(&mut leader, number, 500, (number % 2 == 0).then_some(1)));
     let offered = |leader: &Leader, watermark_ms| ask(leader, read(watermark_ms, Detail::SumsAndTombstones)).tombstones;
@@ -298,12 +299,12 @@ fn digest_lists_only_tombstones_in_its_page_below_the_replication_and_comparison
 }
 
 #[test]
-fn tombstone_rewritten_after_the_digest_was_read_is_not_dropped_even_if_its_version_is_old() {
+fn tombstone_cleanup_skips_an_item_that_was_deleted_again_after_regions_were_compared() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, None);
     deliver(&mut leader, 900);
     let tombstones = ask(&leader, read(900, Detail::SumsAndTombstones)).tombstones;
-    // Simulates an expiry that happens after the digest was read.
+    // Simulates a TTL delete that happens after the anti-entropy digest was read.
     merge(&mut leader, 1, 501, None);
     assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones }), 0);
     assert_eq!(own_rows(&leader.replica, TOMBSTONES).len(), 1);

@@ -19,7 +19,7 @@ fn receive_watermark(leader: &mut Leader, region: RegionId, up_to_ms: u64) {
     send_write(leader, Watermark { region, tokens: TokenRange::ALL, up_to_ms });
 }
 
-/// Advances the sent and received watermarks of both other regions to `ms`.
+/// Marks all writes before `ms` as sent to and received from both other regions.
 fn advance_watermarks(leader: &mut Leader, ms: u64) {
     for region in [ONE, OTHER] {
         advance(leader, region, 0, Some(ms), Backfill::Done);
@@ -55,7 +55,7 @@ fn tombstone_is_kept_until_all_regions_have_received_it_and_sent_their_older_wri
 }
 
 #[test]
-fn tombstones_are_kept_until_a_rejoined_region_has_a_table_copy_and_a_new_watermark() {
+fn tombstones_are_kept_until_a_rejoined_region_has_all_items_and_reports_its_progress() {
     for (copied, has_watermark, count) in
         [(nothing_copied(), true, 0), (Backfill::Done, false, 0), (Backfill::Done, true, 1)]
     {
@@ -77,7 +77,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn region_watermark_is_the_minimum_over_all_token_ranges(
+    fn replication_progress_from_a_region_is_the_minimum_over_all_key_ranges(
         received in proptest::collection::vec((0..8_u64, 0..5_u64, 1..9_u64), 1..12),
     ) {
         let mut leader = Leader::with(Replica::of(PARTITION, TABLE, range(2, 6)), table(false, false));
@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn watermark_for_a_token_range_replaces_earlier_watermarks_for_its_subranges() {
+fn recording_replication_progress_for_a_key_range_drops_the_records_of_its_subranges() {
     let mut recorded = watermarks::Watermarks::new();
     for (tokens, up_to_ms) in [(range(0, 4), 1), (range(5, 9), 2), (range(0, 9), 2), (range(0, 9), 2)] {
         watermarks::record(&mut recorded, Watermark { region: ONE, tokens, up_to_ms });
@@ -124,7 +124,7 @@ fn old_tombstones_of_a_partition_are_found_and_dropped_in_pages() {
 }
 
 #[test]
-fn tombstone_cleanup_skips_rewritten_tombstones_and_table_deletion_removes_all() {
+fn tombstone_cleanup_skips_a_key_that_was_written_or_deleted_again() {
     let mut leader = joined();
     write_all(&mut leader, ["delete a=1", "delete a=2", "delete a=3"]);
     advance_watermarks(&mut leader, 2_000);
@@ -159,7 +159,7 @@ fn tombstone_read_returns_a_resume_key_at_its_scan_limit() {
 }
 
 #[test]
-fn table_copy_to_a_rejoined_region_includes_deletes_made_while_there_was_no_other_region() {
+fn region_that_rejoins_receives_the_deletes_made_while_the_table_had_only_one_region() {
     let mut leader = with_tombstone();
     send_write(&mut leader, replicate_to(2, &[OWN], &[ONE, OTHER]));
     write_at(&mut leader, 3_000, "delete a=2");

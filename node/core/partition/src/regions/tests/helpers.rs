@@ -17,7 +17,8 @@ pub(super) fn sent(leader: &Leader, region: RegionId) -> RegionCursor {
     leader.replica.state.parts.regions.sent_to(region).expect("the table should be replicated to the region").clone()
 }
 
-/// Returns a command that saves a region's progress within its current table copy.
+/// Returns a command that saves the progress of replication to a region, including how far the table's items have been
+/// copied to it.
 pub(super) fn moved(
     leader: &Leader,
     region: RegionId,
@@ -33,7 +34,7 @@ pub(super) fn advance(leader: &mut Leader, region: RegionId, to: u64, watermark_
     send_write(leader, moved);
 }
 
-/// Starts replicating to both other regions and marks their table copies as complete.
+/// Starts replicating to both other regions and marks the initial copy of the table's items to each as complete.
 pub(super) fn join(leader: &mut Leader) {
     send_write(leader, replicate_to(1, &[ONE, OTHER], &[]));
     for region in [ONE, OTHER] {

@@ -1,6 +1,7 @@
 //! Tests which items a partition sends to each other region, and the progress that it saves for that region.
 
 use super::{helpers::*, *};
+use crate::regions::feeds::LOG_BYTES_MAX;
 use crate::{
     regions::feeds::RegionCursor,
     test_helpers::{
@@ -9,7 +10,7 @@ use crate::{
     },
 };
 use stator_changelog::{ChangedBy, SequenceNumber};
-use stator_commands::regions::{ItemVersion, LOG_BYTES_MAX, RegionFeedStatus, ShowRegionFeeds};
+use stator_commands::regions::{ItemVersion, RegionFeedStatus, ShowRegionFeeds};
 use stator_rows::{items::item_row_key, tombstones};
 
 /// Writes four change records, at 2,000 to 5,000 ms. The last one is a write replicated from another region.
@@ -64,7 +65,7 @@ fn replication_batch_has_the_local_writes_after_the_given_change_log_position() 
 }
 
 #[test]
-fn replication_sends_the_latest_item_state_and_whether_a_lambda_function_wrote_it() {
+fn write_sent_to_another_region_records_whether_a_lambda_function_made_it() {
     let function = ChangedBy::Function { hops: 2 };
     for (by, elsewhere) in [(function, function), (ChangedBy::TimeToLive, ChangedBy::Client)] {
         let mut leader = joined();
@@ -79,7 +80,7 @@ fn replication_sends_the_latest_item_state_and_whether_a_lambda_function_wrote_i
 }
 
 #[test]
-fn table_copy_has_each_item_and_tombstone_of_its_partition_once() {
+fn copy_to_another_region_has_each_item_and_tombstone_of_the_partition_once() {
     let writes: Vec<Command> =
         (0..900).map(|a| command(&format!("{} {}", if a < 300 { "put" } else { "delete" }, long_key(a)))).collect();
     let table = long_keyed(table(false, false));
@@ -104,7 +105,8 @@ fn table_copy_has_each_item_and_tombstone_of_its_partition_once() {
     assert!(row_keys == [IndexNumber::ITEMS, TOMBSTONES].map(|index| own_rows(&leader.replica, index)).concat());
     assert!(matches!(&copied[copied.len() - 2], Backfill::UpTo(row_key) if tombstones::is_tombstone(row_key)));
 
-    // The saved progress wins if the caller's progress is older or belongs to a different table copy.
+    // A read request may carry a position in the table copy. If that position is behind the saved one, or belongs to
+    // another run of the copy, copying resumes from the saved position.
     advance(&mut leader, ONE, 0, None, copied[1].clone());
     for requested in [None, Some((copy, nothing_copied())), Some((copy + 1, Backfill::Done))] {
         assert_eq!(page(&leader, requested).copied, copied[2]);
@@ -112,7 +114,7 @@ fn table_copy_has_each_item_and_tombstone_of_its_partition_once() {
 }
 
 #[test]
-fn cursor_watermark_and_copy_progress_advance_independently_and_never_regress() {
+fn recorded_progress_of_replication_to_a_region_never_moves_backwards() {
     let mut leader = Leader::of(table(false, false));
     send_write(&mut leader, replicate_to(1, &[ONE, OTHER], &[]));
     write_four(&mut leader);
@@ -159,8 +161,9 @@ fn cursor_watermark_and_copy_progress_advance_independently_and_never_regress() 
 }
 
 #[test]
-fn table_copy_that_replaces_a_regions_backlog_has_all_items_the_region_may_lack() {
-    // Each case is the progress of the region's initial table copy, and the items that it should be sent.
+fn catch_up_copy_for_a_lagging_region_has_all_items_that_the_region_may_lack() {
+    // Each case has two parts: the progress of the table's initial copy to the other region, and the items that should
+    // then be sent to it.
     for (copied, items) in [(Backfill::Done, 1..3), (Backfill::UpTo(row_key_of("a=1")), 0..4)] {
         let mut leader = Leader::of(table(false, false));
         send_write(&mut leader, replicate_to(1, &[ONE, OTHER], &[]));
@@ -169,7 +172,7 @@ fn table_copy_that_replaces_a_regions_backlog_has_all_items_the_region_may_lack(
         leader.replica.state.progress.change_bytes = LOG_BYTES_MAX - 1;
         assert!(changes_nothing(&mut leader, ReleaseLog { region: ONE }));
         leader.replica.state.progress.change_bytes = LOG_BYTES_MAX;
-        // The second table copy replaces one that is still unfinished.
+        // Start a second copy of the table to the other region while the first is still unfinished.
         for watermark_ms in [3_000, 4_000] {
             advance(&mut leader, ONE, 1, Some(watermark_ms), nothing_copied());
             let before: Vec<_> = leader.replica.state.regions().collect();
@@ -195,7 +198,7 @@ fn table_copy_that_replaces_a_regions_backlog_has_all_items_the_region_may_lack(
 }
 
 #[test]
-fn remaining_regions_get_a_new_table_copy_only_if_a_region_is_lost() {
+fn removing_a_region_restarts_the_table_copy_to_the_others_only_if_that_region_was_lost() {
     let unknown_region = RegionId(1 << 31 | 9);
     for (to, lost, is_copied) in [
         (&[ONE][..], &[][..], false),
@@ -229,7 +232,7 @@ fn items_written_before_replication_are_copied_as_local_writes() {
 }
 
 #[test]
-fn table_copy_that_replaces_a_regions_backlog_includes_ttl_deletes_of_already_sent_items() {
+fn lagging_region_receives_ttl_deletes_even_after_their_change_records_are_dropped() {
     let time_to_live = TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
     let mut leader = Leader::of(TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
     join(&mut leader);
@@ -246,7 +249,7 @@ fn table_copy_that_replaces_a_regions_backlog_includes_ttl_deletes_of_already_se
 }
 
 #[test]
-fn late_writes_of_a_removed_region_are_forwarded_to_other_regions_unless_overwritten() {
+fn write_that_arrives_from_a_removed_region_is_forwarded_unless_a_newer_write_exists() {
     let mut leader = joined();
     send_write(&mut leader, replicate_to(2, &[ONE], &[OTHER]));
     advance(&mut leader, ONE, 0, Some(3_000), Backfill::Done);

@@ -8,7 +8,7 @@ use stator_commands::{
 };
 
 #[test]
-fn partition_has_pending_work_only_while_a_region_is_behind() {
+fn partition_has_unsent_changes_until_every_other_region_has_received_them() {
     let mut fixture = Fixture::of(&table(false, false));
     let owes = |fixture: &Fixture| fixture.0[0].replica.state.has_unconsumed_changes();
     assert!(owes(&fixture), "the initial table copy is still pending");
@@ -28,7 +28,7 @@ fn partition_has_pending_work_only_while_a_region_is_behind() {
 }
 
 #[test]
-fn replication_batch_has_no_watermark_while_older_writes_may_follow() {
+fn region_is_not_sent_a_watermark_while_writes_are_unsent_or_a_transaction_is_open() {
     let mut fixture = Fixture::of(&table(false, false));
     fixture.exchange_all();
     (0..9).for_each(|a| fixture.write(0, &format!("put a={a} s={}", "x".repeat(100))));
@@ -45,7 +45,7 @@ fn replication_batch_has_no_watermark_while_older_writes_may_follow() {
 }
 
 #[test]
-fn reply_to_replicated_writes_waits_until_the_entry_that_enables_replication_is_applied() {
+fn writes_from_another_region_are_not_acknowledged_until_replication_is_enabled() {
     let mut leader = Leader::of(table(false, false));
     leader.evaluate(&command("put a=1"));
     let first = leader.propose().expect("the put should produce an entry");
@@ -60,7 +60,7 @@ fn reply_to_replicated_writes_waits_until_the_entry_that_enables_replication_is_
 }
 
 #[test]
-fn batch_of_replicated_writes_is_limited_by_size_but_not_by_the_stream_quota() {
+fn writes_from_another_region_are_applied_up_to_a_size_limit_even_if_the_stream_is_full() {
     let mut fixture = Fixture::of(&table(false, true));
     fixture.exchange_all();
     let text = "x".repeat(MERGE_BYTES_MAX / 4);
@@ -79,7 +79,7 @@ fn batch_of_replicated_writes_is_limited_by_size_but_not_by_the_stream_quota() {
 }
 
 #[test]
-fn change_records_are_retained_for_a_slightly_lagging_region() {
+fn change_log_is_kept_for_a_region_that_is_only_slightly_behind() {
     let mut fixture = Fixture::of(&table(false, false));
     fixture.exchange_all();
     fixture.write(0, &format!("put a=1 s={}", "x".repeat(100_000)));
@@ -87,13 +87,13 @@ fn change_records_are_retained_for_a_slightly_lagging_region() {
 }
 
 #[test]
-fn late_progress_of_an_earlier_table_copy_does_not_affect_the_next() {
+fn late_progress_update_does_not_affect_a_restarted_table_copy_to_another_region() {
     let mut fixture = Fixture::of(&table(false, false));
     fixture.write(1, "put a=1");
     fixture.send_all(1, 0);
     fixture.send_all(0, 2);
     fixture.write(0, "put a=2");
-    // The late command also moves the cursor, so it is not ignored as a no-op.
+    // The delayed progress update also advances the change log cursor, so it is not ignored as a no-op.
     let RegionFeed { up_to, copy, copied, watermark_ms, .. } = fixture.feed(0, 2);
     let late = MoveRegionFeed { region: REGIONS[2], to: up_to, watermark_ms, copy, copied };
     let left = Replicate { version: 2, region: REGIONS[0], to: [REGIONS[2]].into(), lost: [REGIONS[1]].into() };
@@ -105,7 +105,7 @@ fn late_progress_of_an_earlier_table_copy_does_not_affect_the_next() {
 }
 
 #[test]
-fn delayed_region_list_does_not_undo_a_newer_one_that_is_not_applied_yet() {
+fn outdated_list_of_regions_is_ignored_even_before_the_newer_list_is_applied() {
     let mut leader = helpers::joined();
     leader.evaluate(&replicate(0, 3));
     let newer = leader.propose().expect("the region list should produce an entry");
@@ -117,7 +117,7 @@ fn delayed_region_list_does_not_undo_a_newer_one_that_is_not_applied_yet() {
 }
 
 #[test]
-fn write_fence_blocks_only_client_writes_and_is_lifted_when_the_region_list_is_updated() {
+fn write_fence_blocks_client_writes_until_the_region_list_is_updated() {
     let is_unavailable = |reply: Result<Reply, Refusal>| matches!(reply, Err(Refusal::Unavailable(_)));
     let mut leader = helpers::joined();
     leader.evaluate(&FenceWrites::UntilReplicate { version: 1 }.into());
@@ -136,7 +136,7 @@ fn write_fence_blocks_only_client_writes_and_is_lifted_when_the_region_list_is_u
 }
 
 #[test]
-fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
+fn partition_that_blocks_new_writes_reports_drained_only_after_its_transactions_finish() {
     let (mut leader, fence) = (helpers::joined(), FenceWrites::UntilReplicate { version: 1 });
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) =
@@ -151,7 +151,7 @@ fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
 }
 
 #[test]
-fn permanent_write_fence_refuses_writes_and_drains_a_single_region_table() {
+fn prepared_transaction_can_finish_after_new_writes_are_permanently_blocked() {
     let (mut leader, fence) = (Leader::of(table(false, false)), FenceWrites::Permanently);
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) =
@@ -171,7 +171,7 @@ fn permanent_write_fence_refuses_writes_and_drains_a_single_region_table() {
 }
 
 #[test]
-fn a_late_list_of_regions_does_not_lift_a_permanent_fence() {
+fn permanently_blocked_writes_stay_blocked_when_a_late_region_list_update_arrives() {
     let mut leader = helpers::joined();
     send_write(&mut leader, FenceWrites::UntilReplicate { version: 1 });
     leader.evaluate(&FenceWrites::Permanently.into());

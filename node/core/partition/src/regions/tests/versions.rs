@@ -26,7 +26,7 @@ fn version_of_put(leader: &mut Leader, line: &str) -> Timestamp {
 }
 
 #[test]
-fn item_version_uses_the_local_clock_unless_that_is_over_a_second_ahead_of_other_regions() {
+fn write_timestamp_is_corrected_if_the_clock_is_over_a_second_ahead_of_other_regions() {
     for (ahead_ms, wall_ms) in [(None, 9_000), (Some(1_000), 9_000), (Some(1_001), 7_999), (Some(8_500), 1_000)] {
         let mut leader = joined();
         // Simulate a new leader, which knows the lower bound for new versions (1,000 ms) only from the applied state.
@@ -37,7 +37,7 @@ fn item_version_uses_the_local_clock_unless_that_is_over_a_second_ahead_of_other
 }
 
 #[test]
-fn minimum_version_rises_to_the_earlier_of_local_and_cross_region_time_and_never_falls() {
+fn minimum_timestamp_of_new_writes_advances_with_the_slowest_clock_of_any_region() {
     let mut leader = joined();
     leader.now_ms = 9_000;
     for (watermark_ms, ahead_ms, floor_ms) in [(1, None, 1_000), (2, Some(3_000), 6_000), (3, Some(4_000), 6_000)] {
@@ -66,7 +66,7 @@ fn minimum_version_rises_to_the_earlier_of_local_and_cross_region_time_and_never
 }
 
 #[test]
-fn overwrite_of_a_future_dated_item_gets_a_version_just_above_any_ttl_delete_of_that_item() {
+fn local_write_wins_over_a_ttl_delete_of_a_replicated_item_with_a_future_timestamp() {
     let new = put("put a=1 n=1");
     let fill = Fill { items: vec![(new.key.clone(), new.item.clone())] };
     for line in ["put a=1", "delete a=1"] {
@@ -82,7 +82,7 @@ fn overwrite_of_a_future_dated_item_gets_a_version_just_above_any_ttl_delete_of_
 }
 
 #[test]
-fn expiry_tombstone_has_a_version_just_above_the_expired_item() {
+fn ttl_deletion_writes_a_tombstone_whose_version_is_just_above_that_of_the_item() {
     let time_to_live = TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
     let mut leader = Leader::of(TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
     join(&mut leader);
@@ -119,7 +119,7 @@ fn replicated_write_is_reported_as_a_conflict_only_if_it_loses_to_a_local_write(
 }
 
 #[test]
-fn replicated_writes_update_indexes_and_collection_sizes_and_are_limited_per_batch() {
+fn writes_from_another_region_keep_local_indexes_and_item_collection_sizes_consistent() {
     let mut leader = Leader::of(table(true, false));
     join(&mut leader);
     let lines = ["put a=1 r=1 n=1", "put a=1 r=2 s=p", "put a=1 r=1 n=2", "delete a=1 r=2", "put a=1 r=3"];

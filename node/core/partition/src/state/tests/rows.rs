@@ -22,7 +22,7 @@ fn half(number: u64) -> Leader {
     let more = [4, 5].map(more);
     table.local_indexes.extend(more);
     let tokens = TokenRange::slice(number, 2);
-    // The TTL expiry index is divided into slices by token. Start the partition's token range in the middle of a slice.
+    // The TTL index is divided into ranges of partition key hashes. Start the partition in the middle of such a range.
     let first = (0..20).map(|a| key_of(&format!("a={a}")).token()).filter(|token| tokens.contains(*token)).min();
     let tokens = TokenRange { first: first.expect("both halves contain items"), ..tokens };
     let mut leader = Leader::with(Replica::of(PartitionId(number), TABLE, tokens), table);
@@ -39,7 +39,7 @@ fn row_keys(leader: &Leader) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn partition_key_ranges_contain_all_its_rows_and_no_others() {
+fn key_ranges_of_a_partition_contain_all_its_rows_and_none_of_another_partition() {
     let halves = [half(0), half(1)];
     let all = halves.each_ref().map(row_keys).concat();
     let indexes: BTreeSet<IndexNumber> = all.iter().filter_map(|row_key| key::row_key_index(row_key)).collect();
@@ -54,7 +54,7 @@ fn partition_key_ranges_contain_all_its_rows_and_no_others() {
 }
 
 #[test]
-fn closing_a_partition_deletes_only_its_own_rows() {
+fn deleting_a_partition_keeps_the_rows_of_other_partitions_in_the_same_store() {
     let (mut closing, other) = (half(0), half(1));
     let others = other.replica.store.rows[&FamilyKind::Items].clone();
     closing.replica.store.rows.entry(FamilyKind::Items).or_default().extend(others);

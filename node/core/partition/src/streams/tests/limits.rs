@@ -37,7 +37,7 @@ fn shard_read_limit_is_clamped_between_1_and_1000_records() {
 fn shard_read_returns_at_most_1_mib_and_scans_at_most_8_mib() {
     for (more, expected) in [(0, (4, 5)), (1, (3, 4))] {
         let mut leader = leader_with_view(StreamView::NewImage);
-        // The 3-byte key is counted twice: in the record's keys and in its image.
+        // The 3-byte key is counted twice: in the stream record's keys and in its item image.
         let bytes = |a| RECORDS_BYTES_MAX as usize / 4 - 7 + if a == 4 { more } else { 0 };
         send_writes(&mut leader, (1..=5).map(|a| padded(&format!("put a={a}"), bytes(a))));
         assert_eq!(read_page(&leader, 1, 9), expected);
@@ -63,7 +63,7 @@ fn shard_read_fails_instead_of_skipping_a_missing_record() {
 }
 
 #[test]
-fn shards_roll_over_on_time_are_listed_in_pages_and_keep_their_positions() {
+fn shards_can_be_listed_and_read_after_a_time_based_rollover() {
     let mut leader = leader_with_view(StreamView::KeysOnly);
     let roll =
         |leader: &mut Leader, roll_before_ms| send_write(leader, KeepStreams { roll_before_ms, drop_before_ms: 0 });
@@ -107,7 +107,7 @@ fn shards_roll_over_on_time_are_listed_in_pages_and_keep_their_positions() {
 }
 
 #[test]
-fn successive_streams_keep_their_own_view_type_and_close_time() {
+fn old_stream_keeps_its_view_type_and_close_time_after_a_new_stream_is_enabled() {
     let (old, new) = ((STREAM.0, StreamView::NewImage, false), (600, StreamView::OldImage, true));
     let mut leader = leader_with_view(old.1);
     write_at(&mut leader, 2_000, "put a=1 n=1");
@@ -128,7 +128,7 @@ fn successive_streams_keep_their_own_view_type_and_close_time() {
 }
 
 #[test]
-fn stream_quota_is_exact_and_applies_only_with_an_enabled_stream() {
+fn write_is_rejected_once_the_change_log_reaches_its_size_limit_if_a_stream_is_enabled() {
     let chains = KeepChains { last: ChainId(1), chains: [ChainId(1)].into() };
     for (has_stream, bytes, expected) in [
         (true, STREAM_BYTES_MAX - 1, None),

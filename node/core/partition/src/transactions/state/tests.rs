@@ -14,7 +14,7 @@ fn put(request: Option<RequestToken>) -> Command {
 }
 
 #[test]
-fn prepare_is_rejected_while_intents_are_at_their_size_limit() {
+fn transaction_is_rejected_as_overloaded_while_pending_writes_use_too_much_memory() {
     let mut leader = Leader::of(table(false, false));
     let (change, key) = (IntendedChange::Put(vec![0; INTENTS_BYTES_MAX / 64].into()), key_of("a=2"));
     let intent = Arc::new(Intent { transaction: id(2), home: HOME, key, change, request: None, by: ChangedBy::Client });
@@ -44,7 +44,7 @@ fn new_request_token_is_rejected_at_the_token_limit() {
 }
 
 #[test]
-fn low_water_mark_advances_past_the_oldest_abort_records_when_there_are_too_many() {
+fn cleanup_drops_the_oldest_records_of_aborted_transactions_when_there_are_too_many() {
     let count = REMEMBERED_COUNT_MAX as u64;
     let mut transactions =
         Transactions { aborted: (0..count).map(TransactionId::first_of).collect(), ..Transactions::default() };
@@ -71,7 +71,7 @@ fn low_water_mark_advances_past_the_oldest_abort_records_when_there_are_too_many
 }
 
 #[test]
-fn low_water_mark_is_due_to_advance_when_oldest_abort_record_reaches_twice_the_retention() {
+fn abort_record_cleanup_is_due_when_the_oldest_record_reaches_twice_the_retention_period() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&abort(1)).unwrap();
     let state = &mut leader.replica.state;

@@ -1,5 +1,5 @@
-//! Tests that writes have the same result whether they run one by one, as a single-entry transaction, or through
-//! prepare and finish.
+//! Tests that writes have the same result whether they run one by one, as a transaction in a single log entry, or
+//! through two-phase commit.
 
 use super::*;
 use crate::{items::COLLECTION_BYTES_MAX, pack::ENTRY_BYTES_MAX, streams::STREAM_BYTES_MAX, testing::features::*};
@@ -14,7 +14,7 @@ use stator_rows::items::{TOMBSTONES, item_row_key};
 const BY: ChangedBy = ChangedBy::Function { hops: 3 };
 const BEFORE: [&str; 4] =
     ["put a=1 r=1 n=1 s=p g=p t=50", "put a=1 r=2 i=2 x=word t=60", "put a=1 r=4 n=4", "put a=1 r=6"];
-/// The transaction's writes, sorted by row key, which is the order in which intents are finished.
+/// The transaction's writes, sorted by row key, which is the order in which their intents are applied after the commit.
 const LINES: [&str; 5] = [
     "update a=1 r=1 SET s = :longer, g = :q, t = :70 REMOVE n",
     "delete a=1 r=2",
@@ -136,7 +136,7 @@ fn changed_items_get_the_commit_timestamp_and_later_writes_a_higher_one() {
 }
 
 #[test]
-fn intent_applied_late_gets_the_commit_timestamp_unless_the_item_has_a_later_version() {
+fn transaction_write_gets_the_commit_timestamp_unless_the_item_already_has_a_later_one() {
     for restarts in [false, true] {
         let mut leader = leader_with_items(false);
         let decided = prepared(&mut leader, 1, &["put a=1 r=1"]);
@@ -160,7 +160,7 @@ fn intent_applied_late_gets_the_commit_timestamp_unless_the_item_has_a_later_ver
 }
 
 #[test]
-fn size_limits_cancel_new_transactions_but_not_prepared_ones() {
+fn full_item_collection_or_stream_cancels_a_transaction_unless_it_is_already_prepared() {
     let mut leader = leader_with_items(false);
     let timestamp = prepared(&mut leader, 1, &["put a=1 r=9 x=word"]);
     let lines = ["put a=1 r=7", "put a=2 r=1", "put a=1 r=8", CHECK];
@@ -181,7 +181,7 @@ fn size_limits_cancel_new_transactions_but_not_prepared_ones() {
 }
 
 #[test]
-fn log_entry_that_applies_an_intent_omits_the_item_but_later_commands_see_the_item() {
+fn log_entry_that_commits_a_prepared_write_does_not_contain_the_item_again() {
     let mut leader = Leader::of(table(false, false));
     let timestamp = prepared(&mut leader, 1, &[&put_of_size("a=1", 50_000)]);
     leader.evaluate(&finish(1, Some(timestamp)));

@@ -47,7 +47,7 @@ fn commit_timestamp_exceeds_prepare_timestamps_and_commit_record_lists_participa
 }
 
 #[test]
-fn prepare_timestamp_exceeds_item_version_and_intent_names_the_deciding_partition() {
+fn prepared_transaction_gets_a_later_timestamp_and_is_tracked_until_it_finishes() {
     let mut leader = Leader::of(table(false, false));
     leader.now_ms = 9_000;
     written(&mut leader, "put a=1");
@@ -96,7 +96,7 @@ fn transaction_started_before_the_low_water_mark_cannot_commit() {
 }
 
 #[test]
-fn cleanup_drops_commit_records_but_abort_records_survive_cleanup_and_partition_close() {
+fn forget_command_deletes_commit_records_but_keeps_abort_records() {
     let mut leader = Leader::of(table(false, false));
     for number in 1..=3 {
         committed(leader.write(&commit(number, Timestamp::MIN, request(&number.to_string(), 1))));
@@ -110,7 +110,7 @@ fn cleanup_drops_commit_records_but_abort_records_survive_cleanup_and_partition_
 }
 
 #[test]
-fn stale_partition_epoch_fails_the_whole_transaction_command_instead_of_one_item() {
+fn transaction_with_a_key_outside_the_partition_fails_as_a_whole_with_stale_epoch() {
     let mut leader = Leader::of(table(false, false));
     let token = key("a=1").token();
     leader.replica.state.progress.tokens = stator_catalog::TokenRange { first: token, last: token };
@@ -134,7 +134,7 @@ fn prepare_accepts_exactly_4_mib_of_intents() {
 }
 
 #[test]
-fn projection_applies_to_the_old_and_new_value_of_an_intent() {
+fn get_of_an_item_in_a_pending_transaction_projects_both_its_old_and_new_value() {
     let mut leader = Leader::of(table(false, false));
     ["put a=1 n=1", "put a=2 n=2"].iter().for_each(|line| drop(written(&mut leader, line)));
     prepared(&mut leader, 1, &["put a=1 n=7 x=word", "delete a=2"]);
@@ -148,7 +148,7 @@ fn projection_applies_to_the_old_and_new_value_of_an_intent() {
 }
 
 #[test]
-fn both_rounds_of_a_transactional_read_see_the_same_versions_and_intents() {
+fn transact_get_returns_the_same_versions_whether_or_not_it_also_returns_the_items() {
     let mut leader = Leader::of(table(false, false));
     written(&mut leader, "put a=2");
     written(&mut leader, "put a=1 n=1");
@@ -164,7 +164,7 @@ fn both_rounds_of_a_transactional_read_see_the_same_versions_and_intents() {
 }
 
 #[test]
-fn version_of_a_missing_item_differs_after_put_delete_and_restart() {
+fn putting_and_then_deleting_a_missing_item_changes_its_version_even_across_a_restart() {
     let mut leader = Leader::of(table(false, false));
     let read = |leader: &Leader| transact_get(leader, &["a=1"]);
     let before = read(&leader);
@@ -179,7 +179,7 @@ fn version_of_a_missing_item_differs_after_put_delete_and_restart() {
 }
 
 #[test]
-fn item_put_and_deleted_in_one_log_entry_gets_the_entry_number_as_its_version() {
+fn transactional_read_of_a_deleted_item_returns_the_log_entry_number_of_the_last_delete() {
     for restarts in [false, true] {
         let mut leader = Leader::of(table(false, false));
         leader.evaluate(&command("put a=1"));
@@ -207,7 +207,7 @@ fn a_transactional_read_above_the_size_limit_is_refused_by_the_partition() {
 }
 
 #[test]
-fn closing_a_partition_waits_for_intents_if_the_table_has_a_stream() {
+fn partition_with_a_stream_cannot_close_until_its_prepared_transactions_finish() {
     let mut leader = Leader::of(table(false, true));
     leader.evaluate(&prepare(1, writes(&["put a=1"]), None));
     for phase in ["in flight", "applied"] {

@@ -31,7 +31,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn replies_do_not_depend_on_whether_earlier_entries_are_applied(
+    fn leader_gives_the_same_replies_whether_earlier_writes_are_applied_or_still_in_flight(
         steps in proptest::collection::vec((any_command(), 0..4), 1..12),
     ) {
         let (mut prompt, mut late) = (Leader::of(table(false, false)), Leader::of(table(false, false)));
@@ -80,7 +80,7 @@ struct LaggingLeader {
 }
 
 impl LaggingLeader {
-    /// Evaluates `command` on a new leader of `replica` that has nothing in flight.
+    /// Evaluates `command` on a new leader of `replica` that has no unapplied log entries.
     fn evaluate_on(&self, replica: &Replica, command: &Command) -> EvalResult {
         let commands_count = self.leader.commands_count;
         Leader { commands_count, ..leader_on(replica.clone(), self.leader.now_ms) }.evaluate(command)
@@ -88,8 +88,8 @@ impl LaggingLeader {
 
     fn step(&mut self, command: &Command, case: &str) {
         if self.newest.state.is_closed() && command.has_request_token() {
-            // Skip this case, because request tokens stay visible until the command that closes the partition is
-            // applied.
+            // Once the partition is being closed, skip commands that have a request token. Stored tokens stay visible
+            // until the close is applied, so the reply may depend on whether it has been applied.
             return;
         }
         self.leader.now_ms += 1;
@@ -115,7 +115,7 @@ impl LaggingLeader {
 }
 
 #[test]
-fn every_command_sees_unapplied_conflicting_commands_and_waits_for_them() {
+fn command_takes_earlier_conflicting_commands_into_account_before_they_are_applied() {
     let conflicting_commands = conflicting_commands();
     let pairs = (0..conflicting_commands.len())
         .flat_map(|first| (0..conflicting_commands.len()).map(move |second| (first, second)));

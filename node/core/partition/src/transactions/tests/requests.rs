@@ -31,7 +31,7 @@ fn request_hash_depends_on_writes_and_table_names_but_not_table_ids() {
 }
 
 #[test]
-fn transaction_write_reports_its_request_size_and_a_bound_on_the_resulting_item_size() {
+fn write_in_a_transaction_reports_its_request_size_and_its_largest_possible_result() {
     let (item, key) = (bytes_of("a=1 r=2 x=word") as usize, 4);
     for (line, request_bytes, outcome_bytes) in [
         ("put a=1 r=2 x=word", item, item),
@@ -65,7 +65,7 @@ fn cancellation_reason_for_throttling_depends_on_the_billing_mode() {
 }
 
 #[test]
-fn conflict_is_reported_as_in_progress_only_to_a_retry_of_the_same_request() {
+fn only_a_retry_of_a_running_transaction_gets_the_transaction_in_progress_error() {
     for existing in [None, request("token", 1)] {
         let mut leader = Leader::of(table(false, false));
         leader.write(&prepare(1, writes(&["put a=1"]), existing.clone())).unwrap();
@@ -102,7 +102,7 @@ fn request_token_is_recorded_for_a_no_op_transaction_but_not_for_a_cancelled_one
 }
 
 #[test]
-fn request_tokens_are_dropped_by_commit_time() {
+fn cleanup_drops_client_request_tokens_of_transactions_committed_before_the_cutoff() {
     let mut leader = Leader::of(table(false, false));
     let put = |token| one(&["put a=1"], request(token, 1));
     let late_ms = 2_000 + REQUEST_AGE_MS_MAX;
@@ -130,7 +130,7 @@ fn request_token_of_an_unapplied_transaction_survives_cleanup_after_a_clock_jump
 }
 
 #[test]
-fn request_token_of_a_delayed_transaction_is_retained_from_the_time_it_executes() {
+fn client_request_token_lifetime_starts_when_the_transaction_runs_not_when_it_is_sent() {
     let (mut leader, command) = (Leader::of(table(false, false)), &one(&["put a=1"], request("token", 1)));
     leader.now_ms = 50_000;
     let late =
@@ -141,7 +141,7 @@ fn request_token_of_a_delayed_transaction_is_retained_from_the_time_it_executes(
 }
 
 #[test]
-fn converting_a_transaction_write_to_a_read_gives_an_unprojected_get_of_the_same_item() {
+fn transaction_write_can_be_converted_to_a_read_of_the_whole_item() {
     let read = LocatedWrite { location: HOME, write: write("put a=1 n=5") }.read();
     assert_eq!((read.location, read.get.into()), (HOME, command("get a=1")));
 }

@@ -83,7 +83,7 @@ fn write_within_limit(leader: &mut Leader, command: &Command) -> Result<Reply, R
 }
 
 /// Writes an ordinary item of `ordinary_bytes` and a maximum-size item filled with `element`, then updates them singly
-/// and in a transaction. Asserts that all entries fit the size limit.
+/// and in a transaction. Asserts that no Raft log entry exceeds the size limit.
 fn check_writes_fit(element: &Value, ordinary_bytes: usize) {
     let mut leader = Leader::of(table_with_most_copies());
     let ordinary = put_of_list("a=1 r=1", &Value::String("x".repeat(1_000)), ordinary_bytes);
@@ -108,7 +108,7 @@ fn writes_of_an_item_with_worst_case_encoded_size_fit_in_a_log_entry() {
 }
 
 #[test]
-fn prepare_of_items_with_worst_case_encoded_size_fits_in_a_log_entry() {
+fn transaction_with_the_largest_possible_items_fits_in_one_raft_log_entry() {
     let mut leader = Leader::of(table(false, false));
     let put = put_of_list("a=1", &worst_value(), ITEM_BYTES_MAX);
     // The partition does not compare a put's key with its item, so all puts can share one encoded item.
@@ -117,7 +117,7 @@ fn prepare_of_items_with_worst_case_encoded_size_fits_in_a_log_entry() {
 }
 
 #[test]
-fn failed_conditions_return_their_items_however_large_the_encodings_are() {
+fn transaction_with_failed_conditions_on_huge_items_gets_a_normal_cancellation() {
     let mut leader = Leader::of(table(false, false));
     let keys = ["a=1", "a=2", "a=3"];
     for key in keys {
@@ -129,7 +129,7 @@ fn failed_conditions_return_their_items_however_large_the_encodings_are() {
 
 proptest! {
     #[test]
-    fn encoded_size_of_tiny_values_stays_within_the_assumed_upper_bound(
+    fn item_made_of_tiny_values_encodes_to_no_more_than_the_estimated_maximum_size(
         value in tiny_values(),
         count in 0..2_000_usize,
     ) {
@@ -140,7 +140,7 @@ proptest! {
 }
 
 proptest! {
-    // Run few cases, because each processes tens of megabytes.
+    // Run only a few property test cases, because each processes tens of megabytes.
     #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 8, ..ProptestConfig::default() })]
 
     #[test]

@@ -16,7 +16,8 @@ fn load_fails_if_key_and_value_of_a_request_token_row_have_different_timestamps(
     assert!(loaded.as_ref().is_err_and(|error| error.contains("does not match its value")), "{loaded:?}");
 }
 
-/// Returns the number of stored journal rows. The harness checks their contents against the state after every entry.
+/// Returns the number of stored transaction journal rows. The test harness already checks their contents after every
+/// log entry.
 fn journal_rows(leader: &Leader) -> usize {
     let (start, _) = keys::tag_bounds(PARTITION, keys::tag::JOURNAL);
     leader.replica.store.family(FamilyKind::State).filter(|(key, _)| key.starts_with(&start)).count()
@@ -78,7 +79,7 @@ fn finished_transactions_leave_no_journal_rows_however_commands_are_batched() {
 }
 
 #[test]
-fn stored_row_of_an_aborted_intent_is_deleted_even_if_the_item_gets_a_new_intent() {
+fn aborted_transaction_leaves_no_journal_row_even_if_another_one_locks_the_same_item() {
     for is_one_entry in [false, true] {
         let mut leader = Leader::of(table(false, false));
         let first = prepare(1, writes(&["put a=1"]), None);
@@ -90,10 +91,11 @@ fn stored_row_of_an_aborted_intent_is_deleted_even_if_the_item_gets_a_new_intent
 }
 
 #[test]
-fn full_transaction_journal_rewrites_its_oldest_intent_and_deletes_obsolete_rows() {
+fn transaction_journal_is_compacted_to_one_row_if_only_its_oldest_transaction_is_open() {
     let mut leader = Leader::of(table(false, false));
     prepared(&mut leader, 0, &["put a=1"]);
-    // Add rows without live records. Apply them directly, to skip the harness's reload of all rows after each entry.
+    // Add journal rows whose records are all removed again. Bypass the test harness, which would reload all rows after
+    // each log entry.
     for number in 1..=JOURNAL_ROWS_MAX as u128 {
         leader.evaluate(&commit(number, Timestamp::MIN, None));
         leader.evaluate(&forget(number));

@@ -14,7 +14,8 @@ fn begin_trigger(mapping: MappingId, starting: StartingPosition, is_disabled: bo
     BeginTrigger { mapping, stream: STREAM, starting, is_disabled }
 }
 
-/// Returns a leader with five stream records, and a mapping at the start of the stream with session 1 open.
+/// Returns a leader with five stream records, and an event source mapping at the start of the stream whose delivery
+/// task has session id 1.
 fn opened() -> (Leader, Trigger) {
     let mut leader = leader_with_records(5);
     begin(&mut leader, StartingPosition::TrimHorizon);
@@ -32,7 +33,7 @@ fn range(first: u64, last: u64) -> SequenceRange {
 }
 
 #[test]
-fn mapping_starts_in_the_oldest_shard_or_in_the_open_shard() {
+fn new_mapping_starts_at_the_oldest_record_for_trim_horizon_and_at_the_end_for_latest() {
     let mut leader = leader_with_records(1);
     for drop_before_ms in [u64::MAX, 0] {
         send_write(&mut leader, KeepStreams { roll_before_ms: u64::MAX, drop_before_ms });
@@ -69,7 +70,8 @@ fn trigger_checkpoint_is_unchanged_by_disabling_and_re_enabling_the_mapping() {
         (moved(1), 1, false),
         (TriggerChange::Disable { mapping: MAPPING }, 0, true),
         (TriggerChange::Open { mapping: MAPPING, session: 7 }, 7, false),
-        // Session ids are not ordered, so a lower id can replace a higher one.
+        // The ids of a mapping's delivery sessions are not ordered, so a session with a lower id can replace one with a
+        // higher id.
         (TriggerChange::Open { mapping: MAPPING, session: 2 }, 2, false),
     ] {
         send_write(&mut leader, change.clone());
@@ -105,7 +107,7 @@ fn mapping_change_superseded_within_the_same_log_entry_has_no_effect() {
 }
 
 #[test]
-fn mapping_with_an_unprocessed_record_keeps_the_raft_group_from_quiescing() {
+fn partition_reports_pending_work_until_its_event_source_mappings_process_all_records() {
     let (mut leader, initial) = opened();
     let other = ShowTrigger { mapping: MappingId(1) };
     send_write(&mut leader, begin_trigger(other.mapping, StartingPosition::Latest, false));
@@ -119,7 +121,7 @@ fn mapping_with_an_unprocessed_record_keeps_the_raft_group_from_quiescing() {
 }
 
 #[test]
-fn processed_ranges_must_be_separate_sorted_and_within_the_count_limit() {
+fn mapping_checkpoint_is_invalid_if_its_processed_ranges_are_unsorted_or_adjacent() {
     let before = TriggerPosition::at(None, SequenceNumber(2));
     for (finished, follows) in [
         (vec![range(4, 4), range(6, 9)], true),
@@ -146,7 +148,7 @@ fn processed_ranges_must_be_separate_sorted_and_within_the_count_limit() {
 }
 
 #[test]
-fn partition_accepts_at_most_10000_mappings() {
+fn partition_accepts_at_most_10000_event_source_mappings() {
     let (mut leader, initial) = opened();
     let stored = stator_format::encode(&initial, 64);
     let begin = |mapping| begin_trigger(MappingId(mapping), StartingPosition::Latest, false);
@@ -160,7 +162,7 @@ fn partition_accepts_at_most_10000_mappings() {
 }
 
 #[test]
-fn partition_split_restarts_a_mapping_at_the_first_shard_of_each_new_partition() {
+fn after_a_split_a_trigger_continues_at_the_first_shard_of_each_new_partition() {
     let (mut leader, initial) = opened();
     for half in halves(&leader, Token(5)) {
         let position = TriggerPosition::at(Some(half.streams.get(STREAM).unwrap().shards()[0].id), SequenceNumber(5));

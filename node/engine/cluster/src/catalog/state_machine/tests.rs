@@ -62,7 +62,7 @@ fn keys(rows: &MemoryRows, range: &KeyRange) -> Vec<Bytes> {
 }
 
 #[test]
-fn catalog_state_matches_applied_entries_for_any_batching_and_after_restart() {
+fn applying_catalog_entries_gives_the_same_state_regardless_of_batching_and_restarts() {
     let log = log(800);
     for (batch_length, restarts) in [(1, false), (7, true), (450, false)] {
         let rows = Arc::default();
@@ -89,7 +89,7 @@ fn catalog_state_matches_applied_entries_for_any_batching_and_after_restart() {
 }
 
 #[test]
-fn oldest_change_outcomes_are_dropped_beyond_the_limit() {
+fn results_of_the_oldest_catalog_changes_are_dropped_when_too_many_are_kept() {
     let log = log(OUTCOMES_MAX as u64 * 3 / 2 + 12);
     let (_, machine) = apply_to_new(&log);
     let changes = log.iter().rev().filter(|entry| entry.payload.is_some());
@@ -140,7 +140,7 @@ fn snapshot_install_with_any_chunk_size_durably_replaces_state() {
 }
 
 #[test]
-fn replica_id_survives_crash_and_deleting_catalog_replica_keeps_only_the_removal_record() {
+fn id_of_the_local_catalog_replica_survives_a_crash_and_is_deleted_with_the_catalog() {
     let (rows, _) = apply_to_new(&log(450));
     open(&rows).apply(log(460).split_off(450)).unwrap();
     let mut batch = WriteBatch::default();

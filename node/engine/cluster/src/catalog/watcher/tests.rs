@@ -61,7 +61,7 @@ fn moved_catalog_replica_is_deleted_and_not_reopened_by_stale_catalog() {
 }
 
 #[test]
-fn catalog_replica_replaced_while_node_is_isolated_is_recreated_empty() {
+fn reconnected_node_starts_an_empty_catalog_replica_if_its_old_one_was_replaced() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         cluster.network.isolate(3);
@@ -76,7 +76,7 @@ fn catalog_replica_replaced_while_node_is_isolated_is_recreated_empty() {
 }
 
 #[test]
-fn catalog_voters_keep_replica_ids_after_full_cluster_crash_and_wait_for_a_majority() {
+fn catalog_voter_restarted_after_all_nodes_crashed_waits_for_a_majority() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         let replicas = |cluster: &TestCluster| [2, 3].map(|id| cluster.replica(id, CATALOG).unwrap().replica);
@@ -112,7 +112,7 @@ fn sole_catalog_voter_without_log_fails_to_start_even_with_a_learner() {
 }
 
 #[test]
-fn leaderless_catalog_replica_polls_all_nodes_even_if_no_newer_revision_is_known() {
+fn restarted_node_that_finds_no_catalog_leader_polls_other_nodes_for_the_new_catalog() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         cluster.stop(3);
@@ -126,7 +126,7 @@ fn leaderless_catalog_replica_polls_all_nodes_even_if_no_newer_revision_is_known
 }
 
 #[test]
-fn quiescent_catalog_detects_leader_that_restarted_without_its_log() {
+fn quiescent_catalog_group_detects_that_its_leader_restarted_without_a_raft_log() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         wait_until("the group is quiescent", || (1..=3).all(|id| cluster.replica(id, CATALOG).unwrap().quiescent))

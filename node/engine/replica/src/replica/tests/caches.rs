@@ -112,7 +112,7 @@ async fn strong_read_returns_a_new_value_only_after_the_cache_confirms_the_inval
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_a_deleted_tables_partition_is_acknowledged_only_after_cache_leases_expire() {
+async fn closing_a_partition_for_table_deletion_is_acknowledged_only_after_cache_leases_expire() {
     let host = Setup::default().single_voter().await;
     let (watcher, _) = watching(&host, WaitPolicy::Writes).await;
     let (outcome, time) = timed(host.send(stator_commands::Close)).await;

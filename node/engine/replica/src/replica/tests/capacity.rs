@@ -31,7 +31,8 @@ fn throttled(outcome: Outcome) -> Option<(CapacityKind, Option<String>)> {
     }
 }
 
-/// Returns the consumed half units: table reads, table writes, and the writes of each of the two indexes.
+/// Returns the consumed capacity in half capacity units: table reads, table writes, and the writes of each of the two
+/// indexes.
 fn consumed(host: &Host) -> [u64; 4] {
     let consumed = host.node.deps.meters.consumed();
     let of = |rows| consumed.get(&rows).copied().unwrap_or_default();
@@ -88,7 +89,7 @@ async fn table_over_capacity_admits_only_retries_and_internal_commands() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_not_throttled_if_capacity_is_only_counted_or_on_system_tables() {
+async fn requests_are_not_throttled_if_throttling_is_off_or_the_table_is_a_system_table() {
     let system = TableDescription { name: SystemTable::RequestTokens.name().to_owned(), ..one_unit_table() };
     for setup in [throttling(Throttling::Count, one_unit_table()), throttling(Throttling::Enforce, system)] {
         let host = setup.single_voter().await;
@@ -178,7 +179,7 @@ async fn throughput_capacity_moves_to_the_new_leader_after_a_leadership_transfer
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_with_half_the_token_range_gets_half_the_capacity() {
+async fn partition_with_half_the_key_space_gets_half_the_table_capacity() {
     let tokens = [0, 1].map(|half| TokenRange::slice(half, 2)).into_iter().find(|half| half.contains(key("a").token()));
     let partition = partition_of(TABLE, 8, tokens.unwrap());
     let host = Setup { partition, ..throttling(Throttling::Enforce, one_unit_table()) }.single_voter().await;
@@ -190,7 +191,7 @@ async fn partition_with_half_the_token_range_gets_half_the_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_table_accumulates_burst_capacity_after_creation_and_after_an_increase() {
+async fn idle_table_accumulates_burst_capacity_after_creation_and_after_a_throughput_increase() {
     let host = throttling(Throttling::Enforce, one_unit_table()).single_voter().await;
     let passing_puts = async || {
         let mut count = 0;

@@ -119,7 +119,7 @@ async fn node_at_request_token_memory_limit_refuses_only_new_tokens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_command_ids_are_dropped_even_if_every_write_wakes_the_group() {
+async fn old_command_ids_are_dropped_even_if_the_raft_group_quiesces_between_writes() {
     let [leader, ..] = Setup::quiescing().voters::<3>().await;
     old_request(&leader).await;
     leader.send(put("a", 1)).await.unwrap();

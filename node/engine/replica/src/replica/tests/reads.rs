@@ -67,7 +67,7 @@ async fn reads_return_cached_and_uncached_rows_and_scans_run_forward_and_backwar
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_intents_are_seen_by_strong_reads_but_not_by_eventual_reads() {
+async fn only_strongly_consistent_reads_report_the_pending_write_of_a_prepared_transaction() {
     let host = with_item().await;
     host.send(prepare(put("a", 2), None)).await.unwrap();
     assert!(matches!(host.send(get("a")).await, Ok(Reply::Intended(_))));
@@ -178,7 +178,7 @@ async fn eventual_read_on_a_quiescent_leader_with_a_majority_leaves_the_group_qu
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_dropped_during_a_read_are_not_reported_as_missing_or_corrupt() {
+async fn removing_replica_data_during_a_read_is_not_reported_as_missing_or_corrupt_rows() {
     let drops: [fn(&Node, &PartitionStateMachine); 3] = [
         |_, machine| drop(machine.install()),
         |node, machine| {

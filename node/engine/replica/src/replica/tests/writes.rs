@@ -12,7 +12,8 @@ use std::pin::pin;
 #[tokio::test(start_paused = true)]
 async fn concurrent_commands_are_executed_in_order_with_low_latency() {
     let [leader, ..] = Setup::default().voters::<3>().await;
-    // After a large batch, a small batch waits for more commands, which never arrive.
+    // After a large batch of commands, the leader delays a small batch to wait for more commands, which never arrive
+    // here.
     for count in [5, 5, 5, 5, 5, 5, 5, 5, 300, 2, 1] {
         let sent: Vec<_> = (1..=count).map(|number| leader.send(put("a", number))).collect();
         let (outcomes, time) = timed(join_all(sent)).await;
@@ -49,7 +50,7 @@ async fn small_write_overtakes_writes_to_a_large_item_once_the_batch_time_budget
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_deferred_to_the_next_batch_get_replies_even_if_no_log_entry_was_proposed() {
+async fn every_write_gets_a_reply_when_failed_conditional_writes_span_several_batches() {
     let leader = without_time_slice().await;
     let refused: Vec<_> = (1..=5).map(|number| leader.send(insert("a", number))).collect();
     assert_eq!(join_all(refused).await, [EXISTS; 5]);
@@ -98,7 +99,7 @@ async fn full_command_queue_still_accepts_commands_that_end_transactions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_of_an_older_epoch_or_past_its_deadline_is_refused() {
+async fn request_is_refused_if_its_routing_epoch_is_outdated_or_its_deadline_has_passed() {
     let host = Setup::default().single_voter().await;
     for command in [Command::from(get("a")), Count.into(), insert("a", 1).into()] {
         let request = host.node.request(command);
@@ -150,7 +151,8 @@ async fn commands_that_follow_a_lost_raft_proposal_fail_and_write_nothing() {
         let mut setup = refusing_above(1 << 20);
         setup.replicas.lease_reads = lease_reads;
         let [leader, ..] = setup.voters::<3>().await;
-        // The first three puts fill an entry that is rejected as too large. The last put's entry is committed.
+        // The first three puts fill a log entry that is rejected as too large. The last put goes into another entry,
+        // which is committed.
         let puts =
             [large("a", 1, 390_000), large("b", 1, 390_000), large("c", 1, 390_000), insert("a", 2), put("d", 1)];
         let sent = puts.map(|put| leader.send(put));
@@ -158,14 +160,15 @@ async fn commands_that_follow_a_lost_raft_proposal_fail_and_write_nothing() {
         for name in ["d", "a"] {
             assert!(leader.send(insert(name, 3)).await.is_ok());
         }
-        // In this case the next evaluation starts before the quorum has responded.
+        // After the proposal is lost, this order of commands makes the leader evaluate further commands before a quorum
+        // has confirmed that it is still the leader.
         let puts = [large("e", 1, 390_000), large("f", 1, 390_000), insert("e", 2), large("g", 1, 390_000)];
         join_all(puts.map(|put| leader.send(put))).await.into_iter().for_each(assert_unavailable);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_after_a_lost_raft_proposal_waits_for_earlier_in_flight_entries() {
+async fn write_after_a_failed_raft_proposal_sees_earlier_writes_that_commit_late() {
     let mut setup = refusing_above(10_000);
     setup.replicas.commands_ahead_min = 1;
     let [leader, ..] = setup.voters::<3>().await;
@@ -210,7 +213,7 @@ async fn disk_reads_delay_only_the_commands_that_need_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_wakes_a_quiescent_group_or_fails_without_effect() {
+async fn write_to_an_idle_raft_group_succeeds_unless_the_leader_is_isolated() {
     let [leader, ..] = Setup::quiescing().voters::<3>().await;
     leader.wait_until_quiescent().await;
     let first = leader.send(insert("a", 1));
@@ -227,7 +230,7 @@ async fn write_wakes_a_quiescent_group_or_fails_without_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn item_versions_use_the_node_clock_or_for_global_tables_the_region_clocks() {
+async fn write_timestamp_follows_a_slower_clock_in_another_region_only_in_a_global_table() {
     let host = Setup::default().single_voter().await;
     let version = async |name| {
         let now_ms = host.node.clock.wall_ms();

@@ -63,7 +63,7 @@ struct Harness {
     log: FileLog,
     writer: Writer,
     model: MemoryLog,
-    /// The unwritten calls, each as its sequence number and the expected log contents after it.
+    /// The log operations that are not yet written, each as its sequence number and the expected log contents after it.
     waiting: VecDeque<(u64, LogDump)>,
     written: LogDump,
     random: Rng,
@@ -88,7 +88,7 @@ impl Harness {
         }
     }
 
-    /// Returns a random value, distinct from the values of all other calls.
+    /// Returns a random value that differs from every value returned before.
     fn value(&mut self, words: usize) -> Bytes {
         let mut value = self.random.u64(..).to_le_bytes().repeat(words);
         value.extend(&[1; 7][self.random.usize(..7)..]);
@@ -159,7 +159,7 @@ impl Harness {
     fn reclaim(&mut self) {
         self.writer.reclaim().expect("reclaiming should succeed");
         assert!(dump(&self.log) == dump(&self.model), "writing and reclaiming should not change the log's contents");
-        // Simulate a crash after all released segments have been deleted, by recovering from the remaining ones.
+        // Simulate a crash after all obsolete segments have been deleted, by recovering from the remaining ones.
         let left = tempfile::tempdir_in(self.directory.path()).expect("create a temp directory");
         for segment in self.log.shared.state.lock().index.segments.values() {
             fs::hard_link(&segment.path, left.path().join(segment.path.file_name().expect("get the file name")))
@@ -187,7 +187,8 @@ impl Harness {
         }
     }
 
-    /// Writes and reclaims until the queue is empty, then checks that the log's dead bytes are within the limit.
+    /// Writes queued records and reclaims segments until the queue is empty, then checks that the log's obsolete data
+    /// is within its size limit.
     fn drain(&mut self) {
         self.call(|log| log.append(BUSY[0], Vec::new(), Box::new(drop)));
         for _ in 0..200 {
@@ -333,7 +334,7 @@ fn written_entries_are_evicted_from_memory_oldest_first() {
 }
 
 #[test]
-fn entry_removed_or_replaced_while_being_moved_does_not_reappear() {
+fn entry_removed_or_replaced_while_being_copied_to_a_new_segment_does_not_reappear() {
     let calls: [fn(&mut Harness); 3] = [
         |harness| harness.call(|log| log.truncate_after(QUIET[0], 1)),
         |harness| harness.call(|log| log.purge(QUIET[0], 2, Bytes::new())),
@@ -361,7 +362,7 @@ fn entry_removed_or_replaced_while_being_moved_does_not_reappear() {
 }
 
 #[test]
-fn entries_are_not_moved_while_live_bytes_exceed_dead_bytes() {
+fn entries_are_not_copied_out_of_old_segments_while_live_bytes_exceed_dead_bytes() {
     let mut harness = Harness::new(0);
     harness.append(QUIET[0], 1, 8, SEGMENT_BYTES as usize / 8);
     harness.drain();
@@ -371,7 +372,7 @@ fn entries_are_not_moved_while_live_bytes_exceed_dead_bytes() {
 }
 
 #[test]
-fn read_does_not_merge_adjacent_offsets_of_different_segments() {
+fn entries_in_two_segments_are_read_correctly_even_if_their_offsets_are_adjacent() {
     // With one of these filler sizes, the second entry starts at the same offset at which the first ends, but in a
     // different segment.
     for filler in 0..40 {

@@ -108,7 +108,7 @@ fn deleting_the_oldest_segment_records_the_next_one_as_oldest() {
 
 /// Earlier releases create and delete segments without creating or updating the marker files.
 #[test]
-fn opening_with_outdated_or_absent_segment_marker_files_succeeds_and_updates_them() {
+fn opening_the_log_repairs_the_files_that_mark_its_oldest_and_newest_segments() {
     for outdated in ["newest-00000002", "no-marker"] {
         let directory = three_segments();
         let path = directory.path();
@@ -140,7 +140,7 @@ fn corrupt_batch_written_after_restart_is_not_mistaken_for_torn_write() {
 }
 
 #[test]
-fn entries_after_a_sparse_hole_are_recovered() {
+fn raft_log_recovers_entries_whose_zeros_are_stored_as_a_hole_in_a_sparse_file() {
     let directory = directory();
     let log = FileLog::open(directory.path(), &Settings::default(), LogMetrics::default()).expect("open the log");
     // Entry 256 consists of zeros, because each entry is filled with the low byte of its index.
@@ -153,7 +153,7 @@ fn entries_after_a_sparse_hole_are_recovered() {
 }
 
 #[test]
-fn recovery_rewrites_all_unsynced_batches_under_relaxed_durability() {
+fn log_recovery_rewrites_every_batch_that_was_written_without_fsync() {
     let directory = directory();
     let settings = Settings { durability: Durability::Relaxed, ..small() };
     let log = FileLog::open(directory.path(), &settings, LogMetrics::default()).expect("open the log");
@@ -220,7 +220,7 @@ fn corrupt_entry_found_while_reclaiming_fails_the_log() {
 }
 
 #[test]
-fn relaxed_durability_still_syncs_on_segment_rollover_deletion_and_replica_removal() {
+fn relaxed_durability_syncs_when_starting_or_deleting_a_segment_or_removing_a_replica() {
     let directory = directory();
     let mut registry = Registry::default();
     let settings = Settings { durability: Durability::Relaxed, ..small() };

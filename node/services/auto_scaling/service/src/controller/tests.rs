@@ -45,7 +45,7 @@ fn record_sample(
 }
 
 #[test]
-fn auto_scaling_samples_capacity_consumed_per_second_on_all_nodes_since_last_sample() {
+fn usage_sample_is_the_consumption_rate_of_all_nodes_since_the_previous_sample() {
     let (mut history, catalog, mut reads) = (ConsumptionHistory::default(), catalog(), Vec::new());
     for (case, second, reports, sample) in [
         ("the first sample", 10, &[(1, 100), (2, 500)][..], None),

@@ -127,7 +127,7 @@ fn capacity_at_minimum_or_maximum_is_not_scaled_further() {
 }
 
 #[test]
-fn min_and_max_capacity_are_enforced_without_a_policy_unless_scaling_that_way_is_suspended() {
+fn capacity_outside_the_min_and_max_is_corrected_unless_that_direction_is_suspended() {
     let both = |target: &ScalableTarget| [4, 101].map(|provisioned| decided(target, provisioned, &[]));
     for (scaling_in, scaling_out, expected) in [(true, false, [Some(5), None]), (false, true, [None, Some(100)])] {
         let suspended = SuspendedState { scaling_in, scaling_out, scheduled: true };
@@ -161,7 +161,7 @@ fn failed_scale_out_or_scale_in_blocks_only_attempts_of_the_same_kind_for_ten_mi
 }
 
 #[test]
-fn scaling_ignores_old_usage_and_a_low_target_utilisation_scales_in_below_half_its_value() {
+fn new_capacity_is_computed_from_recent_usage_and_the_target_utilisation() {
     let plain = with_policy(tracking(70.0));
     assert_eq!(decided(&plain, 10, &[21.0, 14.0]), Some(20), "the last minute must determine the new capacity");
     assert_eq!(decided(&plain, 40, &[[99.0; 15], [14.0; 15]].concat()), Some(20));

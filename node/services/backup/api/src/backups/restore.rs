@@ -185,7 +185,8 @@ fn select_indexes<T>(
     matching: impl Fn(Members<'_>, &[T]) -> Option<T>,
 ) -> Result<Vec<T>, ApiError> {
     let Some(given) = members.list(list.name) else { return Ok(recorded) };
-    // Listing one index under several names must not let the table exceed its index limits.
+    // A request could list one source index several times under different names, and so exceed the limit on a table's
+    // indexes.
     if given.len() > recorded.len()
         && given.iter().filter_map(Members::of).all(|index| matching(index, &recorded).is_some())
     {

@@ -7,7 +7,7 @@ use stator_aws::ErrorResponse;
 use stator_catalog::{BillingSpec, OnDemandThroughput, TableSpec, Throughput};
 use stator_dynamodb_api::ApiError;
 
-/// Returns a RestoreTableToPointInTime request with the members of `changes` set.
+/// Returns a RestoreTableToPointInTime request body that includes the JSON fields in `changes`.
 fn restore(changes: Json) -> String {
     let mut body = json!({"SourceTableName": "music", "TargetTableName": "again", "UseLatestRestorableTime": true});
     for (name, value) in changes.as_object().expect("the changes should be a JSON object") {

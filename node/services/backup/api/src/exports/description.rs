@@ -27,7 +27,7 @@ pub fn render_export(export: &Export, owner: &Owner, out: &mut Vec<u8>) {
     let mut object = Object::begin(body.member("ExportDescription"));
     let texts = [
         ("ClientToken", Some(request.token.as_str())),
-        // DynamoDB returns this field although its API model does not list it.
+        // DynamoDB returns `DestinationType` although its API model does not list that field.
         ("DestinationType", Some("S3")),
         ("ExportArn", Some(&export_arn(export, owner))),
         ("ExportFormat", Some(request.format.name())),

@@ -63,7 +63,7 @@ fn invalid_export_requests_fail_validation() {
 }
 
 #[test]
-fn incremental_export_keeps_its_start_time_once_the_earliest_restorable_time_has_advanced() {
+fn export_from_time_is_not_rounded_up_if_the_earliest_restorable_time_has_advanced() {
     let period = json!({"ExportFromTime": 7.0, "ExportToTime": 1_000});
     let members = json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
     let mut input = ExportTable::parse(&body(members)).unwrap();

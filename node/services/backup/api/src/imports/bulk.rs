@@ -21,7 +21,7 @@ use std::sync::Arc;
 const ERROR: &str = "ERROR";
 const FAILED_CONDITION: &str = "CONDITION_CHECK_FAILURE";
 
-// The prefix length limits are those that DynamoDB enforces. Its API model allows more.
+// The length limits of S3 key prefixes are those that DynamoDB enforces. Its API model allows longer prefixes.
 static INPUT_CONFIGURATION: Structure = Structure {
     name: "InputS3Configuration",
     members: &[
@@ -97,7 +97,8 @@ impl StartBulkPutItems {
         Ok(StartBulkPutItems { table, request })
     }
 
-    /// Returns the PutItem action that each record performs. A policy that denies it denies the whole bulk operation.
+    /// Returns the IAM action (PutItem) that writing each record requires. A policy that denies this action denies the
+    /// whole bulk operation.
     pub fn put_action(&self) -> TableAction<'_> {
         TableAction::new("PutItem", &self.table)
     }

@@ -129,7 +129,7 @@ impl Page {
         }
         list.end();
         if let Some(last) = jobs.next().and(last) {
-            // Pad the token, because SDKs reject a ListImports token shorter than 112 digits.
+            // Pad `NextToken`, because SDKs reject a ListImports pagination token shorter than 112 digits.
             render::string(&format!("{:016x}{:096x}", last.created_ms, last.number), body.member("NextToken"));
         }
         body.end();

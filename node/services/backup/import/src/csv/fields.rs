@@ -17,7 +17,8 @@ enum State {
     FieldStart,
     Unquoted,
     Quoted,
-    /// After a quote in a quoted field. The quote closes the field unless another quote follows.
+    /// The parser has just read a quote inside a quoted field. That quote closes the field unless another quote
+    /// follows.
     AfterQuote,
 }
 

@@ -1,7 +1,7 @@
 //! Detects the layout of a DynamoDB JSON file from a sample of its start, which may be truncated at any byte.
 //!
-//! An object counts as a typed item only if all its members look like `"name":{"S":...}`. Such an object cannot be an
-//! item in plain JSON, because a key attribute cannot be a map.
+//! An object counts as a DynamoDB JSON item only if all its members look like `"name":{"S":...}`. Read as plain JSON,
+//! such an object would have only map attributes, so it could not be an item: a key attribute cannot be a map.
 
 use crate::{Format, Layout, envelope::SCAN_MEMBERS};
 use Token::{Close, Open, OpenArray, Text};
@@ -93,7 +93,8 @@ fn is_one_of(names: &[&str], name: &[u8]) -> bool {
     names.iter().any(|known| known.as_bytes() == name)
 }
 
-/// Returns whether the tokens start with an object whose members are all typed attributes. The object may be truncated.
+/// Returns whether the JSON tokens start with an object whose values all have a DynamoDB type descriptor, as in
+/// `{"S":...}`. The object may be truncated.
 fn is_item(tokens: &[Token<'_>]) -> bool {
     let Some((Open, mut members)) = tokens.split_first() else { return false };
     let mut has_attribute = false;
@@ -109,7 +110,7 @@ fn is_item(tokens: &[Token<'_>]) -> bool {
     }
 }
 
-/// Returns whether an object's members are those of a Scan response whose `Items` are typed or empty.
+/// Returns whether an object's members are those of a Scan response whose `Items` are empty or in DynamoDB JSON.
 fn is_scan_page(mut members: &[Token<'_>]) -> bool {
     let mut has_items = false;
     while let [Text(name), value @ ..] = members {

@@ -1,5 +1,5 @@
-//! The `stator status` warnings about clocks that the backup archive does not trust. They are derived from the catalog,
-//! so every node reports the same warnings.
+//! The `stator status` warnings about wrong wall clocks that affect backups. They are derived from the catalog, so
+//! every node reports the same warnings.
 
 use stator_admin_common::text;
 use stator_catalog::{

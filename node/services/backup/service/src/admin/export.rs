@@ -17,7 +17,7 @@ use tonic::Status;
 /// The stream of a `ReadExport` call.
 pub type Replies = BoxStream<'static, Result<ReadExportReply, Status>>;
 
-/// Fixes the point in time of an export and returns its initial record. Nothing is stored in the cluster.
+/// Chooses the point in time to export and returns the export's initial state. Nothing is stored in the cluster.
 pub async fn start(
     node: &Node,
     archive: &Arc<Archive>,
@@ -62,7 +62,7 @@ pub async fn start(
     }
 }
 
-/// Decodes the export record, which holds the position to read from.
+/// Decodes the export state in the request, which says where in the table to continue reading.
 pub fn decode_export(request: &ReadExportRequest) -> Result<Export, Status> {
     stator_format::decode(&request.export).map_err(|error| Status::invalid_argument(error.to_string()))
 }

@@ -1,4 +1,4 @@
-//! The archive's section of `stator status`.
+//! The part of the `stator status` output that describes the backup archive.
 
 use super::{Backups, CANCELLED};
 use crate::{Archive, Lease};
@@ -99,7 +99,7 @@ pub fn warnings(catalog: &Catalog, archive_failures: &[String], now_ms: u64, dat
     warnings.extend(failure_warnings(inventory, now_ms, &command));
     let deleted =
         catalog.tables().filter(|table| table.status == TableStatus::Deleting && inventory.has_active_chain(table.id));
-    // Waiting for a last backup is a normal part of deleting a table, so warn about it only if the archive has
+    // A table that is being deleted normally waits for its final backup, so warn about the wait only if the archive has
     // problems.
     if !warnings.is_empty() {
         warnings.extend(deleted.map(|table| {

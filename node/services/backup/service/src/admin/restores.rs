@@ -17,8 +17,8 @@ use std::{sync::Arc, time::Duration};
 use tonic::Status;
 
 const TEST_RESTORE_SUFFIX: &str = ".stator-drill"; // vocabulary: allow
-/// The deny-all policy of a test restore's table. Clients do not need that table, and must not use it to read data that
-/// the source table's policy denies them.
+/// The deny-all policy of the temporary table that a test restore creates. Clients do not need that table, and must not
+/// use it to read data that the source table's policy denies them.
 const TEST_RESTORE_POLICY: &str =
     r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Principal":"*","Action":"dynamodb:*","Resource":"*"}]}"#;
 const COMPARE_TIME_PER_CALL: Duration = Duration::from_secs(1);
@@ -119,15 +119,16 @@ impl Backups {
                 text::timestamp(from_ms),
                 text::timestamp(now_ms)
             ))),
-            // The latest backup may be weeks old, so it is no substitute for the latest state.
+            // Do not fall back to the latest backup while point-in-time recovery is starting, because that backup may
+            // be weeks old.
             (RestoreTarget::At(_) | RestoreTarget::Latest, None) if is_starting => Err(Status::unavailable(format!(
                 "point-in-time recovery of {table} is still starting and has no restorable time yet: try again \
                  shortly, or choose a backup with --backup. `stator status` shows whether the archive is failing"
             ))),
             (RestoreTarget::At(_), None) => Err(Status::failed_precondition(format!(
                 "there is no table {table} with point-in-time recovery: `stator backup list {table}` shows its \
-                 backups. For an hour after a deletion, `stator archive restore` still finds earlier times in the \
-                 files"
+                 backups. If the table was deleted in the last hour, `stator archive restore` can still restore it to \
+                 a point in time"
             ))),
             (RestoreTarget::Latest, Some((source, _))) => Ok(Source::PointInTime(source, None)),
             (RestoreTarget::Latest, None) => {
@@ -235,14 +236,22 @@ impl Backups {
         match self.catalog().await.table(&name).map(|table| table.status) {
             None => return Ok(()),
             Some(TableStatus::Creating) => {
-                return Err(Status::failed_precondition(format!("{name} is in use by another test restore")));
+                return Err(Status::failed_precondition(format!(
+                    "another test restore is using the temporary table {name}: wait for it to finish"
+                )));
             }
             Some(TableStatus::Deleting) => {}
             Some(_) => change_catalog(&self.node, Change::DeleteTable { name: name.clone() }).await?,
         }
         let is_gone =
             node.wait_for_catalog(|catalog| catalog.table(&name).is_none(), node.deadline(CATALOG_TIMEOUT)).await;
-        if is_gone { Ok(()) } else { Err(Status::unavailable(format!("{name} is still being deleted"))) }
+        if is_gone {
+            Ok(())
+        } else {
+            Err(Status::unavailable(format!(
+                "the temporary table {name} of a test restore is still being deleted: try again shortly"
+            )))
+        }
     }
 }
 
@@ -251,8 +260,8 @@ fn test_restore_table_name(table: &str) -> String {
     format!("{}{TEST_RESTORE_SUFFIX}", &table[..table.len().min(255 - TEST_RESTORE_SUFFIX.len())])
 }
 
-/// Returns whether the running `restore` has the table, restore point, backup chain and archive that a new request
-/// specifies.
+/// Returns whether the running `restore` has the table, backup or point in time, backup chain and archive that a new
+/// request specifies.
 fn matches_request(
     restore: &Restore,
     table: &str,
@@ -265,7 +274,8 @@ fn matches_request(
         RestoreSource::Manifest { location, key } => (location.as_deref(), key.clone()),
     };
     let has_restore_point = match restore_point {
-        // The running restore may target an earlier time than the current latest one.
+        // A request to restore to the latest time never counts as a repeat of a running restore, because the latest
+        // restorable time may have advanced since that restore started.
         RestoreTarget::Latest => false,
         RestoreTarget::Backup(id) => source.contains(id),
         RestoreTarget::At(at_ms) => restore.at_ms == *at_ms,

@@ -24,7 +24,8 @@ const READ_BYTES_MAX: u64 = 256 * 1024;
 /// that would wake this task.
 const RESOLVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QUOTA_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for applying a backup barrier on the table's other partitions.
+/// Timeout for sending the table's other partitions a backup barrier (a command after which all writes get later
+/// timestamps).
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that each base snapshot read waits for the node to have no client requests in flight.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(10);
@@ -34,9 +35,11 @@ pub(super) struct Session<'a> {
     archive: &'a Archive,
     leader: &'a mut PartitionLeader,
     chain: Arc<Chain>,
-    /// The timestamp of a backup barrier that is not resolved yet, and the unfinished transactions that it waits for.
+    /// The next resolved timestamp (the time up to which all changes are archived), and the transactions that must
+    /// finish before it takes effect.
     resolving: Option<(u64, BTreeSet<TransactionId>)>,
-    /// When the next backup barrier is due, both on the monotonic clock and in milliseconds since 1970.
+    /// When to send the next backup barrier command, which advances the resolved timestamp. The pair holds this time on
+    /// the monotonic clock and in milliseconds since 1970.
     next_barrier: Option<(Duration, u64)>,
 }
 
@@ -62,8 +65,8 @@ impl<'a> Session<'a> {
         while self.leader.is_leader() {
             let replica = self.leader.replica.clone();
             let Some(progress) = replica.applied(|state| self.read_progress(state)).flatten() else {
-                // The replica has not applied the start of the backup chain yet, or has already applied the chain's
-                // end.
+                // The backup chain is not active on this replica: the command that starts it is not applied yet, or the
+                // command that ends it is already applied.
                 self.leader.changed().await;
                 continue;
             };
@@ -72,8 +75,8 @@ impl<'a> Session<'a> {
             if progress.unstored_bytes > settings.unstored_bytes_max {
                 return self.break_chain().await;
             }
-            // Check the backup chain even if there are no writes, so that a cluster rolled back to older data detects
-            // at startup that it has diverged from the archive.
+            // Compare the archived files with the change log even if there are no new writes, so that a cluster rolled
+            // back to older data detects at startup that it has diverged from the archive.
             if !is_checked {
                 tokio::select! {
                     biased;
@@ -186,8 +189,8 @@ impl<'a> Session<'a> {
         self.archive.store.write_file(label, key, records).await
     }
 
-    /// Uploads all changes up to the given progress as change log segments. Only the last segment, which may be empty,
-    /// advances the resolved timestamp.
+    /// Uploads the partition's changes, up to the log position in `progress`, as change log segments. Only the last
+    /// segment, which may be empty, advances the resolved timestamp.
     async fn store_log(&self, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
         let (mut from, file_bytes) = (progress.log, self.archive.settings.file_bytes);
         loop {
@@ -240,7 +243,8 @@ impl<'a> Session<'a> {
         let statuses = self.archive.ask_all(self.chain.table, &ShowArchive).await?;
         let cursors = statuses.iter().filter_map(|status| status.chains.get(&self.chain.id));
         let segments_bytes: u64 = cursors.map(|cursor| cursor.log.bytes).sum();
-        // Use a backup barrier at time 0 to get each partition's size. Such a barrier changes nothing.
+        // Get each partition's size from its reply to a backup barrier command. With timestamp 0, that command changes
+        // nothing.
         let sizes = self.archive.ask_all(self.chain.table, &ArchiveBarrier { at_ms: 0 }).await?;
         Ok(segments_bytes > sizes.iter().map(|barrier| barrier.bytes).sum::<u64>())
     }
@@ -273,9 +277,9 @@ impl<'a> Session<'a> {
         Ok(self.leader.ask(MoveChain::BaseSnapshot { chain: self.chain.id, files, file, to }).await?)
     }
 
-    /// Waits for new changes. If some changes are newer than the resolved timestamp, applies a backup barrier to the
-    /// table at the end of the archive interval. Intervals are aligned to the wall clock, so that all partitions
-    /// request the same barrier.
+    /// Waits for new changes. If some changes are newer than the resolved timestamp, sends the table a backup barrier
+    /// (a command after which all writes get later timestamps) at the end of the archiving interval. Intervals are
+    /// aligned to the wall clock, so that all partitions request the same barrier.
     async fn wait(&mut self, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
         let environment = self.archiver.node.environment();
         let now = environment.clock.elapsed();
@@ -296,16 +300,17 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         self.next_barrier = None;
-        // The partition's timestamps may be ahead of the clock.
+        // Use at least the partition's latest write timestamp, because it may be ahead of this node's clock.
         self.apply_barrier(ArchiveBarrier {
             at_ms: at_ms.min(now_ms).max(progress.log.latest_ms).max(progress.log.resolved_ms + 1),
         })
         .await
     }
 
-    /// Applies a backup barrier to all partitions of the table, including idle ones, because a time is restorable only
-    /// once every partition's resolved timestamp has reached it. This partition goes last: if the node crashes midway,
-    /// the next leader still finds unresolved changes and repeats the barrier.
+    /// Sends a backup barrier (a command after which all writes get later timestamps) to all partitions of the table,
+    /// including idle ones, because a time is restorable only once every partition's resolved timestamp has reached it.
+    /// This partition goes last: if the node crashes midway, the next leader still finds unresolved changes and repeats
+    /// the barrier.
     async fn apply_barrier(&self, apply_barrier: ArchiveBarrier) -> Result<(), ArchiveError> {
         let (node, own) = (&self.archiver.node, self.leader.replica.description().id);
         let (partition_client, catalog, deadline) =

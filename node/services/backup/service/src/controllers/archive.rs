@@ -24,9 +24,11 @@ use tokio::sync::Semaphore;
 struct Shared {
     node: Arc<Node>,
     archive: Arc<Archive>,
-    /// The clock that decides when backups expire, until the catalog stores its own retention clock.
+    /// The clock that decides when backups expire. It is used only until the catalog stores a cluster-wide clock for
+    /// that purpose.
     age: AgeClock,
-    /// The catalog's retention clock, and the monotonic time at which this node first saw its current value.
+    /// The backup expiry clock as saved in the catalog, and the monotonic time at which this node first saw that saved
+    /// value.
     retention_seen: Mutex<(RetentionClock, Duration)>,
     /// Limits concurrent file reads across all backups, which bounds their total memory use.
     read_permits: Semaphore,

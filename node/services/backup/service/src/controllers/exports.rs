@@ -90,7 +90,8 @@ impl Exports {
 
 impl Job for Exports {
     const NAME: &'static str = "exports";
-    /// Limited because each export holds a buffer of change log records and a data file in memory.
+    /// The number of concurrent exports is limited because each holds a buffer of change log records and a data file in
+    /// memory.
     const CONCURRENCY: usize = stator_cluster::progress::CONCURRENT_EXPORTS_MAX;
     type Id = JobId;
     type Error = ExportStepError;
@@ -113,8 +114,8 @@ impl Job for Exports {
                 return Ok(());
             };
             self.bytes.inc_by(step.file.map_or(0, |file| file.bytes));
-            // Continue only if the export position saved in the catalog matches the exporter's. Otherwise the next
-            // attempt resumes from the saved position.
+            // Continue only if the catalog's saved resume position equals the position that this exporter has reached
+            // in the table. Otherwise the next attempt resumes from the saved position.
             let follows = |now: &Arc<Export>| match &now.state {
                 ExportState::Data(position) => step.to.as_ref() == Some(position),
                 _ => true,

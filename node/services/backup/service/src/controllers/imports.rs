@@ -58,7 +58,7 @@ struct Imports(Arc<Shared>);
 
 impl Job for Imports {
     const NAME: &'static str = "imports";
-    /// Limited because each import uses about 20 MB of memory plus the zstd window.
+    /// The number of concurrent imports is limited because each uses about 20 MB of memory plus the zstd window.
     const CONCURRENCY: usize = 4;
     type Id = JobId;
     type Error = StopReason;
@@ -80,8 +80,8 @@ struct BulkOperations(Arc<Shared>);
 
 impl Job for BulkOperations {
     const NAME: &'static str = "bulk operations";
-    /// High enough to run the quota of bulk operations of both performance tiers at once, because a queued operation
-    /// could not be cancelled.
+    /// Maximum number of concurrent bulk operations. It is the sum of the quotas of the two performance tiers, so an
+    /// accepted operation never has to wait in a queue. A queued operation could not be cancelled.
     const CONCURRENCY: usize = 2 * BULK_OPERATIONS_MAX;
     type Id = JobId;
     type Error = StopReason;

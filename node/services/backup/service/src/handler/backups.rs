@@ -66,8 +66,8 @@ pub(super) async fn continuous_backups(
         Ok(archive) => archive.window(table.id).await,
         Err(_) => None,
     };
-    // Point-in-time recovery is enabled but has no restorable time window, so the backup chain has just broken. A new
-    // window will follow, so make the client retry.
+    // Point-in-time recovery is enabled but no time is restorable, which means that the table's backup chain has just
+    // failed. A new chain will start, so make the client retry.
     if window.is_none() && handler.gateway.tables.catalog().archive.recovery_days.contains_key(&table.id) {
         return Err(ApiError::internal());
     }
@@ -105,8 +105,9 @@ pub(super) async fn restore_to_time(
     render_restore(handler, started.map_err(|error| refusal(service, error, ""))?)
 }
 
-/// Waits until this node's catalog has the table's recovery window, or point-in-time recovery is known to be off. A
-/// missing window alone proves nothing: the catalog copy may be stale, or a new backup chain may just be starting.
+/// Waits until this node's copy of the catalog has the table's range of restorable times, or point-in-time recovery is
+/// known to be off. A missing range does not prove that recovery is off: the copy may be stale, or a new backup chain
+/// may just be starting.
 pub(super) async fn wait_for_recovery_state(
     handler: &OperationHandler<'_>,
     table: &TableDescription,

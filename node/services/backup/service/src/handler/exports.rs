@@ -10,8 +10,8 @@ use stator_dynamodb_service::handler::OperationHandler;
 pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let mut input = ExportTable::parse(handler.body)?;
     let mut barrier_ms = handler.gateway.environment.clock.wall_ms();
-    // Submit the change even if the table is missing, because this may be a retry whose `ClientToken` the catalog
-    // already knows.
+    // Submit the export to the catalog even if the table is missing, because this may be a retry whose `ClientToken`
+    // the catalog already knows.
     if let Some(table) = handler.find_table(&input.table).await? {
         input.check(&table)?;
         wait_for_recovery_state(handler, &table).await?;
@@ -42,7 +42,7 @@ pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHan
 pub(super) async fn describe(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = DescribeExport::parse(handler.body)?;
     handler.check_owner(&input.table)?;
-    // Refresh first, so that a stale catalog copy does not report an existing export as not found.
+    // Refresh this node's copy of the catalog first, so that an existing export is not reported as not found.
     handler.refresh_catalog().await?;
     let (catalog, gateway) = (handler.gateway.tables.catalog(), handler.gateway);
     input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out)

@@ -48,8 +48,8 @@ pub(super) async fn list_imports(handler: &mut OperationHandler<'_>) -> Result<(
 
 pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (StartBulkPutItems::parse(handler.body)?, handler.gateway);
-    // Submit the change even if the table is missing, because this may be a retry whose client token the catalog
-    // already knows.
+    // Submit the request to the catalog even if the table is missing, because this may be a retry whose client token
+    // the catalog already knows.
     handler.find_table(&input.table).await?;
     handler.authorize(input.put_action())?;
     let owner = gateway.owner()?;

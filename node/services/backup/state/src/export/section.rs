@@ -1,4 +1,4 @@
-//! The catalog section that holds the exports.
+//! The part of the catalog (the cluster's replicated metadata) that holds the table exports.
 
 use super::{
     EXPORT_BYTES, EXPORTS_BYTES_MAX, EXPORTS_IN_PROGRESS_MAX, Export, ExportChange, ExportProgress, ExportRefusal,

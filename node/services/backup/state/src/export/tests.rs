@@ -54,7 +54,7 @@ fn period(from_ms: u64, time_ms: Option<u64>) -> ExportRequest {
 }
 
 #[test]
-fn export_times_must_be_in_the_pitr_window_and_incremental_end_time_is_exclusive() {
+fn export_is_rejected_if_its_time_or_period_is_outside_the_allowed_range() {
     let at = |time_ms| ExportRequest { time_ms, ..Default::default() };
     let now_ms = Fixture::new().now_ms + 1;
     let hour_from = |from_ms| period(from_ms, Some(from_ms + HOUR_MS));
@@ -105,7 +105,7 @@ fn backup_chain_is_kept_until_the_export_that_reads_it_ends() {
 }
 
 #[test]
-fn backup_chain_cannot_end_before_the_time_that_an_export_reads() {
+fn backup_chain_cannot_be_ended_before_the_point_in_time_of_a_running_export() {
     let mut fixture = Fixture::new();
     let export = fixture.start("a", ExportRequest::default()).unwrap();
     let [(chain, at_ms)] = export.chains[..] else { panic!("{:?}", export.chains) };
@@ -158,7 +158,7 @@ fn export_of_a_time_before_the_pitr_period_is_rejected_even_if_still_archived() 
 }
 
 #[test]
-fn incremental_export_spanning_two_backup_chains_reads_and_retains_both() {
+fn incremental_export_uses_both_backup_chains_if_its_period_spans_two() {
     let mut fixture = Fixture::new();
     let (table, first) = (fixture.catalog.table("music").unwrap().id, fixture.catalog.archive.last_chain);
     fixture.step(ArchiveChange::Chain(table, first, ChainChange::RequestRollover)).unwrap();
@@ -219,7 +219,8 @@ fn export_ignores_duplicate_and_out_of_order_progress_reports() {
         for (other, ..) in steps.iter().filter(|(other, ..)| other != progress) {
             assert_eq!(fixture.step(advance(other)), Ok(Outcome::Unchanged), "{other:?} before {progress:?}");
         }
-        // Fail a copy of the export with a clock that is behind. Its end time must not precede its start.
+        // Mark a copy of the export as failed, at a time from a clock that is behind. The recorded end time must not
+        // precede the export's start.
         let mut failed =
             Export::clone(fixture.catalog.exports().in_progress().next().expect("the export is in progress"));
         assert!(failed.advance(failure.clone(), 0) && !failed.advance(failure.clone(), 0) && failed.files.is_empty());
@@ -282,7 +283,7 @@ fn object_keys_consist_of_prefix_export_folder_and_name() {
 }
 
 #[test]
-fn export_of_a_time_inside_a_clock_skew_period_is_rejected() {
+fn export_is_rejected_if_clocks_were_skewed_at_the_requested_point_in_time() {
     let mut fixture = Fixture::new();
     set_format(&mut fixture.catalog, SAFEGUARDS_FORMAT);
     let (base, id) = (fixture.now_ms, JobId { created_ms: fixture.now_ms + 100, number: 0 });

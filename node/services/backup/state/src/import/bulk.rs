@@ -15,13 +15,13 @@ const TOKEN_VALIDITY_MS: u64 = 8 * 3_600_000;
 
 /// A running or finished bulk operation.
 pub type BulkOperation = Job<BulkSettings>;
-/// The catalog section that holds the bulk operations.
+/// The running and recently finished bulk operations, as stored in the catalog.
 pub type BulkOperations = Jobs<BulkSettings>;
 
 /// The settings that are specific to bulk operations.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BulkSettings {
-    /// The destination of the manifest and the reports.
+    /// Where the bulk operation writes its output manifest and its error reports.
     pub output: Output,
     /// The maximum number of write units per second, or `None` for no limit.
     pub write_units_max: Option<u64>,
@@ -29,7 +29,7 @@ pub struct BulkSettings {
     pub is_accelerated: bool,
 }
 
-/// The destination of a bulk operation's manifest, and the kinds of records that are reported with it.
+/// Where a bulk operation writes its output files, and which kinds of failed records those files list.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Output {
     /// The name of the destination bucket.
@@ -84,7 +84,7 @@ pub enum BulkChange {
     },
     /// Requests cancellation of a running operation.
     Cancel(JobId),
-    /// Applies a report from the operation's worker.
+    /// Applies a progress update from the worker that runs the bulk operation.
     Step(JobId, Step),
 }
 
@@ -129,7 +129,8 @@ impl Section for BulkOperations {
             Event::Cloned(at) => {
                 let failure = Failure::new(Failure::INTERNAL, JOB_ABORTED);
                 operations.fail_all(&failure);
-                // End the jobs here, because a worker would first write a manifest to the bucket.
+                // In a cloned cluster, end the bulk operations immediately. If that were left to a worker, it would
+                // first write a manifest to the output bucket.
                 for (id, worker) in operations.in_progress().map(|job| (job.id, job.worker)).collect::<Vec<_>>() {
                     operations.step(id, Step::End { worker, failure: Some(failure.clone()) }, at);
                 }

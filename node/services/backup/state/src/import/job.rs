@@ -95,7 +95,7 @@ impl Failure {
     }
 }
 
-/// A summary of the source objects as the job's first worker listed them.
+/// A summary of the job's input objects, as listed from the bucket by the first worker that ran the job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Listing {
     /// A hash of all object keys and ETags. A worker that resumes the job must compute the same hash.
@@ -143,7 +143,7 @@ pub struct Progress {
     pub errors: u64,
     /// An error that has not stopped the job, but will make it fail when it ends.
     pub failure: Option<Failure>,
-    /// The stored bytes read from the finished objects, and from the current object.
+    /// The bytes read before decompression: from all finished input objects, and from the current one.
     pub stored_bytes: [u64; 2],
     /// The uncompressed bytes read from the finished objects, and from the current object.
     pub text_bytes: [u64; 2],
@@ -177,9 +177,9 @@ pub struct Job<S> {
     pub table: TableId,
     /// The target table's creation time, in milliseconds since 1970.
     pub table_created_ms: u64,
-    /// The random id of the worker that has claimed the job.
+    /// The random id of the worker that currently owns the job.
     pub worker: u64,
-    /// The number of times that a new worker has claimed the job.
+    /// The number of times that a new worker has taken ownership of the job.
     pub attempts: u64,
     /// The latest checkpoint.
     pub progress: Progress,
@@ -202,7 +202,8 @@ impl<S> Job<S> {
     }
 }
 
-/// A report from a job's worker. It is ignored once another worker has claimed the job.
+/// A progress update from the worker that runs an import or bulk operation. It is ignored once another worker has taken
+/// over the job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// Makes this worker the job's owner, which fences off the previous worker.

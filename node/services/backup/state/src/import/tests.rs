@@ -67,7 +67,7 @@ fn imported_table_stays_creating_until_import_ends_and_is_deleted_if_reading_inp
 }
 
 #[test]
-fn reports_from_replaced_workers_and_stale_checkpoints_are_ignored() {
+fn stale_checkpoints_and_progress_updates_from_replaced_workers_are_ignored() {
     let mut catalog = cluster(1);
     let id = started(&mut catalog, import("a", "music"));
     let checkpoint = |worker, number| Step::Checkpoint { worker, progress: Progress { number, ..Progress::default() } };
@@ -117,7 +117,7 @@ fn concurrent_bulk_operations_are_limited_to_five_per_performance_tier() {
 }
 
 #[test]
-fn bulk_client_token_expires_after_eight_hours_and_job_after_ninety_days() {
+fn bulk_client_token_expires_after_eight_hours_and_job_record_expires_after_ninety_days() {
     let mut catalog = with_tables(&["music"]);
     let id = started(&mut catalog, bulk("a", "music"));
     for step in all_steps(None) {
@@ -162,14 +162,14 @@ fn end_bulk(catalog: &mut Catalog, id: JobId) {
 }
 
 #[test]
-fn each_worker_report_changes_only_the_expected_job_fields() {
+fn each_progress_update_from_a_worker_changes_only_the_expected_job_fields() {
     let mut catalog = with_tables(&["music"]);
     let Ok(Outcome::Job(id)) = step_at(&mut catalog, bulk("a", "music"), 5_000) else {
         panic!("the change should start a job")
     };
     let mut expected = bulk_job(&catalog, id);
     assert_eq!((id, expected.table_created_ms), (JobId { created_ms: 5_000, number: 7 }, 1_000));
-    // The following reports carry a timestamp before the job's start, as if the clock were behind.
+    // The worker's next progress updates carry a timestamp before the job's start, as if the clock were behind.
     let mut apply_step = |step, expected: &BulkOperation| {
         done(&mut catalog, BulkChange::Step(id, step).into());
         assert_eq!(bulk_job(&catalog, id), *expected);
@@ -218,7 +218,7 @@ fn bulk_operation_status_reports_the_most_severe_outcome() {
 }
 
 #[test]
-fn bulk_operation_needs_an_available_non_global_table_with_no_index_change_or_other_bulk_job() {
+fn bulk_put_is_rejected_if_table_is_unavailable_global_or_busy_with_an_index_or_bulk_job() {
     let mut catalog = cluster(1);
     let global_indexes = vec![plain_index("a", None), plain_index("b", None)];
     let table = active(&mut catalog, TableSpec { global_indexes, ..spec("music") });
@@ -254,7 +254,7 @@ fn bulk_operation_needs_an_available_non_global_table_with_no_index_change_or_ot
 }
 
 #[test]
-fn bulk_request_reusing_a_client_token_must_match_in_all_fields_except_body_size() {
+fn bulk_request_is_rejected_if_it_reuses_a_client_token_with_different_parameters() {
     let mut catalog = with_tables(&["music", "other"]);
     let old = started(&mut catalog, bulk("old", "music"));
     end_bulk(&mut catalog, old);
@@ -278,7 +278,7 @@ fn bulk_request_reusing_a_client_token_must_match_in_all_fields_except_body_size
 }
 
 #[test]
-fn finished_jobs_free_their_quota_and_expire_after_ninety_days() {
+fn finished_imports_do_not_count_toward_the_import_limit_and_expire_after_90_days() {
     let mut catalog = with_tables(&["music"]);
     for number in 0..=IMPORTS_MAX {
         let imported = started(&mut catalog, import("same", &format!("t{number}")));
@@ -299,7 +299,7 @@ fn finished_jobs_free_their_quota_and_expire_after_ninety_days() {
 }
 
 #[test]
-fn import_that_read_all_input_activates_its_table_and_is_not_failed_by_cluster_recovery() {
+fn cluster_recovery_fails_only_imports_that_have_not_read_all_their_input() {
     let mut catalog = cluster(1);
     let names = ["read", "first", "second"];
     let ids = names.map(|name| started(&mut catalog, import(name, name)));

@@ -87,7 +87,8 @@ pub(super) fn decrease(input: DecreaseReplicationFactorRequest, view: &View<'_>)
     plan_update(name, update, |cluster| DecreaseReplicationFactorResponse { cluster })
 }
 
-/// Returns the update of the replication factor. Fails unless `requested` compares to `current` as `expected`.
+/// Returns an update that sets the cluster's replication factor to `requested`. Fails unless that is an increase or a
+/// decrease from `current`, as `expected` specifies.
 fn resize(current: usize, requested: usize, expected: Ordering) -> Result<DaxClusterUpdate, DaxFault> {
     if requested.cmp(&current) != expected {
         return Err(DaxFault::invalid(format!(
@@ -209,8 +210,8 @@ fn node(id: String, (node, address): (NodeId, SocketAddr), view: &View<'_>) -> N
 
 fn endpoint((node, address): (NodeId, SocketAddr), view: &View<'_>) -> Endpoint {
     let (scheme, port) = (if view.is_secure { "daxs" } else { "dax" }, address.port());
-    // Clients check the certificate against the host that they were given. The node uses its HTTPS certificate for DAX
-    // too, so with TLS return its HTTPS host name.
+    // With TLS, return the node's HTTPS host name. The node uses its HTTPS certificate for DAX too, and clients verify
+    // that certificate against the host name returned here.
     let advertised = view.catalog.node(node).map(|node| node.info.client_address.as_str());
     let named = advertised.filter(|advertised| view.is_secure && advertised.parse::<SocketAddr>().is_err());
     let (host, authority) = match named.and_then(|named| named.rsplit_once(':')) {

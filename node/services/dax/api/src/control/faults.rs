@@ -68,7 +68,8 @@ impl From<stator_aws::Error> for DaxFault {
 impl From<DaxFault> for ErrorResponse {
     fn from(fault: DaxFault) -> ErrorResponse {
         match fault {
-            // DAX uses this type for violated model constraints, where other services use `ValidationException`.
+            // DAX returns `InvalidParameterValueException` for violated model constraints, where other services return
+            // `ValidationException`.
             DaxFault::Shared(ApiError::Validation(text)) => INVALID_PARAMETER_VALUE.response(text),
             DaxFault::Shared(error) => error.into(),
             DaxFault::Specific(exception, text) => exception.response(text),

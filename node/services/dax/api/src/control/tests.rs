@@ -286,7 +286,7 @@ fn tag_operations_require_the_arn_of_an_existing_local_cluster() {
 }
 
 #[test]
-fn target_must_have_the_service_prefix_and_a_dax_operation() {
+fn x_amz_target_header_must_have_the_service_prefix_and_name_a_dax_operation() {
     assert_eq!(Operation::from_target("AmazonDAXV3.CreateCluster"), Some(Operation::CreateCluster));
     assert!(Operation::from_target("AmazonDAXV3.GetItem").is_none());
     assert!(Operation::from_target("DynamoDB_20120810.CreateCluster").is_none());

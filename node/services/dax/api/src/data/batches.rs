@@ -87,7 +87,8 @@ pub fn batch_write(
 ) -> Result<BatchWriteItem, ApiError> {
     refuse_empty(requested.is_empty() || requested.iter().any(|requested| requested.writes.is_empty()))?;
     let mut tables = Vec::new();
-    // Check the count first to limit memory use, because every item gets a copy of the names in its attribute list.
+    // Check the number of items before building them, to limit memory use: the request refers to attribute names by id,
+    // but every built item gets its own copy of the names.
     batch_write_item::check_count(requested.iter().map(|table| table.writes.len()).sum())?;
     for stator_dax_protocol::TableWrites { table, writes } in requested {
         let mut requests = Vec::new();

@@ -31,7 +31,8 @@ struct ErrorCodes {
 impl DaxErrorContext<'_> {
     fn error_codes(&self, wire: &ErrorResponse) -> ErrorCodes {
         let codes: &[u64] = match wire.short_name() {
-            // The Python client does not retry if the first code is 3, but the JavaScript client does.
+            // Send the Python DAX client an error code list that starts with 3, so that it does not retry. Other
+            // clients get 4, because the JavaScript client does retry on 3.
             "ConditionalCheckFailedException" if self.is_python => &[3, 37, 38, 39, 43],
             "ConditionalCheckFailedException" => &[4, 37, 38, 39, 43],
             "ProvisionedThroughputExceededException" => &[4, 37, 38, 39, 40],
@@ -50,9 +51,9 @@ impl DaxErrorContext<'_> {
             | "InvalidSignatureException"
             | "IncompleteSignatureException"
             | "MissingAuthenticationTokenException" => &[4, 23, 31, 32],
-            // The request had no effect. With these codes, every client retries immediately.
+            // The request had no effect, so use error codes that make every DAX client retry immediately.
             "ServiceUnavailableException" | "RequestTimeoutException" => &[1, 37, 38, 54],
-            // The outcome of the write is unknown. With these codes, no client retries.
+            // The outcome of the write is unknown, so use error codes after which no DAX client retries.
             "InternalServerError" if self.is_write => return ErrorCodes { codes: &[3, 37, 38, 39, 47], status: 504 },
             "InternalServerError" => &[4, 37, 38, 39, 47],
             _ => &[4, 37, 38, 39, 46],

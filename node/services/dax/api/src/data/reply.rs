@@ -63,7 +63,8 @@ impl<'l> Reply<'l> {
         Reply { out: Vec::with_capacity(256), ids, unknown: BTreeSet::new() }
     }
 
-    /// Returns the encoded reply. Fails with the attribute lists that need an id before the reply can be encoded.
+    /// Returns the encoded reply. If the reply uses lists of attribute names that have no id yet, returns those lists
+    /// as the error.
     pub fn finish(self) -> Result<Vec<u8>, BTreeSet<Vec<String>>> {
         if self.unknown.is_empty() { Ok(self.out) } else { Err(self.unknown) }
     }
@@ -112,8 +113,8 @@ impl<'l> Reply<'l> {
         self.unsigned(number);
     }
 
-    /// Returns the id of an attribute list. Records an unknown list and returns 0 for it, because such a reply is never
-    /// sent.
+    /// Returns the id of a list of attribute names. If the list has no id yet, records the list and returns the
+    /// placeholder 0. A reply with a placeholder is never sent.
     fn list_id(&mut self, names: &[&str]) -> u64 {
         self.ids.id(names).unwrap_or_else(|| {
             self.unknown.insert(names.iter().map(|name| (*name).to_owned()).collect());

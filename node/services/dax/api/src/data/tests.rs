@@ -25,7 +25,8 @@ impl ListIds for Ids {
     }
 }
 
-/// Returns references to the table `music`, keyed by `artist` (S) and `track` (N), and to one attribute list.
+/// Returns the table and attribute name list that the test requests refer to. The table is `music`, keyed by `artist`
+/// (S) and `track` (N).
 fn references() -> References {
     let table = stator_dynamodb_api::fuzz::table();
     References {
@@ -126,7 +127,7 @@ fn dax_update_reply_identifies_updated_attributes_by_index_instead_of_name() {
 }
 
 #[test]
-fn encoding_a_dax_reply_fails_if_its_attribute_name_list_has_no_id_yet() {
+fn dax_reply_cannot_be_encoded_until_its_list_of_attribute_names_is_registered() {
     let item = Item::from([("label".to_owned(), Value::Null)]);
     let mut reply = Reply::new(&Ids);
     reply.item(&item_encoding(&item), &table().key).expect("the item should encode");

@@ -57,7 +57,8 @@ pub fn transact_write(
     options: &Options,
     references: &References,
 ) -> Result<TransactWriteItems, ApiError> {
-    // Check the count first to limit memory use, because every item gets a copy of the names in its attribute list.
+    // Check the number of items before building them, to limit memory use: the request refers to attribute names by id,
+    // but every built item gets its own copy of the names.
     check_count(requested.len())?;
     let mut writes = Vec::new();
     for TransactionWrite { table, key, action, condition, old_item_on_failure } in requested {

@@ -9,7 +9,8 @@ use crate::{
 use ::bytes::Bytes;
 use stator_expression::{ExpressionError, Kind, Problem, REPEATED_BYTES_MAX};
 
-/// Sixteen repeated uses of a value of this size reach the limit on repeated bytes in a request.
+/// Size of the test value in bytes. Repeating it sixteen times reaches the limit on the total size of repeated values
+/// in a request.
 const VALUE_BYTES: usize = REPEATED_BYTES_MAX / 16;
 
 /// Encodes the condition `a IN (:v, :v, ...)` with `uses` references to the value.
@@ -53,7 +54,7 @@ fn too_large(kind: Kind) -> Option<WireError> {
 }
 
 #[test]
-fn expression_is_rejected_if_repeated_values_exceed_the_limit() {
+fn dax_expression_is_rejected_as_too_large_if_it_uses_one_value_too_many_times() {
     assert_eq!(read_condition(&condition(17), Kind::Filter).err(), None);
     assert_eq!(read_condition(&condition(18), Kind::Filter).err(), too_large(Kind::Filter));
     assert_eq!(read_update(&update(17)).err(), None);
@@ -61,7 +62,7 @@ fn expression_is_rejected_if_repeated_values_exceed_the_limit() {
 }
 
 #[test]
-fn repeated_value_limit_is_shared_by_all_expressions_of_a_transaction() {
+fn values_reused_in_expressions_count_towards_one_size_limit_per_transaction() {
     let plain = |hex: &str| Bytes::from(bytes(hex));
     for (uses, expected) in [(9, None), (10, too_large(Kind::Update))] {
         // The transaction has a condition check that repeats its value eight times, and an update.
@@ -90,13 +91,14 @@ fn counting_request_values_includes_nested_cbor_but_not_the_content_of_binary_va
 }
 
 #[test]
-fn memory_estimate_grows_by_expression_size_per_repeated_value_up_to_twice_the_repeat_limit() {
+fn memory_estimate_grows_up_to_a_limit_each_time_an_expression_reuses_a_value() {
     let repeated_bytes = |expression: &[u8]| count_values(&[argument("", &[expression])]).repeated_bytes;
     assert_eq!(repeated_bytes(&condition(1)), 0);
     assert_eq!(repeated_bytes(&condition(4)), 3 * condition(4).len());
     assert_eq!(repeated_bytes(&update(4)), 3 * update(4).len());
     assert_eq!(repeated_bytes(&condition(100)), 2 * REPEATED_BYTES_MAX);
-    // Only the first 64 values are tracked, so any use of a later value counts as a repeat.
+    // Only an expression's first 64 values are tracked individually, so any reference to a later value counts as a
+    // repeated use.
     assert_eq!(repeated_bytes(&bytes("82 821100 8211183f")), 0);
     assert_eq!(repeated_bytes(&bytes("82 821100 82111840")), 8);
 }

@@ -234,7 +234,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         let received_at = gateway.environment.clock.elapsed();
         let caller = self.caller();
         let mut state = RequestState::new(Some(method), arguments, self.is_python);
-        // `Endpoints` bypasses the pipeline, because clients need the node list promptly even under overload.
+        // `Endpoints` requests bypass the normal request pipeline and its limits, because clients need the node list
+        // promptly even under overload.
         if method == Method::Endpoints && caller.is_ok() {
             let reply = requests::endpoints(&server.accelerators, &gateway.tables.catalog());
             self.record((&gateway.ids.next(), received_at), caller.ok().flatten().as_ref(), &state, reply.len());

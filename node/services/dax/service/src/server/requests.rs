@@ -17,8 +17,8 @@ use std::{borrow::Cow, collections::BTreeSet, net::IpAddr, sync::Arc};
 
 /// The DAX role of a node that accepts writes. Clients send writes only to leaders, so every node reports this role.
 const LEADER: u64 = 1;
-/// Maximum attempts to encode a reply that needs new attribute lists. One retry is enough unless the list cache is
-/// cleared in between.
+/// Maximum attempts to encode a reply. An attempt fails if the reply uses a list of attribute names that has no id yet.
+/// One retry is enough unless the cache of list ids is cleared in between.
 const ENCODE_ATTEMPTS_MAX: usize = 5;
 
 /// The state of a DAX request.
@@ -40,7 +40,8 @@ impl RequestState {
         RequestState { method, arguments, is_python, ..RequestState::default() }
     }
 
-    /// Encodes an error reply, and defines the attribute lists that the error's items need.
+    /// Encodes an error reply that includes items, and assigns ids to any new lists of attribute names that those items
+    /// use.
     pub(super) async fn refuse_with_items(&mut self, server: &DaxServer, call: &Call<'_>, error: ApiError) -> Vec<u8> {
         let error = call.no_majority_error(ErrorResponse::from(error.clone()).status).map_or(error, ApiError::from);
         let (deadline, schemas) = (call.gateway.request_deadline(), std::mem::take(&mut self.schemas));
@@ -50,7 +51,8 @@ impl RequestState {
                 Err(unknown) => unknown,
             };
             for names in unknown {
-                // An item cannot be encoded without an attribute list id, so fall back to an error without items.
+                // Encoding an item requires an id for its list of attribute names. If no id can be assigned, send the
+                // error reply without its items.
                 if define(server, call, names, deadline).await.is_err() {
                     return self.refuse(server, call.id, error);
                 }
@@ -99,7 +101,8 @@ impl Handler for DaxServer {
         state.table.as_ref().map(|table| table.name.as_str())
     }
 
-    /// Authorizes the methods that exist only in DAX. Item operations are authorized as DynamoDB's, after parsing.
+    /// Authorizes the methods that exist only in DAX. Item operations are authorized after parsing, like the equivalent
+    /// DynamoDB operations.
     fn authorize(&self, state: &RequestState, call: &Call<'_>) -> Result<(), Error> {
         let Some(method) = state.method.filter(|method| operation(*method).is_none()) else { return Ok(()) };
         call.authorize(Action { service: Self::NAME, name: method.name() }, &ANY_RESOURCE)
@@ -359,7 +362,7 @@ pub(super) fn endpoints(accelerators: &Accelerators, catalog: &Catalog) -> Vec<u
     reply.finish().unwrap_or_default()
 }
 
-/// An empty attribute list lookup, for replies that contain no items.
+/// An attribute list lookup that finds nothing. Used for replies that contain no items.
 struct NoItems;
 
 impl dax::ListIds for NoItems {
@@ -373,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn error_reports_the_write_was_applied_if_its_reply_exceeds_the_attribute_list_quota() {
+    fn write_whose_reply_cannot_be_encoded_returns_an_error_stating_that_it_was_applied() {
         let quota = || ApiError::Validation("the limit is reached".to_owned());
         let ApiError::Internal(text) = reply_error(Operation::UpdateItem, quota()) else {
             panic!("expected an internal error, because clients would retry the write after any other error")

@@ -51,7 +51,7 @@ fn cluster_update_leaves_unspecified_fields_unchanged() {
 }
 
 #[test]
-fn group_update_keeps_unspecified_fields_and_changes_are_recorded_as_events() {
+fn updating_a_dax_parameter_or_subnet_group_changes_only_the_given_fields() {
     let mut catalog = one_of_each();
     for request in [
         DaxUpdate::Cluster(DaxClusterUpdate::default()),
@@ -91,7 +91,7 @@ fn group_update_keeps_unspecified_fields_and_changes_are_recorded_as_events() {
 }
 
 #[test]
-fn creating_dax_resources_rejects_duplicates_enforces_quotas_and_keeps_latest_events() {
+fn dax_resources_must_have_unique_names_and_stay_within_their_quotas() {
     let mut catalog = one_of_each();
     for (kind, max) in KINDS.into_iter().zip([50, 20, 50]) {
         (1..max).for_each(|number| step(&mut catalog, create(&number.to_string(), plain(kind))).expect("made"));

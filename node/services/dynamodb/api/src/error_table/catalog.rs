@@ -20,7 +20,7 @@ impl From<CatalogRefusal> for ApiError {
             }
             CatalogRefusal::LimitExceeded(text) => ApiError::LimitExceeded(text),
             CatalogRefusal::Invalid(text) => ApiError::Validation(text),
-            // No DynamoDB API request can cause these refusals.
+            // No DynamoDB API request can cause the following catalog errors.
             CatalogRefusal::Function(_)
             | CatalogRefusal::AlreadyInitialised
             | CatalogRefusal::NotInitialised
@@ -41,7 +41,8 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::AccessKeyExists(_)
             | CatalogRefusal::NoSuchAccessKey(_)
             | CatalogRefusal::AccessKeysMax { .. }
-            // Where these reach a client, the API crate of their service converts them.
+            // The following catalog errors belong to other services, whose API crates convert them before they reach a
+            // client.
             | CatalogRefusal::Archive(_)
             | CatalogRefusal::Export(_)
             | CatalogRefusal::Import(_)

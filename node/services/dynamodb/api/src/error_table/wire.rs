@@ -1,4 +1,4 @@
-//! The members that DynamoDB adds to some error responses.
+//! The extra JSON fields that DynamoDB adds to some error responses.
 
 use super::{reason_code, reason_message};
 use bytes::Bytes;

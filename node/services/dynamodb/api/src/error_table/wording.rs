@@ -40,11 +40,12 @@ impl From<ValueError> for ApiError {
 impl ApiError {
     /// Rewrites the error in the wording of PutItem, UpdateItem and DeleteItem.
     pub fn with_write_wording(self) -> ApiError {
-        // Excessive nesting is usually detected before the operation's own validation, so its message gets no prefix.
+        // The error for an attribute value that is nested too deeply gets no "validation error detected" prefix,
+        // because it is usually detected before the operation's own validation.
         let is_too_deep =
             matches!(&self, ApiError::InvalidValue(InvalidValue { error: ValueError::NestedTooDeep, .. }));
         match self.with_read_wording() {
-            // Some messages already have the prefix in every operation.
+            // Some messages already start with "1 validation error detected" in every operation.
             ApiError::Validation(text) if !is_too_deep && !text.starts_with(DETECTED) => {
                 ApiError::Validation(format!("{DETECTED}{text}"))
             }

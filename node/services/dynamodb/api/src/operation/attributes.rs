@@ -15,7 +15,8 @@ const SCHEMA_MISMATCH: &str = "The provided key element does not match the schem
 /// Converts an attribute value whose JSON types the request reader has already checked. A list, map or set becomes a
 /// [`Value::Encoded`].
 pub(super) fn value(json: &Json<'_>) -> Result<Value, ValueError> {
-    // JSON null passes the reader's type check but is not an attribute value, so report it as empty.
+    // JSON null passes the request parser's type check but is not an attribute value, so report it as an empty
+    // attribute value.
     encoded_value_from_json(json).map_err(|error| match error.kind() {
         ErrorKind::Validation => error,
         ErrorKind::Serialization => ValueError::Empty,
@@ -34,7 +35,7 @@ pub(super) fn item(json: &Entries<'_>) -> Result<Item, ApiError> {
         check_name(name)?;
         attributes.push((name.to_owned(), valid_value(json)?));
     }
-    // The names are already sorted, so the map is built in one pass.
+    // The attribute names are already sorted, so the item's map is built in one pass.
     Ok(Item::from_iter(attributes))
 }
 
@@ -144,7 +145,7 @@ pub(super) fn parse_typed_key(key: &Item, schema: &KeySchema) -> Result<Key, Api
     Ok(Key { hash, range })
 }
 
-/// Returns the value as a key part, or `None` if it does not have the key attribute's type.
+/// Returns the value as a component of a key, or `None` if it does not have the key attribute's type.
 pub(super) fn typed(value: &Value, attribute: &KeyAttribute) -> Option<KeyPart> {
     KeyPart::from_value(value).filter(|part| part.key_type() == attribute.key_type)
 }
@@ -178,7 +179,7 @@ fn kind_of_empty(part: &KeyPart) -> &'static str {
     }
 }
 
-/// Rejects a hash key whose parts together exceed the size limit.
+/// Rejects a hash key whose attribute values together exceed the size limit.
 pub fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
     if hash.iter().map(KeyPart::size).sum::<usize>() > HASH_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(
@@ -189,7 +190,7 @@ pub fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Rejects a sort key whose parts together exceed the size limit.
+/// Rejects a sort key whose attribute values together exceed the size limit.
 pub(super) fn check_range_size(range: &[KeyPart]) -> Result<(), ApiError> {
     if range.iter().map(KeyPart::size).sum::<usize>() > RANGE_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(

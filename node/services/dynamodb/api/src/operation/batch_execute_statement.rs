@@ -111,8 +111,9 @@ impl BatchExecuteStatement {
         (StatementBatch { planned }, commands)
     }
 
-    /// Plans again each statement whose table was deleted, using the table that now has the same name. `may` authorizes
-    /// each statement again. Returns the indexes of the outcomes to replace, and the new commands in the same order.
+    /// Rebuilds the command of each statement whose table was deleted, using the table that now has the same name.
+    /// `may` authorizes each such statement again. Returns the indexes of the results to replace, and the new commands
+    /// in the same order.
     pub fn retry_commands(
         &self,
         tables: &FoundTables,

@@ -180,7 +180,8 @@ impl BatchGetItem {
                         Some(got)
                     }
                     Some(Ok(Reply::Get(_))) => {
-                        // Leave out all later items too, so that the unprocessed keys are contiguous.
+                        // Once the response size limit is reached, leave out all later items too, so that the
+                        // unprocessed keys are contiguous.
                         reply_bytes = REPLY_BYTES_MAX;
                         None
                     }
@@ -199,7 +200,7 @@ impl BatchGetItem {
             grouped.answers.push(answers);
         }
         match refused {
-            // If no key was processed, fail the whole request with the error.
+            // If no key was processed, fail the whole request instead of returning all keys as unprocessed.
             Some(error) if grouped.answers.iter().flatten().all(Option::is_none) => Err(error),
             _ => Ok(grouped),
         }

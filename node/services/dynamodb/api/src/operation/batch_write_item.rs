@@ -211,7 +211,7 @@ impl BatchWriteItem {
                         if !found_no_leader && matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
                             return Err(error);
                         }
-                        // Prefer an error that a retry cannot fix.
+                        // If several writes failed, prefer to report an error that a retry cannot fix.
                         if refused.as_ref().is_none_or(|first| first.is_unprocessed() && !error.is_unprocessed()) {
                             refused = Some(error);
                         }
@@ -223,7 +223,7 @@ impl BatchWriteItem {
             grouped.push(answers);
         }
         match refused {
-            // If no write was processed, fail the whole request with the error.
+            // If no write was processed, fail the whole request instead of returning all writes as unprocessed.
             Some(error) if grouped.iter().flatten().all(Option::is_none) => Err(error),
             _ => Ok(grouped),
         }

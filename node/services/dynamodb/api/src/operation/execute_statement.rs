@@ -158,8 +158,8 @@ impl ExecuteStatement {
         Ok(())
     }
 
-    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, number of completed queries, and
-    /// the last key as JSON.
+    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, how many of the SELECT's queries
+    /// are complete, and the last key as JSON.
     fn token(&self, table: Option<TableId>, queries_done: usize, key: &[u8]) -> String {
         let queries_done = u32::try_from(queries_done).unwrap_or(u32::MAX);
         let head = match table {

@@ -146,7 +146,8 @@ impl ExecuteTransaction {
         writes.iter().map(LocatedWrite::read).collect()
     }
 
-    /// Converts a refusal to its PartiQL error. A failed condition of an INSERT is reported as a duplicate item.
+    /// Converts the error of a rejected transaction to its PartiQL error. A failed condition of an INSERT is reported
+    /// as a duplicate item.
     pub fn refusal(&self, refusal: Refusal) -> ApiError {
         let Refusal::Cancelled(mut reasons) = refusal else { return refusal.into() };
         for (bound, reason) in self.statements.iter().zip(&mut reasons) {

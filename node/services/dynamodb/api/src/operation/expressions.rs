@@ -18,8 +18,8 @@ pub struct Grammar {
     pub expressions: &'static [&'static str],
     /// Member names of the legacy parameters that the expressions replace. A request cannot mix the two kinds.
     pub legacy: &'static [&'static str],
-    /// End of the error message for `ExpressionAttributeValues` without any expression. `None` if the operation accepts
-    /// no values.
+    /// End of the error message for a request that has `ExpressionAttributeValues` but no expression. `None` if the
+    /// operation accepts no values.
     pub unused_values_suffix: Option<&'static str>,
 }
 
@@ -33,7 +33,8 @@ pub struct ExpressionAttributes {
 }
 
 impl ExpressionAttributes {
-    /// Reads both maps. Returns a validation error if they, or the expression members, violate `grammar`.
+    /// Reads `ExpressionAttributeNames` and `ExpressionAttributeValues`. Returns a validation error if they, or the
+    /// request's expression fields, violate `grammar`.
     pub fn read(members: Members<'_>, grammar: &Grammar) -> Result<ExpressionAttributes, ApiError> {
         legacy::refuse_mixed(members, grammar.legacy, grammar.expressions)?;
         let present = grammar.expressions.iter().any(|name| members.has(name));
@@ -54,7 +55,8 @@ impl ExpressionAttributes {
             }
             for (key, json) in values.iter() {
                 let value = attributes::value(json).map_err(|error| match error {
-                    // The error for an invalid attribute name never mentions the placeholder.
+                    // The error for an invalid attribute name inside a value does not mention the value's
+                    // `:placeholder`.
                     ValueError::Name(error) => error.into(),
                     error => ApiError::InvalidValue(InvalidValue { error, placeholder: Some(key.to_owned()) }),
                 })?;

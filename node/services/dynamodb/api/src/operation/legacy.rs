@@ -143,7 +143,7 @@ fn attribute_condition(condition: Members<'_>) -> Result<AttributeCondition, Api
     let values = condition.list("AttributeValueList").map(values).transpose()?.unwrap_or_default();
     match condition.text("ComparisonOperator").and_then(Operator::named) {
         Some(operator) => Ok(AttributeCondition { operator, values }),
-        // Unreachable, because the reader has already rejected unknown operator names.
+        // Unreachable, because the request parser has already rejected unknown operator names.
         None => Err(ApiError::internal()),
     }
 }

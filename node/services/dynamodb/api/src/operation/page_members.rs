@@ -214,7 +214,8 @@ impl PageMembers {
             items_as: match self.filter_source {
                 _ if self.select == Select::Count => ItemsAs::Count,
                 _ if self.returns_whole_items => ItemsAs::Encoded,
-                // A PartiQL statement needs encoded items, because it extracts the selected columns afterwards.
+                // For a PartiQL statement, request the items in the internal binary encoding, because the selected
+                // columns are extracted afterwards.
                 FilterSource::Statement => ItemsAs::Encoded,
                 FilterSource::Expression | FilterSource::Legacy => ItemsAs::Json,
             },

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 /// Maximum total size of the items that one Query or Scan request evaluates.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// The range of keys or hash tokens that a Query or Scan reads.
+/// The range of keys or partition key hashes (tokens) that a Query or Scan reads.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum ReadRange {
     Hash {
@@ -53,16 +53,17 @@ pub(super) struct Template {
     pub capacity: CapacityDetail,
 }
 
-/// A Query or Scan in progress. While [`next_token`](Paging::next_token) returns a token, send [`page`](Paging::page)
-/// to that token's partition and pass the reply to [`absorb`](Paging::absorb). Then call [`render`](Paging::render).
+/// A Query or Scan in progress. While [`next_token`](Paging::next_token) returns a partition key hash (token), send
+/// [`page`](Paging::page) to the partition that owns that hash and pass the reply to [`absorb`](Paging::absorb). Then
+/// call [`render`](Paging::render).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Paging {
     template: Template,
     read_range: ReadRange,
-    /// Further ranges to read after the current one is exhausted.
+    /// Further key ranges to read after the current one is exhausted.
     rest: VecDeque<ReadRange>,
     ranges_done: usize,
-    /// The hash token at which reading continues, or `None` if the request is complete.
+    /// The partition key hash at which reading continues, or `None` if the request is complete.
     next: Option<Token>,
     /// The key position after which reading resumes in the next partition to read.
     after: Option<Position>,
@@ -132,13 +133,14 @@ impl Paging {
         }
     }
 
-    /// Appends the range of `other`, to be read after this request's ranges and within the same limits.
+    /// Appends the key range of `other`, to be read after this request's ranges and within the same item and byte
+    /// limits.
     pub(super) fn then(mut self, other: Paging) -> Paging {
         self.rest.push_back(other.read_range);
         self
     }
 
-    /// Returns a hash token owned by the partition to read next, or `None` if the request is complete.
+    /// Returns a partition key hash (token) owned by the partition to read next, or `None` if the request is complete.
     pub fn next_token(&self) -> Option<Token> {
         self.next
     }
@@ -148,8 +150,8 @@ impl Paging {
         self.template.global.map_or(table.id, |(index, _)| index)
     }
 
-    /// Builds the page command for the partition that owns [`next_token`](Paging::next_token). `partition` is that
-    /// partition's token range.
+    /// Builds the command that reads the next page from the partition that owns [`next_token`](Paging::next_token).
+    /// `partition` is that partition's range of key hashes.
     pub fn page(&self, partition: TokenRange) -> Command {
         let range = match &self.read_range {
             ReadRange::Hash { hash, range } => PageRange::Hash { hash: hash.clone(), range: range.clone() },
@@ -176,7 +178,7 @@ impl Paging {
         })
     }
 
-    /// Returns the token ranges that the request may still read, in reading order.
+    /// Returns the ranges of partition key hashes that the request may still read, in reading order.
     pub fn remaining_tokens(&self) -> Vec<TokenRange> {
         let tokens_of = |read_range: &ReadRange| match read_range {
             ReadRange::Tokens(tokens) => *tokens,
@@ -191,13 +193,13 @@ impl Paging {
         self.found.read_bytes
     }
 
-    /// Returns the part of `tokens` that has not been read yet.
+    /// Returns the part of the key hash range `tokens` that has not been read yet.
     fn rest(&self, tokens: &TokenRange) -> TokenRange {
         TokenRange { first: self.next.unwrap_or(tokens.first).max(tokens.first), last: tokens.last }
     }
 
-    /// Adds a page to the results and advances the read position. `partition` is the token range of the partition that
-    /// returned the page.
+    /// Adds a page to the results and advances the read position. `partition` is the key hash range of the partition
+    /// that returned the page.
     pub fn absorb(&mut self, partition: TokenRange, reply: PageReply) {
         let found = &mut self.found;
         found.items.extend(reply.items);
@@ -283,7 +285,7 @@ impl Paging {
             out.push(b'[');
             if let Some((first, others)) = items.split_first() {
                 written.push(std::mem::take(out).into());
-                // Each item is preceded by a comma, so skip the first one.
+                // Each item's JSON starts with a separating comma, so drop the comma of the first item.
                 written.push(first.slice(first.len().min(1)..));
                 written.extend_from_slice(others);
             }
@@ -346,7 +348,8 @@ pub(super) fn is_table_key(table: &TableDescription, name: &str) -> bool {
     std::iter::once(&table.key.hash).chain(&table.key.range).any(|attribute| attribute.name == name)
 }
 
-/// Returns the hash token of a key position. For a global index, `hash_parts` is the number of hash key attributes.
+/// Returns the partition key hash of a pagination position. For a global index, `hash_parts` is the number of hash key
+/// attributes.
 pub(super) fn position_token(position: &Position, hash_parts: Option<usize>) -> Token {
     match hash_parts.and_then(|count| position.index_key.get(..count)) {
         Some(hash) => Token::of_all(hash),

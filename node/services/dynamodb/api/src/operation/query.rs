@@ -190,7 +190,7 @@ impl KeySelection {
     }
 }
 
-/// Converts a value of a key condition to a key part. Fails if it is not valid for the key attribute.
+/// Converts a value in a key condition to a component of a key. Fails if it is not valid for the key attribute.
 pub fn key_value(value: &Value, attribute: &KeyAttribute) -> Result<KeyPart, ApiError> {
     let part = typed(value, attribute).ok_or_else(|| ApiError::validation(TYPE_MISMATCH))?;
     check_part_not_empty(&part, attribute)?;

@@ -179,12 +179,13 @@ impl VectorSearch {
         self.index
     }
 
-    /// Returns the token of the only partition to search, or `None` if all partitions must be searched.
+    /// Returns the partition key hash that selects the only partition to search, or `None` if all partitions must be
+    /// searched.
     pub fn token(&self) -> Option<Token> {
         self.hash.as_ref().map(|hash| Token::of_all(slice::from_ref(hash)))
     }
 
-    /// Builds the search command for the partition with the token range `partition`, resuming after the row `after`.
+    /// Builds the search command for the partition with the key hash range `partition`, resuming after the row `after`.
     pub fn page(&self, partition: TokenRange, after: Option<Bytes>) -> Command {
         let range = match &self.hash {
             Some(hash) => SearchRange::Hash(hash.clone()),

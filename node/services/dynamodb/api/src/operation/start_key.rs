@@ -53,7 +53,8 @@ fn start_key_error(error: ApiError) -> PagingError {
     }
 }
 
-/// Returns the names of the attributes that identify a position: those of the table's key and of the index's key.
+/// Returns the names of the attributes that an `ExclusiveStartKey` must have: those of the table's key and of the
+/// index's key.
 fn attributes<'t>(table: &'t TableDescription, view: &IndexView<'t>) -> BTreeSet<&'t str> {
     let index = view.hash().iter().chain(view.ranges());
     let own = std::iter::once(&table.key.hash).chain(&table.key.range);

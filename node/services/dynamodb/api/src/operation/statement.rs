@@ -42,7 +42,8 @@ pub(super) struct SelectOptions {
     pub consistency: ReadConsistency,
     pub capacity: CapacityDetail,
     pub items_max: Option<u64>,
-    /// Resume position from `NextToken`: the number of completed queries, and the start key of the next query.
+    /// Where a SELECT that runs as a series of queries resumes, from `NextToken`: the number of completed queries, and
+    /// the start key of the next one.
     pub resumed: Option<(usize, Item)>,
 }
 
@@ -51,7 +52,8 @@ pub(super) struct SelectOptions {
 pub(super) struct SelectExecution {
     pub paging: Paging,
     pub plan: SelectPlan,
-    /// Number of the statement's queries that earlier pages completed. `paging` runs the remaining ones.
+    /// The number of this SELECT's queries that earlier pages have completed. A SELECT may run as a series of queries,
+    /// and `paging` runs the remaining ones.
     pub queries_done: usize,
 }
 
@@ -225,7 +227,8 @@ impl BoundStatement {
                 for condition in conditions.iter().skip(queries_done) {
                     let query = Query::from_statement(page.clone(), condition.clone(), plan.backward);
                     let query = query.begin(table).map_err(paging_error_to_api_error)?;
-                    // Only the first query resumes from the previous page's start key.
+                    // Of the SELECT's remaining queries, only the first resumes from the key at which the previous page
+                    // ended.
                     page.start_key = None;
                     paging = Some(match paging {
                         None => query,

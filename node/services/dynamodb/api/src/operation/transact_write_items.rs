@@ -241,15 +241,15 @@ impl TransactWriteItems {
         Ok((writes, request))
     }
 
-    /// Returns a copy of the request with only its first item, whose partition stores the idempotency token. Returns
-    /// `None` if the request has no token.
+    /// Returns a copy of the request with only its first item, because that item's partition stores the idempotency
+    /// token (`ClientRequestToken`). Returns `None` if the request has no such token.
     pub fn first_item_with_token(&self) -> Option<TransactWriteItems> {
         let token = Some(self.token.clone()?);
         Some(TransactWriteItems { writes: vec![self.writes.first()?.clone()], token, ..*self })
     }
 
-    /// Returns the reads that an idempotent retry of the request is charged for. Empty if the client did not request
-    /// consumed capacity.
+    /// Returns the reads of the transaction's items. A retry of an already committed transaction is charged for these
+    /// reads. Empty if the client did not request consumed capacity.
     pub fn reads_of_repeat(&self, writes: &[LocatedWrite]) -> Vec<LocatedGet> {
         if self.capacity == CapacityDetail::None {
             return Vec::new();
@@ -291,8 +291,8 @@ impl TransactWriteItems {
     }
 }
 
-/// Rejects a transaction with no items or too many. JSON requests do not need this, because the model's constraints
-/// cover it.
+/// Rejects a transaction with no items or too many. JSON requests do not need this check, because they are validated
+/// against AWS's API model.
 pub fn check_count(items: usize) -> Result<(), ApiError> {
     if (1..=ITEMS_MAX).contains(&items) {
         return Ok(());
@@ -301,8 +301,8 @@ pub fn check_count(items: usize) -> Result<(), ApiError> {
 }
 
 impl ItemWrite {
-    /// Parses one transaction entry. `repeated_bytes` accumulates, over all entries, the bytes added by using the same
-    /// expression placeholder more than once.
+    /// Parses one transaction entry. An expression placeholder that is used more than once is copied each time, and
+    /// `repeated_bytes` sums the size of these extra copies over all entries.
     fn read(members: Members<'_>, repeated_bytes: &mut usize) -> Result<ItemWrite, ApiError> {
         let actions = ["ConditionCheck", "Put", "Delete", "Update"];
         let mut present = actions.iter().filter_map(|name| Some((*name, members.structure(name)?)));
@@ -344,7 +344,8 @@ impl ItemWrite {
         }
     }
 
-    /// Builds the write together with its routing target: the table id and the key's token.
+    /// Builds the write together with the values that select its partition: the table id and the partition key hash
+    /// (token).
     fn routed_write(
         &self,
         key: Key,

@@ -13,8 +13,8 @@ use stator_commands::{Command, Refusal, Reply, items::UpdateItem as UpdateComman
 use stator_expression::{Condition, Update, UpdateError};
 use stator_item::Item;
 
-/// UpdateItem's `ReturnValues` member. Unlike in other writes, an invalid value is reported without any other
-/// violations.
+/// UpdateItem's `ReturnValues` request field. Unlike in other writes, if its value is invalid, no other validation
+/// errors are reported.
 const RETURN_VALUES: Member = Member::optional(
     "ReturnValues",
     &Shape::String(StringRule::EnumAlone(&["ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW", "NONE"])),

@@ -54,7 +54,7 @@ fn tags_with_invalid_characters_or_aws_prefix_are_rejected() {
 }
 
 #[test]
-fn tag_resource_rejects_missing_duplicate_or_too_many_tags() {
+fn tag_resource_rejects_missing_tags_duplicate_keys_and_too_many_tags() {
     let many = |count: usize| -> Json { (0..count).map(|number| tag(&number.to_string())).collect() };
     let too_many = "Number of Tags exceed the current limit for the provided ResourceArn";
     for (tags, expected) in [

@@ -52,7 +52,7 @@ fn update_table_parses_changes_and_rejects_an_empty_update() {
 }
 
 #[test]
-fn update_table_rejects_other_changes_alongside_one_that_must_be_made_alone() {
+fn update_table_rejects_combining_an_exclusive_change_with_any_other_change() {
     let throughput = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 6});
     let alone = [
         (json!({"TableClass": "STANDARD_INFREQUENT_ACCESS"}), "TableClass modification"),
@@ -69,7 +69,8 @@ fn update_table_rejects_other_changes_alongside_one_that_must_be_made_alone() {
     let catalog = catalog_with_table(json!({}));
     for (position, (change, what)) in alone.iter().enumerate() {
         assert_eq!(updated(&catalog, change), Ok(()), "{change}");
-        // `AttributeDefinitions` does not count as a second change.
+        // `AttributeDefinitions` may accompany a change that must be made alone, because it does not count as a change
+        // itself.
         let defined = merged(&[change, &json!({"AttributeDefinitions": definitions(&["a"])})]);
         assert_eq!(updated(&catalog, &defined), Ok(()), "{defined}");
         let later = alone.iter().skip(position + 1).map(|(other, _)| other);

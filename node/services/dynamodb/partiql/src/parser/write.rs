@@ -113,8 +113,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses `set_add(path, set)` or `set_delete(path, set)`. The path must equal the assignment's target, because
-    /// these become ADD and DELETE actions, which work in place.
+    /// Parses `set_add(path, set)` or `set_delete(path, set)`. The path must equal the left-hand side of the SET
+    /// assignment, because the two functions become the update actions ADD and DELETE, which modify a set in place.
     fn set_function(&mut self, function: &'static str, path: Path) -> ParseResult<(Path, Value)> {
         self.enter_call();
         if self.path()? != path {

@@ -85,7 +85,7 @@ fn select_is_planned_for_multi_attribute_keys() {
 }
 
 #[test]
-fn order_by_requires_a_key_condition_and_an_in_list_allows_at_most_50_keys() {
+fn select_with_an_invalid_order_by_or_more_than_50_keys_is_rejected() {
     for (clause, refusal) in [
         ("ORDER BY pk", PartiqlError::OrderWithoutWhere),
         ("WHERE sk = 1 ORDER BY sk", PartiqlError::OrderWithoutHash),
@@ -100,7 +100,7 @@ fn order_by_requires_a_key_condition_and_an_in_list_allows_at_most_50_keys() {
 }
 
 #[test]
-fn column_is_named_after_the_last_name_in_its_path() {
+fn select_of_a_nested_path_names_the_result_after_the_last_attribute_in_the_path() {
     let found = item(concat!(
         r#"{"pk": {"S": "x"}, "a": {"M": {"b": {"L": [{"N": "1"}, {"N": "2"}]}, "c d": {"S": "y"}}}, "l": "#,
         r#"{"L": [{"N": "7"}]}}"#,

@@ -55,7 +55,7 @@ fn returning(returning: &Option<Returning>) -> &'static str {
     }
 }
 
-/// Prints a condition with every AND, OR and NOT parenthesized, so that parsing it yields the same step order.
+/// Prints a condition with every AND, OR and NOT parenthesized, so that parsing the text yields the same grouping.
 pub fn condition(condition: &Condition) -> String {
     let mut parts: Vec<String> = Vec::new();
     for step in condition.steps() {

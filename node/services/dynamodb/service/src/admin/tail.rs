@@ -19,32 +19,34 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// Timeout for opening a tail. It is shorter than the CLI's timeout, so that the CLI receives the reason for a failure.
+/// Timeout for starting to follow a stream (`stator tail`). It is shorter than the CLI's timeout, so that the CLI
+/// receives the reason for a failure.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
-/// Heartbeat interval of an idle tail.
+/// Interval between heartbeats to a `stator tail` client while the stream has no new records.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a tail call on the client port waits for its first records. This also delays node shutdown. After the first
-/// records, the call waits only `POLL_LINGER` for more.
+/// How long a `stator tail` long poll on the client port waits for its first records. Node shutdown can be delayed by
+/// as long. After the first records, the poll waits only `POLL_LINGER` for more.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_LINGER: Duration = Duration::from_millis(100);
-/// A tail call on the client port returns once its replies reach this many bytes.
+/// A `stator tail` long poll on the client port returns once its replies reach this many bytes.
 const POLL_BYTES_MAX: usize = 4 << 20;
 
-/// The stream of a `Tail` call.
+/// The stream of replies to a `Tail` gRPC call.
 pub type TailReplies = BoxStream<'static, Result<TailReply, Status>>;
 
-/// An open tail of one stream.
+/// The server-side state of one `stator tail` client that follows a table's stream.
 pub struct TailSession {
     pub tail: Tail,
     owner: Owner,
     environment: Environment,
-    /// Ends the tail at shutdown, because the admin socket waits for all calls in progress.
+    /// Cancelled at node shutdown to end the `stator tail` call, because the admin server waits for all calls in
+    /// progress.
     stopping: CancellationToken,
     has_started: bool,
 }
 
 impl TailSession {
-    /// Opens a tail at the requested position. Cancelling `stopping` ends it.
+    /// Starts following a table's stream at the requested position, until `stopping` is cancelled.
     pub async fn open(
         node: &Node,
         tails: &TailDeps,

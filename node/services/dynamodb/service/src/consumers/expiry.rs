@@ -1,12 +1,13 @@
-//! Deletes expired items in the partitions that this node leads. When TTL is enabled, also backfills the expiry index.
+//! Deletes expired items in the partitions that this node leads. When TTL is enabled, also backfills the index of items
+//! by expiry time. An *expiry pass* is one round of finding and deleting a partition's expired items.
 //!
-//! Guarantees: this node picks the window of expired timestamps, and the partition's leader checks each item again when
-//! it evaluates the command. A partition without expired items costs nothing, and its Raft group may stay quiescent.
-//! The numbers of concurrent partitions, of items per command and of items per pass are bounded.
+//! Guarantees: this node picks the range of expired timestamps, and the partition's leader checks each item again when
+//! it evaluates the delete command. A partition without expired items costs nothing, and its Raft group may stay
+//! quiescent. The numbers of concurrent partitions, of items per command and of items per pass are bounded.
 //!
 //! All items with the same expiry second become due together. Deleting them at once would briefly saturate every core
 //! and the disk, and a node with a CPU quota (in a container or virtual machine) would be throttled until the next
-//! period. So all passes of a node share one pacer and usually keep at most one core busy.
+//! period. So all passes of a node share one rate limiter and usually keep at most one core busy.
 
 mod leases;
 
@@ -32,23 +33,24 @@ use stator_rows::expiry::Window;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
-/// The consumer's name in metrics and `stator status`.
+/// The name of this background task in metrics and `stator status`.
 pub(crate) const NAME: &str = "expiry";
-/// Maximum number of partitions with a concurrent expiry pass. The same limit applies separately to index backfills.
+/// Maximum number of partitions in which expired items are deleted concurrently. The same limit applies separately to
+/// backfills of the TTL index.
 const CONCURRENCY_MAX: usize = 8;
-/// Approximate maximum number of items that one expiry pass deletes. The limit usually covers all items that expire in
-/// one second, which saves the next pass from scanning over the tombstones of the deleted items.
+/// Approximate maximum number of expired items that one scan of a partition deletes. The limit usually covers all items
+/// that expire in one second, so the next scan need not skip over the tombstones of the deleted items.
 const PASS_ITEMS_MAX: usize = 10_000;
-/// Time charged to the rate limiter for scanning a partition. Without this charge, writing already expired items would
-/// cause nonstop scans.
+/// The cost of scanning a partition for expired items, as a delay in the TTL rate limiter. Without this cost, a client
+/// that keeps writing already expired items would cause nonstop scans.
 const SCAN_COST: Duration = Duration::from_millis(2);
-/// Time charged to the rate limiter per deleted item, which allows about 5,000 deletions per second. Not charged while
-/// expiry is lagging.
+/// The delay that the TTL rate limiter adds for each deleted item. This allows about 5,000 deletions per second. There
+/// is no delay while deletion is lagging.
 const ITEM_COST: Duration = Duration::from_micros(190);
 /// Items per delete command on a mostly idle node. A busy node deletes up to [`EXPIRE_ITEMS_MAX`] per command, which
 /// costs less per item.
 const BATCH_ITEMS_MIN: usize = 8;
-/// An expiry pass is late, and ignores the rate limit, if its oldest item expired this many seconds ago.
+/// A partition deletes expired items without a rate limit once any item has been expired for this many seconds.
 const LAG_LATE_S: u64 = 4;
 
 pub(crate) struct Expiry {
@@ -58,9 +60,9 @@ pub(crate) struct Expiry {
     leases: Arc<ExpiryLeases>,
     sweeping: Arc<InFlight<PartitionId>>,
     backfilling: Arc<InFlight<PartitionId>>,
-    /// Paces the expiry passes of all partitions together.
+    /// The rate limiter that TTL deletions in all partitions share.
     pacer: Pacer,
-    /// Notified when an expiry pass has finished and more expired items remain.
+    /// Notified when a round of TTL deletions in a partition has finished and more expired items remain.
     pass_finished: Notify,
     items_expired: Counter,
 }
@@ -81,7 +83,7 @@ impl Expiry {
         })
     }
 
-    /// Runs expiry passes until the node stops.
+    /// Periodically deletes expired items until the node stops.
     pub async fn run(self: Arc<Expiry>) {
         let mut last = None;
         loop {
@@ -90,8 +92,8 @@ impl Expiry {
         }
     }
 
-    /// Starts expiry passes on partitions with expired items. Goes round-robin from the partition after `last`, so that
-    /// none starves, and returns the last partition started.
+    /// Starts a deletion task for each partition with expired items. Goes round-robin from the partition after `last`,
+    /// so that none starves, and returns the last partition for which a task was started.
     fn start_passes(self: &Arc<Expiry>, last: Option<PartitionId>) -> Option<PartitionId> {
         let Some(window) = self.window() else { return last };
         let mut led_replicas = Vec::new();
@@ -111,8 +113,8 @@ impl Expiry {
             if replica.applied(PartitionState::is_filling_expiries) == Some(true) {
                 self.start_backfill(partition, replica.clone());
             }
-            // Renew the expiry lease for every partition with expired items, because the lease could run out before
-            // that partition's next turn.
+            // A node needs a lease to delete the expired items of a global table. Renew it even if this partition
+            // cannot start deleting now, because the lease could run out before the partition's next turn.
             let is_ready = replica.may_have_expired_items(window) && self.leases.is_ready(&replica, window);
             if is_ready && self.start_sweep(partition, replica) {
                 started = Some(partition);
@@ -130,7 +132,8 @@ impl Expiry {
         agreed_ms(clocks, nodes_count).map(Window::at)
     }
 
-    /// Starts an expiry pass. Returns `false` if the partition already has one, or the concurrency limit is reached.
+    /// Starts a task that deletes a partition's expired items. Returns `false` if the partition already has such a
+    /// task, or the concurrency limit is reached.
     fn start_sweep(self: &Arc<Expiry>, partition: PartitionId, replica: Arc<Replica>) -> bool {
         let expiry = self.clone();
         let sweep = async move {
@@ -143,8 +146,8 @@ impl Expiry {
         self.sweeping.spawn(&*self.node.environment().tasks, "expiry sweep", partition, sweep)
     }
 
-    /// Runs one expiry pass on a partition. Returns `true` if more items are due, in this partition or in one that was
-    /// waiting for a free slot.
+    /// Scans a partition once and deletes its expired items. Returns `true` if expired items remain, either in this
+    /// partition or in another one that had to wait because of the concurrency limit.
     async fn sweep(&self, replica: &Arc<Replica>) -> Result<bool, Refusal> {
         self.pace(SCAN_COST, SCAN_COST).await;
         let Some(window) = self.window() else { return Ok(false) };
@@ -175,7 +178,8 @@ impl Expiry {
             left = others;
         }
         let is_more_due = (due.row_keys.len() as u64) < due.count;
-        // Clear the reported backlog now, because the next expiry pass may be far off if the clock is set back.
+        // Clear the metric of undeleted expired items now, because the next scan may be far off if the clock is set
+        // back.
         if deleted == due.count {
             replica.backlogs.update(NAME, 0, Backlog::default());
         }
@@ -184,7 +188,8 @@ impl Expiry {
         Ok(deleted > 0 && (is_more_due || self.sweeping.is_full()))
     }
 
-    /// Waits until the next command may be sent, and returns how many of the `left` items it may delete.
+    /// Waits until the rate limiter allows the next delete command, and returns how many of the `left` remaining items
+    /// that command may delete.
     async fn next_items(&self, left: usize) -> usize {
         let time = self.pace(ITEM_COST * left.min(BATCH_ITEMS_MIN) as u32, ITEM_COST * EXPIRE_ITEMS_MAX as u32).await;
         (time.as_micros() / ITEM_COST.as_micros()) as usize
@@ -214,7 +219,8 @@ impl Expiry {
         self.backfilling.spawn(&*self.node.environment().tasks, "expiry backfill", partition, backfill);
     }
 
-    /// Backfills the expiry index page by page, resuming from the position saved in the partition.
+    /// Adds existing items to the index by expiry time, page by page, resuming from the position saved in the
+    /// partition.
     async fn backfill(&self, replica: &Replica) -> Result<(), Refusal> {
         let environment = self.node.environment();
         loop {
@@ -225,7 +231,7 @@ impl Expiry {
             if is_last {
                 return Ok(());
             }
-            // Pause for as long as the page took, to leave half of the time to clients.
+            // Pause for as long as backfilling this page took, to leave half of the time to client requests.
             environment.sleep(environment.clock.elapsed().saturating_sub(started)).await;
         }
     }

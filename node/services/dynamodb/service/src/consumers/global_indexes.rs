@@ -17,7 +17,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Semaphore;
 use writer::{IndexWriteError, write_index};
 
-/// Maximum number of sessions per node that may send an oversized batch concurrently. This bounds their memory use.
+/// Maximum number of global index writers per node that may concurrently send a larger batch than the default. This
+/// bounds their memory use.
 const LARGE_BATCHES_MAX: usize = 4;
 
 pub(crate) struct GlobalIndexes {

@@ -119,7 +119,7 @@ fn record_item(handler: &OperationHandler<'_>, table: TableId, action: &str, key
     handler.call.trail.add_item(entry);
 }
 
-/// Converts a key part to its DynamoDB JSON value, without the type wrapper.
+/// Converts the value of a key attribute to JSON, without DynamoDB's type wrapper such as `{"S": ...}`.
 fn untyped_json(part: &KeyPart) -> Value {
     let mut typed = Vec::new();
     write_value_json(&part.to_value(), &mut typed);

@@ -22,8 +22,8 @@ use stator_dynamodb_control_api::{
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
-/// Maximum time that a reply waits for a table change to complete. Waiting helps because clients poll the table's
-/// status right after the reply, and then only every 20 s.
+/// Maximum time that a reply waits for a table change to complete. Waiting helps because clients check the table's
+/// status right after the reply, and if the change is not complete then, they check again only every 20 s.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for counting a table's items.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(500);

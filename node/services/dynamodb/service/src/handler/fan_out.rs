@@ -30,8 +30,8 @@ const BATCH_BYTES_MAX: u64 = 16 << 20;
 const COUNT_CONCURRENT_MAX: usize = 16;
 /// Maximum number of partitions that one vector search queries concurrently.
 const SEARCH_CONCURRENT_MAX: usize = 16;
-/// Maximum number of partitions that a Query or Scan looks ahead to find the nodes whose throughput capacity it must
-/// check.
+/// Limit on the capacity check before a Query or Scan: only the nodes of this many of the partitions that it may read
+/// are asked.
 const ADMISSION_PARTITIONS_MAX: usize = 128;
 
 pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
@@ -41,8 +41,8 @@ pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
     }
 }
 
-/// Runs a batch and returns the outcomes in command order. The last outcomes are omitted once more than
-/// [`BATCH_BYTES_MAX`] was read.
+/// Runs a batch of commands and returns their outcomes in order. Once more than [`BATCH_BYTES_MAX`] was read, the
+/// outcomes of the remaining commands are omitted.
 pub(crate) async fn batch(
     client: &dyn PartitionClient,
     commands: Vec<BatchCommand>,
@@ -62,7 +62,8 @@ pub(crate) async fn batch(
             if memory.is_exhausted() {
                 return Err(Refusal::Overloaded);
             }
-            // Reserve memory here as each item arrives. The loop below sees an item only after all earlier items.
+            // Reserve reply memory as soon as each item arrives, and not in the loop below, which sees an item only
+            // after all earlier items have arrived.
             let outcome = client.submit(table, token, command, consistency(read), deadline).await;
             if is_repeatable { memory.admit_to_batch(table, outcome, bytes_max) } else { outcome }
         })
@@ -98,8 +99,8 @@ pub(crate) async fn pages(
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
         let tokens = client.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
         let mut page = paging.page(tokens);
-        // If the partition's node has not yet checked throughput capacity for this request, make it check with this
-        // command.
+        // Each node decides only once per request whether to throttle it. If the node that serves this partition has
+        // not decided yet, ask it to do so when it gets this command.
         if let Some(nodes) = &mut admitted_by
             && let Some(node) = client.admitting_node(table_id, token)
             && !nodes.insert(node)
@@ -140,8 +141,8 @@ async fn admit_pages(
     Ok(Some(nodes))
 }
 
-/// Splits the hash token ranges at partition boundaries and returns the first token of each part, up to
-/// [`ADMISSION_PARTITIONS_MAX`] tokens.
+/// Splits the ranges of partition key hashes (tokens) at partition boundaries, and returns the first hash of each
+/// resulting range, up to [`ADMISSION_PARTITIONS_MAX`] hashes.
 fn partition_starts(client: &dyn PartitionClient, table_id: TableId, ranges: Vec<TokenRange>) -> Vec<Token> {
     let of_range = |range: TokenRange| {
         std::iter::successors(Some(range.first), move |token| {
@@ -219,7 +220,7 @@ pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline
     sums.into_values().collect()
 }
 
-/// Returns the token range of each partition of a table or global index.
+/// Returns the range of partition key hashes (tokens) of each partition of a table or global index.
 pub(crate) fn partitions(client: &dyn PartitionClient, table_id: TableId) -> impl Iterator<Item = TokenRange> {
     let mut next = Some(TokenRange::ALL.first);
     std::iter::from_fn(move || {

@@ -25,14 +25,15 @@ impl DynamoDb {
         operation: Option<Operation>,
         call: &Call<'_>,
     ) -> Result<Option<LinkedRegion>, ApiError> {
-        // Forward only for callers that are also authenticated here, so that unauthenticated clients cannot reach the
-        // other region.
+        // Forward a request only if its caller is also authenticated in this region, so that unauthenticated clients
+        // cannot reach the other region.
         if !operation.is_some_and(Operation::is_control) || call.caller().is_none() {
             return Ok(None);
         }
         let Some(region) = call.gateway.authenticator.region(call.head) else { return Ok(None) };
         let catalog = call.gateway.tables.catalog();
-        // Reject requests for a formerly linked region. They would otherwise change the local table of the same name.
+        // Reject requests that are signed for a region that is no longer linked to this cluster. They would otherwise
+        // change the local table of the same name.
         if catalog.regions().was_linked(&region) {
             return Err(ApiError::Validation(format!(
                 "The request is signed for region {region}, which is not linked with this one any more: send it to \
@@ -68,7 +69,7 @@ impl DynamoDb {
             tracing::warn!(
                 request = id,
                 region,
-                "forwarded a request to the region it is signed for, but that region does not answer it: {reason}"
+                "forwarded a request to the region named in its signature, but the forwarding failed: {reason}"
             );
             ApiError::Unavailable(format!(
                 "The request is signed for region {region}, which does not answer. Retry the request later."
@@ -83,7 +84,7 @@ impl DynamoDbEndpoint {
         let (head, body) = read_request(request).map_err(|error| error.to_string())?;
         let claimed = self.service.claim(&head).filter(|claimed| claimed.operation.is_some_and(Operation::is_control));
         let claimed = claimed.ok_or("only control-plane operations can be forwarded")?;
-        // Requiring this region in the signature ensures that a request is never forwarded twice.
+        // Accept a forwarded request only if it is signed for this region, so that no request is forwarded twice.
         let own = self.gateway.owner().map_err(|error| error.to_string())?.region;
         if self.gateway.authenticator.region(&head) != Some(own) {
             return Err("the forwarded request is not signed for this region".to_owned());

@@ -53,8 +53,8 @@ fn had_no_effect(outcome: &Result<Reply, Refusal>) -> bool {
 }
 
 impl OperationHandler<'_> {
-    /// Executes a single-item operation. Also returns the table that was used, which changes if the table was
-    /// recreated.
+    /// Executes a single-item operation. Also returns the table that was used, because a table that was deleted and
+    /// recreated may differ from the one that was first looked up.
     pub async fn one_item<T: OneItem>(
         &mut self,
         input: &T,
@@ -86,7 +86,8 @@ impl OperationHandler<'_> {
         Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
     }
 
-    /// Executes a Query or Scan. Also returns the table that was used, which changes if the table was recreated.
+    /// Executes a Query or Scan. Also returns the table that was used, because a table that was deleted and recreated
+    /// may differ from the one that was first looked up.
     pub async fn many_items<T: ManyItems>(&mut self, input: &T) -> Result<(Arc<TableDescription>, Paging), ApiError> {
         let action = TableAction { index: input.index(), ..self.operation.on(input.table()) };
         let mut table = self.authorized_table(action).await?;
@@ -161,8 +162,8 @@ impl OperationHandler<'_> {
             let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
             let commands = self.with_writer(input.commands(&tables)?);
             let outcomes = submit_batch(self, commands).await;
-            // Retry only if no write took effect. Otherwise the writes to the deleted table are reported as
-            // unprocessed.
+            // If a write hit a deleted table, retry the batch with a refreshed catalog, but only if none of its writes
+            // took effect. Otherwise the writes to the deleted table are reported as unprocessed.
             if is_refreshed || !hit_deleted_table(&outcomes) || !outcomes.iter().all(had_no_effect) {
                 return Ok((tables, outcomes));
             }
@@ -177,7 +178,8 @@ impl OperationHandler<'_> {
         commands
     }
 
-    /// Resolves the action's table. Fails if the table does not exist or its policy denies the action to the caller.
+    /// Looks up the table that an IAM action applies to. Fails if the table does not exist or its policy denies the
+    /// action to the caller.
     pub(crate) async fn authorized_table(
         &mut self,
         action: TableAction<'_>,

@@ -9,8 +9,9 @@ use stator_commands::{
 use stator_dynamodb_api::ApiError;
 use stator_gateway::wait_for_end_of_overdraft;
 
-/// Calls [`wait_for_end_of_overdraft`] before a write that may return items. After waiting, resets the request's
-/// deadline, because a write that times out has an unknown outcome.
+/// Delays a write that may return items while the node's replies exceed their memory limit (see
+/// [`wait_for_end_of_overdraft`]). After waiting, restarts the request's timeout, because a write that times out has an
+/// unknown outcome.
 pub(crate) async fn wait_before_write(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let gateway = handler.gateway;
     if gateway.replies.is_overdrawn() {

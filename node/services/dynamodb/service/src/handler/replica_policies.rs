@@ -47,7 +47,8 @@ pub(crate) async fn authorize(
     let has_served = !matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Failed(_));
     match links.authorize(region, access).await {
         Access::Denied(message) => Err(handler.call.trail.denied(message).into()),
-        // The root key is exempt, because an operator must be able to remove a region that is gone for good.
+        // The root access key skips this policy check, because an operator must be able to remove a region that is gone
+        // for good.
         Access::Unknown(reason) if has_served && !caller.is_root() => Err(ApiError::Unavailable(format!(
             "The policy of the replica in region {} cannot be checked: {reason}. Retry when that region answers, or \
              use the root access key.",
@@ -72,8 +73,8 @@ async fn check_policy_copying(handler: &OperationHandler<'_>, table: &TableDescr
     if catalog.resource_policies().get(table.id, None).is_none() {
         return Ok(());
     }
-    // An authorization request without actions cannot be denied, so its answer only shows whether the region supports
-    // this message.
+    // Probe each region's release with an authorization request that lists no actions. It cannot be denied, so the
+    // response shows only whether the region supports such requests.
     let principal = Principal::AccessKey(String::new());
     let probe = ReplicaAccess { group: global.group, actions: Vec::new(), principal, address: None, is_secure: false };
     for (region, replica) in &global.replicas {

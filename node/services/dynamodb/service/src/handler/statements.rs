@@ -77,7 +77,8 @@ pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) 
         wait_before_write(handler).await?;
     }
     let mut outcomes = submit_batch(handler, handler.with_writer(commands)).await;
-    // A failed refresh does not fail the request, because other statements may have been applied.
+    // Do not fail the request if refreshing the local catalog copy fails, because other statements of the batch may
+    // already have been applied.
     if hit_deleted_table(&outcomes) && handler.refresh_catalog().await.is_ok() {
         tables = find_tables(handler, &input).await;
         let (positions, commands) =

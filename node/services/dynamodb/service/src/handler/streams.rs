@@ -95,7 +95,8 @@ async fn read_records(
 ) -> Result<ShardRecords, ApiError> {
     let gateway = handler.gateway;
     let token = shard_token(handler, iterator.table, iterator.shard).map_err(|_| ApiError::TrimmedDataAccess)?;
-    // If too many requests are already waiting, there is no permit, and this request returns without waiting.
+    // If too many requests are already long-polling for records, this one gets no semaphore permit and returns without
+    // waiting.
     let permit = if wait.is_zero() { None } else { gateway.long_poll_permit() };
     let until = gateway.environment.clock.elapsed() + permit.as_ref().map_or(Duration::ZERO, |_| wait);
     loop {

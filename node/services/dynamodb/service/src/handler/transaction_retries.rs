@@ -28,7 +28,8 @@ pub(crate) trait WriteRequest: Sized + Send + Sync {
     /// Returns a copy of the request with only its first item, or `None` if it has no `ClientRequestToken`.
     fn first_item(&self) -> Option<Self>;
 
-    /// Returns the request's writes and token, or `None` if it is invalid for the tables, has no token, or only reads.
+    /// Returns the request's writes and its idempotency token, or `None` if the request is invalid for the tables, has
+    /// no `ClientRequestToken`, or only reads.
     fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<LocatedWrite>, RequestToken)>;
 }
 
@@ -78,12 +79,13 @@ pub(crate) async fn find_committed<R: WriteRequest>(
     );
     let Some(first) = input.first_item().filter(|_| depends_on_tables) else { return Err(error) };
     let first_table = handler.authorized_tables(first.table_actions().into_iter()).await?;
-    // The request token is stored in the first item's table, so it is gone if that table is being deleted or created.
+    // The `ClientRequestToken` is stored in the first item's table, so it is gone if that table is being deleted or
+    // created.
     if first_table.values().any(|table| matches!(table.status, TableStatus::Creating | TableStatus::Deleting)) {
         return Err(error);
     }
-    // The request's hash depends on the key schemas of all its tables. If a table is gone, only the token can be looked
-    // up.
+    // A retry is recognized by its `ClientRequestToken` and a hash of the request. The hash needs the key schemas of
+    // all the request's tables, so if a table is gone, only the token can be looked up.
     let (tables, request) = match handler.authorized_tables(input.table_actions().into_iter()).await {
         Ok(tables) => (Some(tables), input),
         Err(ApiError::ResourceNotFound(_)) => (None, &first),
@@ -101,8 +103,8 @@ pub(crate) async fn find_committed<R: WriteRequest>(
     }
 }
 
-/// Returns copies of the tables without the changes that can invalidate an earlier request: new indexes, and a deletion
-/// in progress.
+/// Returns copies of the tables that are active and have no global indexes. A new index or a table deletion in progress
+/// could otherwise make a previously valid request invalid.
 fn without_later_changes(tables: &TablesByName) -> TablesByName {
     let mut relaxed = TablesByName::new();
     for (name, table) in tables {

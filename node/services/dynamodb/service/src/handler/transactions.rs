@@ -20,7 +20,7 @@ use stator_dynamodb_api::{
 use stator_transactions::WriteOutcome;
 use std::time::Duration;
 
-/// Timeout for the read that computes `ConsumedCapacity` for a repeated transaction.
+/// Timeout for the read that computes `ConsumedCapacity` for the retry of an already committed transaction.
 const CAPACITY_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads items in one transaction, reserving reply memory for them.
@@ -30,8 +30,8 @@ async fn read(handler: &OperationHandler<'_>, gets: Vec<LocatedGet>) -> Result<V
     handler.service.coordinator.get_within(audit::gets(handler, gets), &reserve, handler.deadline).await
 }
 
-/// Handles a request that failed validation with `error`. If an earlier attempt has committed, writes the reply for a
-/// repeated transaction instead.
+/// Handles a transaction request that failed validation with `error`. If the request is the retry of an already
+/// committed transaction, writes a success reply instead.
 async fn render_if_committed(
     handler: &mut OperationHandler<'_>,
     input: &ExecuteTransaction,
@@ -80,7 +80,7 @@ impl OperationHandler<'_> {
         self.service.coordinator.write(writes, request, self.deadline).await
     }
 
-    /// Returns the outcome of a committed transaction. A repeated request writes nothing, and reads the items to
+    /// Returns the outcome of a committed transaction. An idempotent retry writes nothing, and reads the items to
     /// compute `ConsumedCapacity`. If that read fails, the request still succeeds, and each item is reported at the
     /// minimum cost.
     async fn write_outcome(&self, done: WriteOutcome, reads_of_repeat: Vec<LocatedGet>) -> Outcome {

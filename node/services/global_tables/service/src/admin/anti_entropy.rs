@@ -15,8 +15,8 @@ use stator_proto::admin::{
 use std::{path::Path, sync::Arc};
 use tonic::{Request, Response, Status};
 
-/// Maximum attempts to start an anti-entropy pass. Retries are needed because a scheduled pass may take the next pass
-/// number first.
+/// Maximum attempts to start an anti-entropy run (pass) manually. Runs are numbered, and an attempt fails if a
+/// scheduled run takes the next number first.
 const START_ATTEMPTS_MAX: usize = 5;
 
 /// The `AntiEntropy` gRPC service of a node.
@@ -65,7 +65,10 @@ impl anti_entropy_server::AntiEntropy for AntiEntropy {
                 return Ok(Response::new(StartVerificationReply { pass: number }));
             }
         }
-        Err(Status::aborted("other anti-entropy passes keep starting on this table: try again"))
+        Err(Status::aborted(
+            "cannot start comparing the table across regions, because other comparisons keep starting at the same \
+             time: try again",
+        ))
     }
 
     async fn describe_verification(&self, request: Request<TableRequest>) -> RpcResult<Verification> {
@@ -97,19 +100,28 @@ impl anti_entropy_server::AntiEntropy for AntiEntropy {
         request: Request<ResolveDifferencesRequest>,
     ) -> RpcResult<ResolveDifferencesReply> {
         let request = request.into_inner();
-        let chosen =
-            resolution(request.resolution()).ok_or_else(|| Status::invalid_argument("choose keep or delete"))?;
+        let chosen = resolution(request.resolution()).ok_or_else(|| {
+            Status::invalid_argument(
+                "the request does not say whether to keep or delete the items that differ between regions: pass \
+                 `keep` or `delete` to `stator regions resolve`",
+            )
+        })?;
         let GlobalTableView { table, passes, .. } = self.find(&request.table).await?;
         let mut items: Vec<_> = passes.undecided().into_values().cloned().collect();
         if let Some(id) = request.ids.iter().find(|id| !items.iter().any(|item| id_text(item.id) == **id)) {
             let name = &table.name;
-            return Err(Status::not_found(format!("no item {id} is listed: see `stator regions differences {name}`")));
+            return Err(Status::not_found(format!(
+                "no item with id {id} is listed as differing between regions: see `stator regions differences {name}`"
+            )));
         }
         items.retain(|item| request.all || request.ids.contains(&id_text(item.id)));
         let count = items.len();
         let changed = crate::anti_entropy::resolve(&self.0, table.id, items, chosen).await;
         let changed = changed.map_err(|error| {
-            Status::unavailable(format!("{error}. Some items may be resolved already: list them again, then retry"))
+            Status::unavailable(format!(
+                "{error}. Some differences between regions may be resolved already: check with `stator regions \
+                 differences`, then retry"
+            ))
         })?;
         let catalog = self.0.catalog();
         Ok(Response::new(ResolveDifferencesReply {

@@ -36,8 +36,8 @@ pub(crate) async fn answer_region(node: &Arc<Node>, from: RegionId, request: Req
     answered.await.map_or_else(Answer::Refused, |response| Answer::AntiEntropy(Box::new(response)))
 }
 
-/// Checks that both regions agree on the digest scheme and the replicas. Returns the table and the regions of its
-/// replicas, the local region first.
+/// Checks that the requesting region and this one compute digests in the same way and agree on the table's replicas.
+/// Returns the table and the regions of its replicas, the local region first.
 fn validate_request(node: &Node, from: RegionId, request: &Request) -> Result<(TableId, Vec<RegionId>), String> {
     if request.scheme != digest_scheme() {
         return Err(
@@ -82,8 +82,9 @@ pub(super) async fn answer(
 fn delivery(feeds: &[RegionFeedStatus], others: &[RegionId]) -> Result<Delivery, Refusal> {
     let unknown = || Refusal::Unavailable("a partition has not learned of the table's other regions yet".to_owned());
     let last_change = feeds.first().ok_or_else(unknown)?.last_change;
-    // If a partition still replicates to a removed region, it has not yet started to send all its items again. That
-    // full copy makes up for writes that the removed region did not deliver.
+    // When a region is removed, each partition resends all its items to the remaining regions, to make up for writes
+    // that the removed region did not deliver. A partition that still lists the removed region has not started that
+    // yet, so its progress is unknown.
     let is_current = feeds.len() == others.len() && feeds.iter().all(|feed| others.contains(&feed.region));
     let cursors = feeds.iter().map(|feed| (is_current && feed.is_backfilled).then_some(feed.cursor));
     Ok(Delivery { last_change, delivered: cursors.min().flatten() })
@@ -114,8 +115,8 @@ impl TablePartitions<'_> {
         if answers.is_empty() { Err(Refusal::NoSuchTable) } else { answers.into_iter().collect() }
     }
 
-    /// Splits a list into runs of consecutive entries that belong to the same partition. A list in token order has few
-    /// runs.
+    /// Splits a list into runs of consecutive entries that belong to the same partition. A list that is sorted by
+    /// partition key hash has few runs.
     fn runs<T: Clone>(&self, all: &[T], key: impl Fn(&T) -> &Key) -> Vec<(Token, Vec<T>)> {
         let catalog = self.node.catalog();
         let partition = |one: &T| catalog.routing().partition(self.table, key(one).token()).map(|found| found.id);
@@ -173,7 +174,7 @@ mod tests {
     use stator_changelog::SequenceNumber;
 
     #[test]
-    fn replication_progress_is_unknown_during_backfill_or_if_the_region_list_is_outdated() {
+    fn replication_progress_is_reported_only_if_exactly_the_expected_regions_are_backfilled() {
         let feed = |region, is_backfilled, cursor| RegionFeedStatus {
             region: RegionId(region),
             is_backfilled,

@@ -1,5 +1,5 @@
-//! Finds items that differ between regions. Digests narrow a page down to suspect keys, and a second read after
-//! replication has caught up confirms the differences.
+//! Finds items that differ between regions. Comparing digests of a key range yields the keys that may differ
+//! (suspects), and a second read after replication has caught up confirms the differences.
 
 use super::{
     PassError,
@@ -20,10 +20,10 @@ pub(super) struct Page {
     pub range: KeyRange,
     /// The local region's digest of the range.
     pub own: Digest,
-    /// Keys whose items differed between regions, in token order. Most of them are writes that are still being
-    /// replicated.
+    /// Keys whose items differed between regions, sorted by partition key hash. Most of them differ only because a
+    /// write is still being replicated.
     pub suspects: Vec<Key>,
-    /// The largest number of row bytes that any one region read for this page.
+    /// The largest number of row bytes that any one region read for this key range.
     pub bytes_read: u64,
 }
 
@@ -60,7 +60,8 @@ pub(super) async fn compare_page(
             let suspects = suspects(replicas, &range, watermark_ms, buckets, &mut bytes_read).await?;
             return Ok(Page { range, own, suspects, bytes_read: bytes_read.into_iter().max().unwrap_or(0) });
         }
-        // Allow twice the byte limit, so that a few extra items in another region do not shorten the range.
+        // Let the other regions read twice as many bytes as the local one, so that a few extra items there do not
+        // shorten the key range being compared.
         let answers = try_join_all(missing.iter().map(|region| read(*region, &range, 2 * page_bytes))).await?;
         for (region, digest) in missing.into_iter().zip(answers) {
             range.shorten(digest.end.clone());
@@ -97,11 +98,11 @@ async fn suspects(
     Ok(hashes.into_keys().map(|(_, key)| key).collect())
 }
 
-/// Returns the suspect keys that differ both before and after all regions have replicated their pending changes.
+/// Returns the keys in which regions differ both before and after all of them have replicated their pending changes.
 ///
-/// Waiting for the replication watermark is not enough. A TTL deletion carries the old version of its item, so it can
-/// still be in flight below any watermark. But every change that the first read saw is in some region's change log, so
-/// waiting for these logs to be delivered is enough.
+/// It is not enough to wait until all writes up to some timestamp (the watermark) are replicated. A TTL deletion
+/// carries the old timestamp of its item, so it can still be in flight below any watermark. But every change that the
+/// first read saw is in some region's change log, so waiting for these logs to be delivered is enough.
 pub(super) async fn confirm(
     replicas: &Replicas<'_>,
     suspects: Vec<Key>,
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn difference_is_confirmed_unless_newest_version_changed_or_was_replicated() {
+    fn item_mismatch_is_confirmed_if_a_second_read_still_shows_it_with_no_newer_write() {
         let expired = |wall_ms| tombstone(wall_ms, true);
         for (first, second, is_confirmed) in [
             (vec![item(2), item(1)], vec![item(2), item(1)], true),

@@ -16,12 +16,15 @@ use stator_commands::regions::anti_entropy::{DropVerifiedTombstones, KEYS_MAX};
 use stator_item::{Key, KeyPart, TableId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Upper limit of [`Limits::page_bytes`]. Another region reads up to twice as many bytes for the same page.
+/// Upper limit of [`Limits::page_bytes`], the row bytes that one digest covers. Another region reads up to twice as
+/// many bytes for the same key range.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
-/// A checkpoint is saved after this interval, or earlier if suspect keys and tombstones use `HELD_BYTES_MAX` of memory.
+/// Anti-entropy saves its progress after this interval, or earlier if the tombstones and possibly differing keys that
+/// it has collected use `HELD_BYTES_MAX` of memory.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const HELD_BYTES_MAX: usize = 1 << 20;
-/// Estimated memory of one suspect or tombstone entry in bytes, excluding its key.
+/// Estimated memory in bytes for tracking one tombstone or one key that may differ between regions, excluding the key
+/// itself.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -74,8 +77,8 @@ async fn compare_and_repair(
     }
     match pass.resolution {
         Some(resolution) if !undecided.is_empty() => {
-            // This write is only a fence. It fails if the anti-entropy pass was replaced, so that the operator's
-            // resolution for the old pass is not applied.
+            // This catalog write serves only as a fence. It fails if a newer anti-entropy pass has replaced this one,
+            // so that the operator's decision on the old pass's differences is not applied.
             save(replicas, PassChange::Repairing { number: pass.number, step: pass.step, count }).await?;
             apply_resolution(replicas, &undecided, resolution).await?;
             checkpoint.counts.resolved = undecided.len() as u64;
@@ -124,9 +127,10 @@ async fn compare_pages(
     Ok(pages)
 }
 
-/// Drops the local region's tombstones in pages without a confirmed difference. The tombstones were read before the
-/// other regions' digests, so no region still had the deleted items. Tombstones of suspect keys are kept, because their
-/// deletes may still be in flight.
+/// Drops the local region's tombstones in the key ranges that have no confirmed difference between regions. This is
+/// safe because the tombstones were read first, and the other regions' digests then showed that no region still had the
+/// deleted items. If a key differed in the first comparison, its tombstone is kept, because the delete may still be in
+/// flight.
 async fn drop_tombstones(
     replicas: &Replicas<'_>,
     pages: &[Page],

@@ -1,22 +1,24 @@
-//! The requests and responses of an anti-entropy pass. Regions exchange them from cluster format 5 on.
+//! The requests and responses of an anti-entropy pass. Regions exchange them only if the cluster's format version is at
+//! least 5.
 
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
 use stator_commands::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, RepairReply, StoredVersion};
 
-/// An anti-entropy request for the global table `group`. The receiver refuses it unless its own replica set version and
-/// digest scheme are the same.
+/// An anti-entropy request for the global table with the id `group`. The receiver refuses it unless it has the same
+/// version of the table's replica set and computes digests in the same way.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Request {
     pub(super) group: u128,
     /// The version of the table's replica set at the sender, from `GlobalTable::version`.
     pub(super) replicas_version: u64,
-    /// Identifies how the sender computes tokens and digests. See `digest_scheme`.
+    /// Identifies how the sender computes partition key hashes and digests. See `digest_scheme`.
     pub(super) scheme: u64,
     pub(super) operation: Operation,
 }
 
-/// An anti-entropy operation. Variants that wrap a partition command apply it to the whole table.
+/// An operation that anti-entropy asks a region to perform. Some variants hold a command for a single partition, which
+/// the region applies across all partitions of the table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Operation {
     RaiseFloor,
@@ -31,10 +33,10 @@ pub(super) enum Operation {
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// The lowest version floor of all partitions, in milliseconds since 1970. Future writes get versions at or above
-    /// the floor.
+    /// A lower bound for the version timestamps of future writes in any partition of the table, in milliseconds
+    /// since 1970.
     Floor(u64),
-    /// The replication progress of each partition, in token order.
+    /// The replication progress of each partition, ordered by the partitions' key hash ranges.
     Deliveries(Vec<Delivery>),
     Digest(Digest),
     Versions(Vec<Option<StoredVersion>>),
@@ -46,7 +48,8 @@ pub enum Response {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     pub(super) last_change: SequenceNumber,
-    /// The lowest saved replication cursor. `None` while a full copy is in progress, or if the partition does not know
-    /// the current replicas yet.
+    /// The change log position up to which all other regions have received the partition's changes, as last saved.
+    /// `None` while the partition is sending all its items to a region, or if it does not know the current replicas
+    /// yet.
     pub(super) delivered: Option<SequenceNumber>,
 }

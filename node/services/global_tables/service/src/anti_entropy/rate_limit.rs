@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub struct RateLimit {
     bytes_per_second: u64,
-    /// The monotonic time at which the bytes read so far are paid off at the permitted rate.
+    /// The monotonic time at which all reads so far would have finished if they had run at exactly the permitted rate.
     reserved_until: Mutex<Duration>,
 }
 
@@ -15,7 +15,7 @@ impl RateLimit {
         RateLimit { bytes_per_second: bytes_per_second.max(1), reserved_until: Mutex::default() }
     }
 
-    /// Sleeps long enough to keep the rate, after reading `bytes` in work that started at the monotonic time
+    /// Sleeps long enough to stay within the rate limit. The caller has read `bytes` since the monotonic time
     /// `started_at`.
     pub(super) async fn consume(&self, environment: &Environment, started_at: Duration, bytes: u64) {
         let until = self.reserve(started_at, bytes);

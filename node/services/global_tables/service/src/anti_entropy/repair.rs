@@ -33,8 +33,8 @@ impl Difference {
         self.newest().and_then(|stored| stored.content.as_ref()).map_or(0, |content| content.bytes)
     }
 
-    /// Describes the difference as an item that the operator must resolve. Returns `None` if the highest version wins
-    /// automatically.
+    /// Describes an item that differs between regions, for the operator to decide whether to keep or delete it. Returns
+    /// `None` if no decision is needed because the highest version wins automatically.
     pub fn undecided(&self, replicas: &Replicas<'_>) -> Option<UndecidedItem> {
         let Verdict::Undecided { holders, contents_differ } = &self.verdict else { return None };
         Some(UndecidedItem {
@@ -96,7 +96,8 @@ async fn repair_batch(
             continue;
         };
         let Verdict::Repair { stale, .. } = &difference.verdict else { continue };
-        // The response omits an item if another item has grown and used up the byte limit.
+        // The response can omit a requested item if another item has grown since the comparison and used up the
+        // response's byte limit.
         let item = content.map(|content| content.item.ok_or(PassError::Contended)).transpose()?;
         for region in stale {
             let expected = difference.stored[*region].as_ref().map_or(Timestamp::MIN, |stored| stored.version);
@@ -127,8 +128,8 @@ async fn send(replicas: &Replicas<'_>, repairs: BTreeMap<usize, Vec<ItemRepair>>
     Ok(())
 }
 
-/// Applies the operator's resolution to each item in one region that has it, preferably the local region. Replication
-/// carries the result to the other regions.
+/// Applies the operator's decision (keep or delete) to each differing item in one region that has the item, preferably
+/// the local region. Replication carries the result to the other regions.
 pub(super) async fn apply_resolution(
     replicas: &Replicas<'_>,
     items: &[UndecidedItem],
@@ -152,8 +153,8 @@ pub(super) async fn apply_resolution(
 async fn remove_from_undecided_lists(replicas: &Replicas<'_>, items: &[UndecidedItem]) -> Result<(), PassError> {
     for region in replicas.all() {
         let forgotten = replicas.ask(region, Operation::Forget(items.iter().map(|item| item.id).collect())).await;
-        // Ignore errors from other regions, because their next anti-entropy pass corrects their lists of undecided
-        // items.
+        // Ignore errors from other regions, because their next anti-entropy pass corrects their lists of items that
+        // await the operator's decision.
         if region == LOCAL {
             forgotten?;
         }
@@ -193,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_is_bounded_by_bytes_and_count_but_never_empty() {
+    fn repair_batch_is_bounded_by_bytes_and_item_count_but_never_empty() {
         assert_eq!(next_batch([400 << 10, 1].into_iter()), (1, 400 << 10));
         assert_eq!(next_batch([BATCH_BYTES_MAX - 1, 1, 1].into_iter()), (2, BATCH_BYTES_MAX));
         assert_eq!(next_batch(std::iter::repeat(0)), (KEYS_MAX, 0));

@@ -32,7 +32,7 @@ pub(super) const LOCAL: usize = 0;
 /// Timeouts of the successive attempts of one call. The first is short to recover from a lost message, and later ones
 /// are longer to allow for a slow link.
 const TIMEOUTS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(8), Duration::from_secs(20)];
-/// Interval for polling replication progress. Senders save their cursors once a second.
+/// Interval for polling the progress of replication between regions. Partitions save that progress once a second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -127,9 +127,9 @@ impl<'a> Replicas<'a> {
         Err(self.failure(region, "did not respond in time"))
     }
 
-    /// Establishes a watermark at about the current time. When this returns, all regions have received each other's
-    /// writes below the watermark, except writes that carry an old version (TTL deletions, and transactions that were
-    /// already prepared).
+    /// Picks a timestamp near the current time (the watermark), and waits until all regions have received each other's
+    /// writes below it. This excludes writes that carry an old timestamp: TTL deletions, and transactions that were
+    /// already prepared.
     pub async fn agree_on_watermark(&self) -> Result<u64, PassError> {
         let floors = try_join_all(self.all().map(|region| async move {
             match self.ask(region, Operation::RaiseFloor).await? {

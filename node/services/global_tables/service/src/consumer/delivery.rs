@@ -6,7 +6,8 @@ use stator_replica::Replica;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout for replication to catch up. Senders save their cursors every second, so a healthy region needs less.
+/// Timeout for replication to other regions to catch up. Partitions save their replication progress every second, so a
+/// healthy region needs less.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until every region has received the partition's current changes. Returns `false` if a region lags too far

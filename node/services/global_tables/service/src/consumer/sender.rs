@@ -1,8 +1,9 @@
 //! Sends the changes of one partition to one region while this node leads the partition.
 //!
-//! Resending is safe, because the receiving region keeps the higher version of each item. A session therefore starts at
-//! the saved cursor and saves the cursor only periodically. The replication watermark is announced only once it is
-//! saved, because the next session resends everything after the saved cursor.
+//! Resending is safe, because the receiving region keeps the higher version of each item. A sender therefore saves its
+//! change log position (cursor) only periodically, and a new sender starts at the saved one. The watermark, a timestamp
+//! below which all writes are delivered, is announced to the region only once it is saved, because a new sender resends
+//! everything after the saved cursor.
 
 use super::{Regions, window::SendWindow};
 use crate::{Answer, Message, ShareError};
@@ -26,13 +27,13 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 const SLOW_LINK_BYTES: usize = 32 * 1024;
 /// Delay before resending items that the receiving region rejected because a transaction had locked them.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Minimum time between two saves of the cursor, because each save is a Raft entry in the partition.
+/// Minimum time between two saves of the replication progress, because each save is a Raft entry in the partition.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between two replication watermark messages. The receiving region uses them to drop tombstones, which is
-/// not urgent.
+/// Minimum time between two watermark messages, which announce that all writes below a timestamp are delivered. The
+/// receiving region uses them to drop tombstones, which is not urgent.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An error that ends a cross-region replication session.
+/// An error that stops the task that replicates one partition to another region.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
     #[error("{0}")]
@@ -65,9 +66,10 @@ struct Sender<'a> {
     group: u128,
     position: Option<Position>,
     saved: Option<Position>,
-    /// When the position was last saved, on the node's monotonic clock.
+    /// When the replication progress was last saved, on the node's monotonic clock.
     saved_at: Duration,
-    /// The last watermark that was sent to the region, and when it was sent.
+    /// The last watermark (timestamp below which all writes are delivered) that was announced to the region, and when
+    /// it was announced.
     announced: (Option<u64>, Duration),
 }
 
@@ -107,9 +109,12 @@ impl Sender<'_> {
         self.environment().clock.elapsed()
     }
 
-    /// Copies the table's resource policy to a new replica before any item. If all other replicas are deleted, the new
-    /// one starts serving without the activation step that also copies the policy. A replica that is being deleted gets
-    /// the policy too, because its region may not know of the deletion yet and still treat the replica as new.
+    /// Copies the table's resource policy to a new replica, before any item is sent to it. The policy is also copied
+    /// when a replica is activated, but a new replica starts serving without activation if all other replicas are
+    /// deleted.
+    ///
+    /// A replica that is being deleted gets the policy too, because its region may not know of the deletion yet and may
+    /// still treat the replica as new.
     async fn copy_policy(&self) -> Result<(), SendError> {
         let (node, table, region) = (&self.regions.node, self.leader.replica.table_id(), self.region);
         let may_be_new =
@@ -162,7 +167,8 @@ impl Sender<'_> {
             let took = Duration::from_millis(self.environment().clock.wall_ms().saturating_sub(oldest_ms));
             self.regions.replication_seconds.observe(took.as_secs_f64());
         }
-        // If the batch has no watermark, the previous one still holds, because the position only moves forward.
+        // The watermark is the timestamp below which all writes are delivered. If this batch has none, the previous one
+        // still holds, because replication only moves forward.
         let watermark_ms = watermark_ms.or(self.position.as_ref().and_then(|position| position.watermark_ms));
         self.position = Some(Position { up_to, watermark_ms, copy, copied });
         self.record_backlog(up_to, None);
@@ -175,8 +181,8 @@ impl Sender<'_> {
         self.leader.ask(ReleaseLog { region: self.region }).await
     }
 
-    /// Periodically limits the change log's size during a long delivery. Returns only if the partition rejects the
-    /// command.
+    /// Periodically limits the size of the partition's change log while a batch takes long to reach the other region.
+    /// Returns only if the partition rejects the command that limits the log.
     async fn keep_limiting_log(&self) -> Refusal {
         loop {
             self.environment().sleep(SAVE_INTERVAL).await;
@@ -218,7 +224,8 @@ impl Sender<'_> {
         match &answer {
             Ok(_) => permit.on_ack(self.elapsed().saturating_sub(started)),
             Err(SendError::Region(RegionError::TimedOut(_) | RegionError::Unreachable(..))) => permit.on_loss(),
-            // A rejection concerns only one table, so it is not a sign of congestion.
+            // If the other region rejects the message, that concerns only one table, so it is not a sign of network
+            // congestion.
             Err(_) => {}
         }
         match answer? {
@@ -239,7 +246,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Sends the saved watermark to the region if it has changed and [`WATERMARK_INTERVAL`] has passed.
+    /// Sends the region the saved watermark (timestamp below which all writes are delivered), if it has changed and
+    /// [`WATERMARK_INTERVAL`] has passed.
     async fn announce_watermark(&mut self) -> Result<(), SendError> {
         let (known, now) = (self.saved_watermark_ms(), self.elapsed());
         let Some(up_to_ms) =
@@ -266,8 +274,8 @@ impl Sender<'_> {
         Ok(self.limit_log().await?)
     }
 
-    /// Waits for a new change or a request to resend all items, saving the position when due. Returns `false` if
-    /// leadership was lost or the table no longer has a replica in the region.
+    /// Waits for a new change or a request to resend all items, and periodically saves the replication progress
+    /// meanwhile. Returns `false` if leadership was lost or the table no longer has a replica in the region.
     async fn wait(&mut self) -> Result<bool, SendError> {
         loop {
             if !self.leader.is_leader() || !self.leader.sends_to(self.region) {

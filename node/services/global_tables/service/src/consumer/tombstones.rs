@@ -1,7 +1,7 @@
 //! Drops obsolete tombstones of global tables in the partitions that this node leads.
 //!
-//! This task runs only until the cluster format supports anti-entropy. After that, anti-entropy passes drop the
-//! tombstones.
+//! This task runs only until the cluster is upgraded to a format version that supports anti-entropy. After that,
+//! anti-entropy drops the tombstones.
 
 use super::delivery::await_delivery;
 use bytes::Bytes;

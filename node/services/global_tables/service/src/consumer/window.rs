@@ -12,10 +12,11 @@ use tokio::sync::Notify;
 const WINDOW_BYTES_MIN: usize = 16 << 10;
 const WINDOW_BYTES_INITIAL: usize = 128 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
-/// Maximum bytes of items in one message, leaving space for the header. A batch can exceed the link's message size
-/// limit, because it may overshoot its own limits by two items of the maximum encoded size.
+/// Maximum bytes of items in one message to another region, leaving space for the header. A batch of changes may need
+/// several messages, because it can exceed its own size limit by two items of the maximum size.
 const MESSAGE_BYTES_MAX: usize = REGION_BODY_BYTES_MAX / 4 * 3;
-/// The window grows while the queueing delay is below `DELAY_LOW`, and shrinks when it is above `DELAY_HIGH`.
+/// The congestion window grows while the queueing delay is below `DELAY_LOW`, and shrinks when it is above
+/// `DELAY_HIGH`.
 const DELAY_LOW: Duration = Duration::from_secs(1);
 const DELAY_HIGH: Duration = Duration::from_secs(2);
 
@@ -53,8 +54,9 @@ pub(super) struct Permit<'a> {
 }
 
 impl SendWindow {
-    /// Waits until the window has space for a prefix of the items with the given sizes in bytes. The permit covers at
-    /// least one item, but otherwise at most half the window, so that one unanswered message does not block all others.
+    /// Waits until the congestion window has space for at least the first item. `sizes` holds the items' sizes in
+    /// bytes, in order. The returned permit covers one or more items from the start of that list. A permit for several
+    /// items takes at most half the window, so that one unanswered message does not block all others.
     pub async fn acquire(&self, sizes: &[usize]) -> Permit<'_> {
         let _first_in_queue = self.queue.lock().await;
         let mut has_waited = false;
@@ -93,14 +95,15 @@ impl Permit<'_> {
         } else if delay > DELAY_HIGH {
             state.window_bytes = WINDOW_BYTES_MIN.max(state.window_bytes / 2);
         }
-        // The minimum window causes no queueing, so this round trip is the link's own latency.
+        // The smallest congestion window causes no queueing, so this round trip is the network's base latency.
         if state.window_bytes == WINDOW_BYTES_MIN && self.bytes <= WINDOW_BYTES_MIN {
             state.base_delay = round_trip;
         }
     }
 
-    /// Halves the window after a timeout or a broken connection. A window much larger than the message is first reduced
-    /// to the message's size, because it would otherwise take many timeouts to have an effect.
+    /// Halves the send window after a timeout or a broken connection. If the window is much larger than the lost
+    /// message, it is first reduced to the message's size. Otherwise it would take many timeouts before the window
+    /// limits sending.
     pub fn on_loss(&self) {
         let mut state = self.window.state.lock();
         state.window_bytes = WINDOW_BYTES_MIN.max(state.window_bytes.min(self.bytes.max(WINDOW_BYTES_INITIAL)) / 2);
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn message_size_adapts_to_bandwidth_regardless_of_latency() {
+    fn replication_messages_shrink_on_low_bandwidth_but_not_on_high_latency() {
         let window = SendWindow::default();
         assert_eq!(converge(&window, Duration::from_millis(1), 100 << 20), 1 << 20);
         let slow = converge(&window, Duration::from_millis(1), 64 << 10);

@@ -24,11 +24,12 @@ const ACTIVE_PASSES_MAX: usize = 4;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait between two attempts at a stalled anti-entropy pass.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
-/// A node that becomes the catalog leader within this time after its first catalog sync assumes that the whole cluster
-/// has restarted.
+/// If a node becomes the catalog leader within this time after starting up and first syncing its catalog copy, it
+/// assumes that the whole cluster has restarted.
 const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
-/// For each table, the number of the first anti-entropy pass that begins after this node has started.
+/// For each table, the number of the first anti-entropy pass (a comparison of the table between regions) that begins
+/// after this node has started.
 type StartupPasses = OnceLock<BTreeMap<TableId, u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,9 +103,9 @@ struct Passes {
     working: Semaphore,
 }
 
-/// Returns the number of the anti-entropy pass that should be running, if any. A running pass numbered below
-/// `number_min` is completed and then immediately followed by another. Aborting it instead would let frequent restarts
-/// keep a large table from ever being fully compared.
+/// Returns the number of the anti-entropy pass (one comparison of the table between regions) that should be running
+/// now, if any. A running pass whose number is below `number_min` still completes, and a new pass starts right after
+/// it. If it were aborted instead, frequent node restarts could keep a large table from ever being fully compared.
 fn due_pass(
     passes: &TablePasses,
     replicas_version: u64,
@@ -115,7 +116,8 @@ fn due_pass(
     let is_due = match (&passes.running, &passes.finished) {
         (Some(running), _) if running.replicas_version == replicas_version => return Some(running.number),
         (None, Some(finished)) if finished.replicas_version == replicas_version && finished.number >= number_min => {
-            // Use the absolute difference, because the start time is in the future if a clock was ahead.
+            // Use the absolute time difference, because the last anti-entropy run's start time is in the future if a
+            // clock was ahead.
             u128::from(now_ms.abs_diff(finished.started_ms)) >= interval.as_millis()
         }
         _ => true,
@@ -198,7 +200,8 @@ impl Job for Passes {
         tracing::debug!(%table, problem, "anti-entropy pass is blocked; will retry");
         let pass = self.running((table, number)).filter(|_| !matches!(error, PassError::Superseded));
         if let Some(pass) = pass.filter(|pass| pass.problem.as_ref() != Some(&problem)) {
-            // If this fails, the next attempt reports the problem again.
+            // Ignore a failure to record why anti-entropy is stalled, because the next attempt reports the reason
+            // again.
             let fail = PassChange::Fail { number, step: pass.step, problem };
             let _ = self.node.change(fail.of(table), self.node.deadline(CHANGE_TIMEOUT)).await;
         }
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn anti_entropy_run_interrupted_by_a_restart_is_completed_and_followed_by_one_more() {
+    fn anti_entropy_finishes_its_interrupted_run_before_it_starts_the_next_one() {
         let pass = |number| Some(Pass { number, ..Pass::default() });
         let due =
             |running, finished| due_pass(&TablePasses { running, finished, progress_ms: 0 }, 0, 5, 0, Duration::MAX);

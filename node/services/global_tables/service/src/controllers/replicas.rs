@@ -34,14 +34,15 @@ const RESEND_DELAY_MAX: Duration = Duration::from_secs(30);
 /// lagging nodes are stopped by [`FenceWrites`].
 const PROPAGATION_DELAY: Duration = Duration::from_secs(2);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of concurrent tasks. It is high because a task for an unreachable region takes seconds.
+/// Maximum number of concurrent tasks that update regions or partitions. It is high because a task for an unreachable
+/// region takes seconds.
 const IN_FLIGHT_MAX: usize = 256;
 
 pub(crate) struct Replicas {
     node: Arc<Node>,
     poll_interval: Duration,
-    /// The running tasks by table and region. The key with the local region is the task that updates the table's
-    /// partitions.
+    /// The running tasks by table and region. A task for a remote region sends it the table's replica list. The task
+    /// for the local region updates the table's partitions.
     in_flight: Arc<InFlight<(TableId, RegionId)>>,
     state: Mutex<LeaderState>,
     messages_failed: Counter,
@@ -57,13 +58,14 @@ struct LeaderState {
     sync_errors: BTreeMap<TableId, String>,
 }
 
-/// The progress of a replica that is deleted or disassociated once the other regions have received its writes.
+/// The progress of the local replica in leaving a global table. It is deleted or becomes a standalone table once the
+/// other regions have received its writes.
 #[derive(Clone)]
 struct Departure {
-    /// When the departure started, on this node's monotonic clock.
+    /// When the replica started to leave the global table, on this node's monotonic clock.
     since: Duration,
-    /// Each partition's last change when the disassociation started. A disassociated table keeps accepting writes, so
-    /// the other regions only need to catch up to these positions.
+    /// The sequence number of each partition's last change when the replica started to become a standalone table
+    /// (disassociation). The table keeps accepting writes, so the other regions only need to catch up to these numbers.
     last_changes: Option<Vec<SequenceNumber>>,
 }
 
@@ -125,8 +127,8 @@ impl Replicas {
             if is_serving && (known.is_none() || is_changing || needs_settings_sync) {
                 self.start_task(table, own, own, global);
             }
-            // Update the partitions first, so that they stop sending to a region before it is asked to delete its
-            // table.
+            // Update the local partitions before the other regions, so that they stop replicating to a region before
+            // that region is asked to delete its table.
             if is_serving && known.is_none() {
                 continue;
             }
@@ -181,12 +183,13 @@ impl Replicas {
                 broadcast(&self.node, table.id, &replicate).await?;
             }
         }
-        // Record the partitions' acknowledgement before calling other regions, because no replica list is sent to those
-        // regions until then.
+        // Save the partitions' acknowledgement of the new replica list now, before waiting for any other region. The
+        // list is sent to other regions only after this has been saved.
         let mut backfilled = known.map(|known| known.backfilled).unwrap_or_default();
         self.state.lock().partitions.insert(table.id, Receivers { version, backfilled: backfilled.clone() });
         let creating = creating(&global, own);
-        // Only an ACTIVE replica may activate others, because one that is still being backfilled may lack items.
+        // Only an ACTIVE replica may mark a new replica as ACTIVE, because one that is still being backfilled may
+        // itself lack items.
         if !creating.is_empty() && global.has_status(own, &ReplicaStatus::Active) {
             let feeds = broadcast(&self.node, table.id, &ShowRegionFeeds).await?;
             for region in creating {
@@ -208,10 +211,11 @@ impl Replicas {
     /// Runs the steps required before a backfilled replica becomes ACTIVE. Returns `false` if they must be retried.
     async fn prepare_activation(&self, table: &TableDescription, region: RegionId, global: &GlobalTable) -> bool {
         let prepared = async {
-            // Copying an empty table sends no messages, so the region may not have created its table yet.
+            // Send the global table's state to the region first. If the table is empty, the backfill sent no messages,
+            // so the region may not have created its replica yet.
             crate::share(&self.node, region, table, global.clone()).await?;
-            // Notify all regions, because one that missed both the deletion and the recreation of the replica would not
-            // copy its own writes to the new replica.
+            // If the replica was deleted and recreated, notify all regions. A region that missed both events would
+            // otherwise not copy its own writes to the new replica.
             if is_recreated(global, region) {
                 crate::share_with_all(&self.node, table.id).await?;
             }
@@ -220,7 +224,9 @@ impl Replicas {
         let prepared: Result<(), ShareError> = prepared.await;
         if let Err(error) = &prepared {
             self.messages_failed.inc();
-            tracing::warn!(table = table.name, %region, %error, "a new replica has all items, but cannot be activated");
+            tracing::warn!(table = table.name, %region, %error,
+                "a new global table replica has received all items, but cannot be made ACTIVE yet; will retry"
+            );
             self.node.environment().sleep(RESEND_DELAY_MIN).await;
         }
         prepared.is_ok()
@@ -259,7 +265,7 @@ impl Replicas {
         }
     }
 
-    /// Deletes or disassociates the local replica once the other regions have received its writes.
+    /// Deletes the local replica, or turns it into a standalone table, once the other regions have received its writes.
     async fn leave(&self, table: TableId, own: RegionId, global: &GlobalTable) -> Result<(), Refusal> {
         let now = self.node.environment().clock.elapsed();
         let new_departure = || Departure { since: now, last_changes: None };
@@ -302,7 +308,8 @@ impl Replicas {
         changed.map(|_| ()).map_err(|error| Refusal::Unavailable(error.to_string()))
     }
 
-    /// Exchanges the replica list with every region that must respond before the local replica may leave.
+    /// Exchanges the replica list with every region that must respond before the local replica may leave the global
+    /// table.
     async fn share_before_leaving(
         &self,
         table: TableId,
@@ -316,9 +323,9 @@ impl Replicas {
         if global.receivers(own).next().is_none() {
             return Ok(());
         }
-        // A region whose replica is being deleted must respond too. If it is down, this region may hold the only copy
-        // of its last writes. Do not wait for the deletion to finish, because two replicas that leave at once would
-        // deadlock.
+        // Before the local replica leaves the global table, a region whose replica is being deleted must respond too.
+        // If that region is down, the local one may hold the only copy of its last writes. Do not wait for that
+        // deletion to finish, because two replicas that leave at once would deadlock.
         let deleting: Vec<RegionId> = global.partners(own).filter(|region| global.is_deleting(*region)).collect();
         for region in deleting {
             crate::share(&self.node, region, description, global.clone()).await?;
@@ -362,24 +369,29 @@ fn creating(global: &GlobalTable, own: RegionId) -> Vec<RegionId> {
     is_creating.map(|(region, _)| region).collect()
 }
 
-/// Returns the commands that tell the table's partitions where to replicate, in order. A recreated replica needs a new
-/// copy of all items, so the first command removes that replica, in case the partitions missed its deletion. Partitions
-/// that have already applied the second command ignore both.
+/// Returns the commands, in order, that tell the table's partitions which regions to replicate to. The last command has
+/// the current list of regions.
+///
+/// A replica that was deleted and recreated needs a new copy of all items, but the partitions may have missed its
+/// deletion. So an extra first command omits that replica's region. Partitions that have already applied the last
+/// command ignore both commands.
 fn replicate_commands(global: &GlobalTable, own: RegionId) -> Vec<Replicate> {
     let (version, region) = (global.version(), own);
     let to: BTreeSet<RegionId> = global.partners(own).collect();
     let before: BTreeSet<RegionId> = to.iter().filter(|region| !is_recreated(global, **region)).copied().collect();
-    // Treat every region that has left the global table like one that was lost. Even after an orderly departure the
-    // remaining regions can differ, because replication to each of them stopped at a different write.
+    // Treat every region that has left the global table as if it had failed with undelivered writes. Even after an
+    // orderly departure the remaining regions can differ, because replication from it to each of them stopped at a
+    // different write.
     let has_left =
         |region: &RegionId| global.has_status(*region, &ReplicaStatus::Gone) || is_recreated(global, *region);
     let lost: BTreeSet<RegionId> =
         global.replicas.keys().copied().filter(has_left).chain(global.lost.clone()).collect();
     let replicate = |version, to| Replicate { version, region, to, lost: lost.clone() };
     let restarts = before != to;
-    // With no region to replicate to, partitions would drop their tombstones and write no new ones until the second
-    // command, although the new replica may already have the deleted items. So use the local region as a placeholder.
-    // Nothing is sent to it.
+    // The first of the two commands temporarily removes recreated replicas from the list of regions to replicate to. If
+    // the list became empty, partitions would keep no tombstones until the second command. But a new replica may
+    // already have the items that are deleted in between, and needs their tombstones. So list the local region as a
+    // placeholder. Nothing is sent to it.
     let before = if before.is_empty() { BTreeSet::from([own]) } else { before };
     let first = restarts.then(|| replicate(version - 1, before));
     first.into_iter().chain([replicate(version, to)]).collect()
@@ -390,13 +402,13 @@ fn is_recreated(global: &GlobalTable, region: RegionId) -> bool {
     global.replicas.get(&region).is_some_and(|replica| replica.status == ReplicaStatus::Creating && replica.version > 1)
 }
 
-/// Returns whether the local replica is being deleted or disassociated.
+/// Returns whether the local replica is leaving the global table, by being deleted or by becoming a standalone table.
 fn leaves(global: &GlobalTable, own: RegionId) -> bool {
     global.is_deleting(own) || global.has_status(own, &ReplicaStatus::Disassociating)
 }
 
-/// Returns whether a disassociation must wait for a replica that is being deleted. That replica may have undelivered
-/// writes, which this region would reject after leaving.
+/// Returns whether the local replica must wait for another replica's deletion before it becomes a standalone table. The
+/// other replica may have undelivered writes, which this region would reject afterwards.
 fn awaits_deleting_replica(global: &GlobalTable, own: RegionId) -> bool {
     global.has_status(own, &ReplicaStatus::Disassociating)
         && global.partners(own).any(|region| global.is_deleting(region))

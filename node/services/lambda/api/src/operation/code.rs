@@ -74,7 +74,8 @@ pub struct CodeKey(ClusterKeys);
 impl CodeKey {
     const PLAIN_BYTES: usize = 32 + 8;
 
-    /// Derives the key from the cluster CA. Returns `None` if the cluster is not initialized yet.
+    /// Derives the key that signs download tokens from the cluster CA. Returns `None` if the cluster is not initialized
+    /// yet.
     pub fn of(catalog: &Catalog, now_ms: u64) -> Option<CodeKey> {
         TrustedAuthorities::of(catalog).keys("locations of code", now_ms).map(CodeKey)
     }

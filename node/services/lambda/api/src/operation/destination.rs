@@ -5,10 +5,10 @@ use crate::{error_table::LambdaError, names::FunctionReference};
 use stator_aws::arn::Owner;
 use stator_dynamodb_api::arn;
 
-/// An event destination in this cluster.
+/// A function or table in this cluster that receives the results or failures of invocations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Destination {
-    /// A function, which is invoked with the record.
+    /// A function, which is invoked with a record that describes the result or failure.
     Function(FunctionReference),
     /// The table with this name.
     Table(String),

@@ -15,7 +15,7 @@ pub fn configure_events(
 ) -> Result<ChangeRequest, LambdaError> {
     let function = FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref())?;
     let destinations = input.destination_config.unwrap_or_default();
-    // A destination without an ARN becomes the empty string, which removes the stored one.
+    // A destination without an ARN becomes the empty string, which removes the currently configured destination.
     let on_success = destinations.on_success.map(|target| target.destination.unwrap_or_default());
     let on_failure = destinations.on_failure.map(|target| target.destination.unwrap_or_default());
     check_destination("DestinationConfig.OnSuccess", on_success.as_deref(), owner)?;
@@ -30,13 +30,13 @@ pub fn configure_events(
     Ok(ChangeRequest::new(function, FunctionChangeKind::PutEventInvokeConfig { qualifier, update }))
 }
 
-/// Returns the change of a DeleteFunctionEventInvokeConfig request.
+/// Returns the catalog change for a DeleteFunctionEventInvokeConfig request.
 pub fn delete_event_config(function: FunctionReference) -> ChangeRequest {
     let qualifier = function.qualifier_or_latest().to_owned();
     ChangeRequest::new(function, FunctionChangeKind::DeleteEventInvokeConfig { qualifier })
 }
 
-/// Describes the configuration of a version or alias. Fails if it has none.
+/// Describes the asynchronous invocation settings of a version or alias. Fails if it has none.
 pub fn get_event_config(
     function: &Function,
     qualifier: &str,
@@ -47,7 +47,7 @@ pub fn get_event_config(
     Ok(describe(function, qualifier, function.event_invoke_configs.get(qualifier).ok_or_else(missing)?, owner))
 }
 
-/// Returns one page of a function's configurations.
+/// Returns one page of a function's asynchronous invocation settings.
 pub fn list_event_configs(
     input: ListFunctionEventInvokeConfigsRequest,
     function: &Function,

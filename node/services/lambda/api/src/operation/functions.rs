@@ -79,7 +79,8 @@ pub fn get_function(view: &VersionView<'_>, location: String, owner: &Owner) -> 
 pub fn list_functions(input: ListFunctionsRequest, catalog: &Catalog, owner: &Owner) -> ListFunctionsResponse {
     let rows = catalog.functions().iter().flat_map(|function| {
         let versions = function.versions.iter().filter(|_| input.function_version.is_some());
-        // The space in the sort key makes a version sort after its function and before the next function name.
+        // Pagination sorts by function name and version, joined by a space. The space makes a version sort after its
+        // function and before the next function name.
         let versions = versions.map(|(&number, version)| {
             (format!("{} {}", function.name, sortable(number)), VersionView::published(function, number, version))
         });

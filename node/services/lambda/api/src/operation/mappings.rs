@@ -100,7 +100,8 @@ fn reference(function_name: &str) -> Result<FunctionReference, LambdaError> {
     FunctionReference::with_qualifier(function_name, None)
 }
 
-/// Validates a CreateEventSourceMapping request and returns its change. The mapping's id is derived from `random`.
+/// Validates a CreateEventSourceMapping request and returns the catalog change for it. The mapping's id is derived from
+/// `random`.
 pub fn create_mapping(
     input: &CreateEventSourceMappingRequest,
     catalog: &Catalog,
@@ -161,8 +162,8 @@ pub fn read_mapping_id(request: &HttpRequest<'_>) -> Result<MappingId, LambdaErr
     GetEventSourceMappingRequest::from_http(request)?.uuid.parse().map_err(|_| LambdaError::no_such_mapping())
 }
 
-/// Validates an UpdateEventSourceMapping request and returns its change. Fails if the mapping or its new function does
-/// not exist.
+/// Validates an UpdateEventSourceMapping request and returns the catalog change for it. Fails if the mapping or its new
+/// function does not exist.
 pub fn update_mapping(
     input: UpdateEventSourceMappingRequest,
     catalog: &Catalog,
@@ -178,7 +179,7 @@ pub fn update_mapping(
     Ok(MappingChange::Update { id, settings: update.apply(settings)?, enabled })
 }
 
-/// Returns one page of the mappings that have the request's event source and function.
+/// Returns one page of event source mappings, filtered by the event source and function that the request names.
 pub fn list_mappings(
     input: ListEventSourceMappingsRequest,
     catalog: &Catalog,

@@ -16,7 +16,8 @@ fn policy_qualifier(function: &FunctionReference) -> Result<String, LambdaError>
     }
 }
 
-/// Validates an AddPermission request and builds its statement. Returns the change, and the response for its success.
+/// Validates an AddPermission request and builds its policy statement. Returns the catalog change, and the response to
+/// send if the change succeeds.
 pub fn add_permission(
     input: AddPermissionRequest,
     owner: &Owner,
@@ -39,7 +40,7 @@ pub fn add_permission(
         ("Bool", "lambda:InvokedViaFunctionUrl", input.invoked_via_function_url.map(|flag| flag.to_string())),
     ] {
         if let Some(value) = value {
-            // Indexing creates the objects that are missing.
+            // Assigning through `[]` creates any missing intermediate JSON objects.
             statement["Condition"][operator][name] = value.into();
         }
     }

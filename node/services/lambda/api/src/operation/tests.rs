@@ -180,7 +180,7 @@ fn unsupported_or_invalid_parameter_is_rejected_and_named_in_the_error() {
         assert_eq!(actual_type, type_name, "{more}: {message}");
         assert!(message.contains(part), "{more}: {message}");
     }
-    // Empty values are accepted, because clients send them to turn these features off.
+    // Empty values for unsupported features are accepted, because clients send them to turn such features off.
     let none =
         r#","VpcConfig":{"SubnetIds":[],"SecurityGroupIds":[]},"Layers":[],"KMSKeyArn":"","DeadLetterConfig":{}"#;
     assert!(create(&body(none)).is_ok());
@@ -271,7 +271,7 @@ fn add_permission_creates_a_policy_statement() {
 }
 
 #[test]
-fn members_are_checked_against_the_patterns_of_the_model() {
+fn request_fields_are_checked_against_the_regular_expressions_of_the_aws_api_model() {
     for (member, good, bad) in [
         ("Role", json!("arn:aws:iam::123456789012:role/service-role/a"), json!("arn:aws:iam::1:role/a")),
         ("Role", json!("arn:aws:iam::123456789012:rolex"), json!("role")),
@@ -298,7 +298,7 @@ fn members_are_checked_against_the_patterns_of_the_model() {
 }
 
 #[test]
-fn revision_id_with_a_sign_is_malformed() {
+fn revision_id_with_a_plus_sign_is_treated_as_malformed() {
     let text = super::revision_text(7);
     assert_eq!(super::parse_revision(&text), Some(7));
     assert_eq!(super::parse_revision(&format!("+{text}")), None);

@@ -11,7 +11,7 @@ pub fn publish_version(
     input: PublishVersionRequest,
     code_bytes_max: Option<u64>,
 ) -> Result<ChangeRequest, LambdaError> {
-    // A malformed hash becomes all zeros, so it matches no code.
+    // A malformed `CodeSha256` becomes all zeros, so it matches no function's code.
     let decode = |text: String| STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
     let sha256: Option<[u8; 32]> = input.code_sha256.filter(|text| !text.is_empty()).map(decode);
     let kind = FunctionChangeKind::PublishVersion { sha256, description: input.description, code_bytes_max };

@@ -58,7 +58,7 @@ impl Cgroups {
     pub fn create_group(&self, name: &str, limits: InstanceLimits) -> io::Result<Option<Group>> {
         let hard = (u64::from(limits.memory_mb) + u64::from(limits.scratch_mb)) * (1 << 20) + HELPER_BYTES;
         let quota = (u64::from(limits.memory_mb) * PERIOD_US / MB_PER_PROCESSOR).max(PERIOD_US);
-        // The helper's two processes also count against the limit.
+        // The sandbox helper's two processes also count against the cgroup's process limit.
         let processes = limits.processes + 2;
         let folders = match self {
             Cgroups::None => return Ok(None),

@@ -92,8 +92,8 @@ fn run(control: &OwnedFd) -> Result<(), StepError> {
     namespaces::enter(&plan)?;
     match namespaces::fork().step("namespaces")? {
         None => {
-            // If the server has already exited, the parent-death signal is set too late to fire. The check below then
-            // finds the control socket closed.
+            // If the server exited before the parent-death signal was set, the signal never fires. The check below
+            // detects that case, because the socket to the server is closed.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).step("namespaces")?;
             if hung_up(control).step("namespaces")? {
                 return Ok(());
@@ -132,8 +132,8 @@ fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepError> {
     control::notify_server(control, &HelperMessage::Ready, &listeners.iter().map(AsFd::as_fd).collect::<Vec<_>>());
     drop(listeners);
     if plan.layers.namespaces {
-        // Confine the sandbox's init process (PID 1) too, because the function can see it. The function then confines
-        // itself a second time, which blocks its access to init.
+        // Apply Landlock and seccomp to the sandbox's init process (PID 1) too, because the function can see it. The
+        // function's process then applies them a second time, which blocks its access to init.
         confine(plan)?;
     }
     match namespaces::fork().step("fork")? {
@@ -144,8 +144,8 @@ fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepError> {
             let null = rustix::fs::open("/dev/null", rustix::fs::OFlags::RDWR, 0.into()).step("null")?;
             rustix::stdio::dup2_stdout(&null).step("null")?;
             rustix::stdio::dup2_stderr(&null).step("null")?;
-            // This process only waits from here on. It keeps `CAP_KILL` only if it must kill another user's leftover
-            // processes without a PID namespace.
+            // From here on, this process only waits for the function, so it drops its capabilities. It keeps `CAP_KILL`
+            // only if there is no PID namespace and it must kill leftover processes of another user.
             let kills_others = !plan.layers.namespaces && plan.user.is_some();
             privileges::keep_capabilities(if kills_others { CapabilitySet::KILL } else { CapabilitySet::empty() })?;
             let status = wait_for(function, control).step("wait")?;
@@ -168,7 +168,8 @@ fn exit_message(status: WaitStatus) -> HelperMessage {
     }
 }
 
-/// Runs in the function's process: drops privileges, applies the sandbox layers and executes the function's program.
+/// Runs in the function's process: drops privileges, applies the sandbox's restrictions and executes the function's
+/// program.
 fn exec_function(plan: &Plan, control: &OwnedFd) -> Result<(), StepError> {
     let _ = rustix::process::setsid();
     limits::set(plan)?;

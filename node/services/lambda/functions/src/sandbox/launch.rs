@@ -55,7 +55,8 @@ pub(crate) async fn launch(helper: &Path, plan: &Plan, group: Option<&Group>) ->
     command.arg(HELPER_ARGUMENT).env_clear().current_dir("/").kill_on_drop(true);
     command.stdin(Stdio::from(theirs)).stdout(Stdio::from(output.try_clone()?)).stderr(Stdio::from(output));
     let child = command.spawn()?;
-    // Drop the command, because it holds the helper's ends of the socket and the pipe and would keep them open.
+    // Drop the `Command`, because it holds the helper process's ends of the control socket and the log pipe, and would
+    // keep them open.
     drop(command);
     if let (Some(group), Some(pid)) = (group, child.id()) {
         group.add(pid)?;
@@ -128,17 +129,17 @@ impl RunningSandbox {
     }
 }
 
-/// The result of probing which sandbox layers this machine supports.
+/// The result of testing which isolation features (namespaces, Landlock, seccomp) this machine supports.
 pub(crate) struct ProbeResult {
     pub layers: Layers,
-    /// The errors that made layers unavailable.
+    /// The errors that made isolation features, such as namespaces, unavailable.
     pub reasons: Vec<String>,
-    /// Whether functions can run with these layers.
+    /// Whether functions can run with the isolation features that were found to work.
     pub is_usable: bool,
 }
 
-/// Finds the sandbox layers that work on this machine. Starts with the layers enabled in `plan` and disables each one
-/// that fails.
+/// Finds the isolation features (namespaces, Landlock, seccomp) that work on this machine. Starts with those enabled in
+/// `plan` and disables each one that fails.
 pub(crate) async fn probe(helper: &Path, plan: &Plan) -> Result<ProbeResult, LaunchError> {
     let mut layers = plan.layers;
     let mut reasons = Vec::new();
@@ -156,7 +157,7 @@ pub(crate) async fn probe(helper: &Path, plan: &Plan) -> Result<ProbeResult, Lau
         match step.as_str() {
             "landlock" if layers.landlock => layers.landlock = false,
             "seccomp" if layers.seccomp => layers.seccomp = false,
-            // All other steps belong to setting up the namespaces and their contents.
+            // Any other failed setup step concerns the namespaces or their contents, so try again without namespaces.
             _ if layers.namespaces => layers.namespaces = false,
             _ => return Ok(ProbeResult { layers, reasons, is_usable: false }),
         }

@@ -37,10 +37,12 @@ pub(crate) const SYSTEM_FOLDERS: [&str; 21] = [
     "/etc/protocols",
 ];
 
-/// The enabled sandbox layers. A layer is `false` if this machine does not support it or a test disables it.
+/// The sandbox's enabled isolation features. A field is `false` if this machine does not support the feature or a test
+/// disables it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Layers {
-    /// User, PID, mount, IPC and host name namespaces, plus a network namespace unless the function's network is open.
+    /// Whether to use user, PID, mount, IPC and host name namespaces, plus a network namespace unless the function has
+    /// unrestricted network access.
     pub namespaces: bool,
     pub landlock: bool,
     pub seccomp: bool,
@@ -67,7 +69,7 @@ pub(crate) struct Bind {
 /// The helper's instructions: the program to run and the sandbox to build around it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// If `true`, the helper only checks that the sandbox layers work and does not run a program.
+    /// If `true`, the sandbox helper only checks that the isolation features work and does not run a program.
     pub probe: bool,
     pub layers: Layers,
     pub program: PathBuf,
@@ -86,7 +88,7 @@ pub(crate) struct Plan {
     pub scratch_bytes: u64,
     /// Whether the function has unrestricted access to the host's network instead of a private loopback interface.
     pub open_network: bool,
-    /// The ports that the function may connect to if it has neither a network namespace nor an open network.
+    /// The ports that the function may connect to if its network access is restricted but it has no network namespace.
     pub ports: Vec<u16>,
     /// The host user id under which the function runs. Set only if the server is root.
     pub user: Option<u32>,

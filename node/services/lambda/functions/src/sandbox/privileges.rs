@@ -9,7 +9,8 @@ use rustix::{
     thread::{CapabilitySet, CapabilitySets},
 };
 
-/// The step name reported when a server that runs as root cannot switch to the function's user.
+/// The error text for when the server runs as root and cannot switch to the function's user. It is reported as the name
+/// of the failed sandbox setup step.
 const OTHER_USER: &str = "functions must not run as root, but the server cannot switch to another user";
 
 /// Switches to the function's user, which is never root. Drops all capabilities, including those that a program could

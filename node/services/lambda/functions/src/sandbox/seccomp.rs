@@ -45,7 +45,7 @@ const DENIED: &[i64] = &[
     libc::SYS_process_madvise,
     libc::SYS_kcmp,
     libc::SYS_pidfd_getfd,
-    // Large or new kernel subsystems.
+    // Calls into large or new kernel subsystems.
     libc::SYS_bpf,
     libc::SYS_perf_event_open,
     libc::SYS_userfaultfd,

@@ -17,12 +17,12 @@ const TABLES_MAX: usize = 4;
 /// The reason why a module's execution stops early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Stop {
-    #[error("the module exited with status {0}")]
+    #[error("the WebAssembly function exited with status {0}")]
     Exit(i32),
-    #[error("the module's response is too large")]
+    #[error("the WebAssembly function's response is too large")]
     TooLarge,
     /// The invocation timed out, or its caller stopped waiting.
-    #[error("the module was cancelled")]
+    #[error("the WebAssembly function was cancelled, because it timed out or its caller stopped waiting")]
     Cancelled,
 }
 
@@ -103,8 +103,8 @@ impl ResourceLimiter for MemoryLimiter {
     }
 }
 
-/// Returns the per-event environment variables. They carry the values of the Runtime API's headers under CGI-style
-/// names.
+/// Returns the environment variables that describe one event to a WebAssembly module. They hold the values that
+/// Lambda's Runtime API would send as HTTP headers, under CGI-style names.
 pub(crate) fn event_variables(event: &Event) -> impl Iterator<Item = String> {
     let deadline = event.deadline_ms.to_string();
     let values = [

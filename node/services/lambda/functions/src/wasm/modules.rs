@@ -133,7 +133,7 @@ impl Modules {
 }
 
 impl Program {
-    /// Runs a fresh instance to its end.
+    /// Instantiates the WebAssembly module and runs it until it exits.
     pub fn run(&self, store: &mut Store<Host>) -> wasmtime::Result<()> {
         let instance = self.ready.instantiate(&mut *store)?;
         let start = instance.get_typed_func::<(), ()>(&mut *store, START)?;

@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 const SHARED_CALLS_MAX: usize = 256;
 /// Timeout for one invocation. It exceeds the maximum function timeout of 900 seconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(960);
-/// How often the leader's lease is checked during a call.
+/// How often the partition leader checks its Raft lease while a function invocation is running.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a leader without a lease waits for a quorum before it cancels its invocations.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +43,8 @@ impl Default for CallLimit {
 }
 
 impl CallLimit {
-    /// Returns the mapping's reserved invocation slot, which all its sessions on this node share.
+    /// Returns the one concurrency slot that is reserved for an event source mapping. All partitions on this node share
+    /// it for the mapping's invocations.
     fn reserved(&self, mapping: MappingId) -> Arc<Semaphore> {
         let mut all = self.reserved.lock();
         if let Some(known) = all.get(&mapping).and_then(Weak::upgrade) {
@@ -56,7 +57,8 @@ impl CallLimit {
     }
 }
 
-/// Invokes functions for one trigger session. Dropping an invocation's future cancels the invocation.
+/// Invokes functions for one event source mapping on one partition. Dropping an invocation's future cancels the
+/// invocation.
 pub(super) struct Caller {
     triggers: Arc<Triggers>,
     replica: Arc<Replica>,
@@ -107,8 +109,9 @@ impl Caller {
             Ok(InvokeOutcome::Failed { .. }) => CallResult::Failed,
             Err(InvokeError::Throttled) => CallResult::NotCalled,
             Err(InvokeError::RecursiveLoop) => CallResult::Recursive,
-            // The node is shutting down. Wait until the session is cancelled, so that neither the log nor the mapping's
-            // status blames the function. The next leader repeats the invocation.
+            // The node is shutting down. Wait until this task is cancelled instead of returning an error, so that
+            // neither the log nor the mapping's status blames the function. The partition's next leader repeats the
+            // invocation.
             Err(InvokeError::Stopping) => {
                 self.triggers.node.environment().sleep(CALL_TIMEOUT).await;
                 CallResult::NotCalled

@@ -58,7 +58,8 @@ impl<'a> DiscardReporter<'a> {
         };
         match &self.mapping.settings.on_failure {
             None => Ok(()),
-            // The destination's own writes may have caused these records, so reporting to it again could loop forever.
+            // The on-failure destination's own writes may have caused these stream records, so reporting them to it
+            // could loop forever.
             Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::RecursiveLoop.into()),
             Some(Destination::Function(function)) => {
                 match invoke(function, discard.event(context), discard.hops().saturating_add(1)).await {
@@ -89,7 +90,7 @@ impl<'a> DiscardReporter<'a> {
 
     fn is_denied(&self, table: &TableDescription) -> bool {
         let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
-        // A deleted function has no role, so only statements for all principals apply to it.
+        // A deleted function has no execution role, so only policy statements for all principals apply to it.
         let role = catalog.functions().get(name).map_or("", |function| &function.latest.configuration.role);
         let now_ms = self.triggers.node.environment().clock.wall_ms();
         self.triggers.policies_are_enforced && denies_put_item(&catalog, table, name, role, now_ms)

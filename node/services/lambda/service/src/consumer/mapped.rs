@@ -76,10 +76,11 @@ impl<'a> MappedPartition<'a> {
         Ok(SessionEnd::Idle)
     }
 
-    /// If the mapping's read position has no shard yet, moves it to the first shard that has later records, if any.
+    /// Chooses a shard for an event source mapping whose read position names none yet: the first shard that has records
+    /// after that position, if any.
     ///
     /// A partition can learn of a mapping before it learns of the new stream, and the mapping then starts without a
-    /// shard. Once all partitions have the stream, the catalog changes, which starts a new session.
+    /// shard. Once all partitions have the stream, the catalog changes, which makes the mapping try again.
     pub async fn first_unread_shard(
         &self,
         mapping: &Mapping,

@@ -1,4 +1,4 @@
-//! Trigger metrics, in addition to the lag metrics that all consumers share.
+//! Metrics of event source mappings, in addition to the lag metrics that all readers of the change log share.
 
 use super::{Triggers, destination::ReportError, function_name};
 use prometheus_client::{
@@ -98,7 +98,7 @@ pub(super) async fn report_ages(node: Arc<Node>, metrics: TriggerMetrics) {
             let label = FunctionLabel { function: function.clone() };
             metrics.age_seconds.get_or_create(&label).set(*age_ms as f64 / 1_000.0);
         }
-        // Remove the time series of functions that no longer have a trigger on this node.
+        // Remove the time series of functions for which this node no longer runs an event source mapping.
         for function in reported.into_keys().filter(|function| !ages_ms.contains_key(function)) {
             metrics.age_seconds.remove(&FunctionLabel { function });
         }

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_policy_is_evaluated_for_the_function_role() {
+    fn event_source_mapping_is_denied_if_the_stream_policy_denies_the_functions_role() {
         let (mut catalog, mapping) = setup();
         let mut checker = PolicyChecker::default();
         assert!(!checker.is_denied(&catalog, &mapping, 2_000), "access should be allowed without a policy");

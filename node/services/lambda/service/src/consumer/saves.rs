@@ -1,13 +1,15 @@
-//! Tracks what a trigger session has saved: its position in the partition, and its last result in the catalog.
+//! Tracks the saved state of an event source mapping: its stream position, stored in the partition, and its
+//! `LastProcessingResult`, stored in the catalog.
 
 use stator_commands::triggers::TriggerPosition;
 use stator_lambda_state::ProcessingResult;
 use std::time::Duration;
 
-/// The least time between two updates of the mapping's last result in the catalog.
+/// Minimum time between two updates of an event source mapping's `LastProcessingResult` in the catalog.
 const RESULT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The position that the partition has stored. Times are on the monotonic clock.
+/// The event source mapping's stream position as saved in the partition, and the timing of its saves on the monotonic
+/// clock.
 pub(super) struct Checkpoint {
     pub saved: TriggerPosition,
     pub saved_at: Duration,
@@ -32,7 +34,7 @@ pub(super) struct LastResult {
 }
 
 impl LastResult {
-    /// Returns when the result should be saved, or `None` if there is none to save.
+    /// Returns when the latest invocation result should be saved in the catalog, or `None` if there is none to save.
     pub fn due(&self) -> Option<Duration> {
         self.unsaved
             .filter(|_| !self.is_saving)

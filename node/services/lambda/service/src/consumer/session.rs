@@ -1,4 +1,5 @@
-//! Delivers a partition's stream records to a function. A session lasts until the term ends or the mapping changes.
+//! Delivers a partition's stream records to a function. One such delivery task (session) lasts until the Raft
+//! leadership term ends or the event source mapping changes.
 
 use super::{
     BufferUsage, Triggers,
@@ -27,19 +28,20 @@ use stator_replica::LeadershipTransferGuard;
 use stator_trigger::{Action, Batches, CallResult, Discard, Filter, FilterError, Now, Source};
 use std::{sync::Arc, time::Duration};
 
-/// Minimum time between two saves of the position, because each save is a Raft entry in the partition.
+/// Minimum time between two saves of an event source mapping's stream position, because each save is a Raft entry in
+/// the partition.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between saves of the read position while no records are pending. It is short because such a save is cheap,
 /// and so that a crash repeats few records.
 const CAUGHT_UP_SAVE_INTERVAL: Duration = Duration::from_millis(50);
-/// Delay before retrying a read or save that the partition rejected.
+/// Delay before retrying after the partition rejected a read of stream records or a save of the stream position.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Delay before retrying a read that the stream's policy denied. The policy may change or have a time condition.
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout for updating the mapping's last result in the catalog.
+/// Timeout for updating an event source mapping's `LastProcessingResult` in the catalog.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The reason why a trigger session ended without an error.
+/// The reason why the delivery of a partition's stream records to a function ended without an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SessionEnd {
     /// The mapping or the leadership has changed, so the caller should check again immediately.
@@ -52,11 +54,11 @@ pub(super) enum SessionEnd {
 pub(crate) enum SessionError {
     #[error("{0}")]
     Refused(#[from] Refusal),
-    #[error("the partition has no record of the event source mapping")]
+    #[error("the event source mapping is not registered on this partition")]
     Unknown,
-    #[error("a newer reader has taken over the event source mapping on this partition")]
+    #[error("a newer stream poller has taken over this partition for the event source mapping")]
     Superseded,
-    #[error("the replica cannot confirm that it is still the leader")]
+    #[error("this node cannot confirm that it is still the partition's leader")]
     LeadershipLost,
     #[error("the stream is not in this node's copy of the catalog")]
     NoStream,
@@ -66,7 +68,7 @@ pub(crate) enum SessionError {
     Record(String),
 }
 
-/// The completion of an asynchronous operation that a trigger session started.
+/// The completion of an asynchronous operation that was started while delivering stream records to a function.
 enum Event {
     Called { lane: usize, answer: CallResult },
     Reported { lane: usize, discard: Discard, outcome: Result<(), ReportError> },
@@ -76,7 +78,7 @@ enum Event {
     ResultSaved,
 }
 
-/// Why a session stopped reading a shard.
+/// The reason why an event source mapping stopped reading a shard.
 enum ShardEnd {
     /// All records of the shard are processed, or the shard was dropped.
     Done,
@@ -88,15 +90,17 @@ pub(super) struct Session<'s, 'm> {
     mapping: Arc<Mapping>,
     source: Arc<Source>,
     caller: Arc<Caller>,
-    /// The function whose failed attempts are being counted, or `None` if it did not exist when the session started.
+    /// The id of the function whose failed invocations are being counted, or `None` if the function did not exist when
+    /// delivery started.
     function: Option<FunctionId>,
     /// Delays leadership transfers while an invocation is running or its result is unsaved.
     _transfer_guard: Option<LeadershipTransferGuard>,
-    /// The session starts no new work until this time, because a leadership transfer is pending.
+    /// No new invocation starts before this time, because a Raft leadership transfer is pending.
     paused_until: Option<Duration>,
     number: u64,
     shard: ShardId,
-    /// The last record of a closed stream. Cached here because the partition forgets it when the last shard expires.
+    /// The sequence number of a closed stream's last record. Cached here because the partition forgets it when the last
+    /// shard expires.
     stream_end: Option<SequenceNumber>,
     batches: Batches,
     buffer: BufferUsage,
@@ -111,7 +115,8 @@ pub(super) struct Session<'s, 'm> {
 impl Session<'_, '_> {
     /// Delivers records to the function until this leadership term ends or the mapping changes.
     pub async fn serve(mapped: &mut MappedPartition<'_>, mapping: &Arc<Mapping>) -> Result<SessionEnd, SessionError> {
-        // Avoid session number 0, which means that no session is open.
+        // The session number identifies this delivery task to the partition. Avoid 0, which means that no task is
+        // running.
         let number = (mapped.triggers.node.environment().random.next_u128() as u64).max(1);
         mapped.change(TriggerChange::Open { mapping: mapping.id, session: number }).await?;
         let trigger = mapped.show().await?;
@@ -180,8 +185,8 @@ impl Session<'_, '_> {
         let mut seen_revision = None;
         loop {
             let revision = *self.mapped.catalog.borrow_and_update();
-            // A partition closes its stream before the catalog changes, so check on each new catalog revision whether
-            // the stream has ended.
+            // On each new catalog revision, check whether the stream has ended. The partition closes its stream before
+            // the catalog records that change.
             if seen_revision.replace(revision) != Some(revision) {
                 let end = self.mapped.leader.replica.applied(|state| cursors::stream_end(state, self.mapping.stream));
                 self.stream_end = end.flatten().or(self.stream_end);
@@ -193,8 +198,8 @@ impl Session<'_, '_> {
             self.apply_updates(&current);
             let now = self.now();
             let replica = &self.mapped.leader.replica;
-            // Take the guard before checking for a pending leadership transfer, so that none can start between the
-            // check and the invocations.
+            // Block Raft leadership transfers before checking for a pending one, so that none can start between the
+            // check and the function invocations.
             self._transfer_guard = Some(replica.transfer_gate.guard());
             self.paused_until = replica.transfer_gate.paused_until(replica.leadership().term, now.elapsed);
             if self.paused_until.is_none() {
@@ -212,7 +217,8 @@ impl Session<'_, '_> {
             let is_stopped = self.batches.is_stopped() && !self.batches.is_waiting();
             let save_due = if is_stopped { now.elapsed } else { self.save_due() };
             let save_due = save_due.max(self.checkpoint.save_after);
-            // Computing the position is linear in the pending records, so do it only when a save is due.
+            // Computing the stream position takes time linear in the number of pending records, so do it only when it
+            // is time to save the position.
             let is_ahead = !self.checkpoint.is_saving && save_due <= now.elapsed && self.save();
             if is_stopped && !is_ahead && !self.checkpoint.is_saving && save_due <= now.elapsed {
                 return Ok(ShardEnd::Stopped);
@@ -225,7 +231,8 @@ impl Session<'_, '_> {
         }
     }
 
-    /// Stops the session if the mapping has changed, and resets the retry counts if the function was recreated.
+    /// Stops delivering records if the event source mapping has changed, and resets the retry counts if the function
+    /// was recreated.
     fn apply_updates(&mut self, current: &Mapping) {
         if !current.runs() || current.settings != self.mapping.settings {
             self.batches.stop();
@@ -237,7 +244,8 @@ impl Session<'_, '_> {
         }
     }
 
-    /// Waits for an event, or until a batch, read, save or result is due. Returns `false` if the node is shutting down.
+    /// Waits until a running operation completes, or until it is time to invoke the function, read records, or save the
+    /// stream position or invocation result. Returns `false` if the node is shutting down.
     async fn wait(&mut self, now: &Now) -> Result<bool, SessionError> {
         let batch_due = self.paused_until.or_else(|| self.batches.wake_at(now));
         let save_due = (!self.checkpoint.is_saving && self.batches.has_moved()).then(|| self.save_due());
@@ -306,7 +314,7 @@ impl Session<'_, '_> {
             + if is_caught_up && self.batches.has_moved() { CAUGHT_UP_SAVE_INTERVAL } else { SAVE_INTERVAL }
     }
 
-    /// Starts saving the position. Returns `false` if the position has not changed.
+    /// Starts saving the mapping's stream position in the partition. Returns `false` if the position has not changed.
     fn save(&mut self) -> bool {
         self.checkpoint.saved_at = self.mapped.elapsed();
         let position = self.batches.position();
@@ -369,9 +377,10 @@ impl Session<'_, '_> {
                 self.checkpoint.is_saving = false;
                 match outcome {
                     Ok(()) => self.checkpoint.saved = position,
-                    // A newer session is open, or another replica is the leader.
+                    // The partition rejected the stream position, because a newer task now runs this mapping or another
+                    // replica is the leader.
                     Err(refusal @ (Refusal::Invalid(_) | Refusal::NotLeader { .. })) => return Err(refusal.into()),
-                    // Retry later. The next save covers this position too.
+                    // Saving the stream position failed, so retry later. The next save includes this progress too.
                     Err(_) => {
                         self.batches.mark_unsaved();
                         self.checkpoint.save_after = now.elapsed + RETRY_DELAY;
@@ -387,7 +396,8 @@ impl Session<'_, '_> {
         let ShardRecords { records, next } = match outcome {
             Ok(read) => *read,
             Err(Refusal::NoSuchShard) => {
-                // `next_shard` counts the unread records, and warns if there were any.
+                // Log at info level only, because `next_shard` counts the records that expired unread and warns if
+                // there were any.
                 tracing::info!(mapping = %self.mapping.id, shard = %self.shard, read = %self.batches.last_read(),
                     "the shard that an event source mapping was reading has expired");
                 self.batches.add_records(Vec::new(), true, now);
@@ -439,18 +449,19 @@ impl Session<'_, '_> {
         self.wait_for_result_save().await;
     }
 
-    /// Waits until the result is saved. Other events are ignored, because only a read can still be running by now.
+    /// Waits until the last invocation result is saved in the catalog. Ignores the completion of other operations,
+    /// because only a stream read can still be running by now.
     async fn wait_for_result_save(&mut self) {
         while self.result.is_saving {
             self.result.is_saving = !matches!(self.waiting.next().await, Some(Event::ResultSaved) | None);
         }
     }
 
-    /// Updates the mapping's last result in the catalog, if it has changed.
+    /// Updates the event source mapping's `LastProcessingResult` in the catalog, if it has changed.
     fn save_result(&mut self, now: &Now) {
         let Some(result) = self.result.unsaved.filter(|_| !self.result.is_saving) else { return };
-        // Forget this invocation result once the catalog has it, so that it cannot overwrite newer results of other
-        // partitions.
+        // Discard this invocation result once it is saved in the catalog. Saving it again could overwrite a newer
+        // result from another partition.
         if self.mapped.current().is_none_or(|mapping| mapping.result == result) {
             self.result.unsaved = None;
         }
@@ -475,7 +486,7 @@ fn source(mapped: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, Ses
     let catalog = mapped.triggers.node.catalog();
     let identity = catalog.identity().ok_or(SessionError::NoStream)?;
     let owner = Owner::new(&identity.region, &identity.account_id);
-    // This also finds the stream of a deleted table while the catalog retains it.
+    // `stream_of` also finds the stream of a deleted table, as long as the catalog retains that stream.
     let stream = catalog.stream_of(mapping.table, mapping.stream, 0).ok_or(SessionError::NoStream)?;
     Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
 }

@@ -60,7 +60,7 @@ impl ControlCall<'_> {
         }
     }
 
-    /// Applies a change whose response has no content.
+    /// Applies a function change for an operation whose HTTP response has no body.
     pub(super) async fn apply(&self, request: ChangeRequest) -> Body {
         self.submit(request).await.map(|_| Vec::new())
     }

@@ -195,7 +195,7 @@ fn event_source_mapping_version_increases_with_each_change_except_a_new_processi
 }
 
 #[test]
-fn event_source_mapping_state_determines_whether_it_delivers_records_and_has_a_start_position() {
+fn event_source_mapping_delivers_records_only_while_enabling_enabled_or_updating() {
     use MappingState::*;
     let (mut catalog, table) = table_with_stream();
     let Some(created) = done(&mut catalog, create_mapping(&table, ID, FUNCTION, true)).get::<Mappings>().cloned()

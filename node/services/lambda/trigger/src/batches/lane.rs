@@ -30,13 +30,13 @@ pub(super) struct Work {
 }
 
 pub(super) enum Job {
-    /// A batch from the front of the queue, split into a stack of chunks. The last chunk holds the oldest records. The
-    /// stack is empty only while it is being updated.
+    /// The batch of records that is being processed. Failures split it into chunks, which form a stack whose last
+    /// element holds the oldest records. The stack is empty only while it is being updated.
     Records(Vec<Chunk>),
     WindowEnd(WindowEnd),
 }
 
-/// Consecutive records of a lane that are sent to the function in one call.
+/// Consecutive queued stream records that are sent to the function in one call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chunk {
     /// The number of records, at least 1.
@@ -47,27 +47,28 @@ pub(super) struct Chunk {
     pub is_function_error: bool,
     /// The reason for discarding the records. Once it is set, the function is not called with them again.
     pub discard_reason: Option<Condition>,
-    /// Whether `attempts` comes from an earlier session, whose function, filters or lanes may have been different. If
-    /// so, the records get one more call before they can be discarded.
+    /// Whether `attempts` was restored from a checkpoint. The mapping's function, filters or parallelization may have
+    /// changed since, so such records get one more call before they can be discarded.
     pub is_resumed: bool,
 }
 
-/// The progress of a tumbling window's final call.
+/// The retry state of the final function call that ends a tumbling window.
 #[derive(Default)]
 pub(super) struct WindowEnd {
     pub attempts: u32,
     pub early: Option<EarlyEnd>,
-    /// The reason for discarding the window. Once it is set, the final call is not retried.
+    /// The reason for discarding the tumbling window. Once it is set, the window's final function call is not retried.
     pub discard_reason: Option<Condition>,
 }
 
 /// A tumbling window that ends early, because its state has become too large.
 pub(super) struct EarlyEnd {
     pub state: Bytes,
-    /// The number of records that produced the oversized state. They count as processed only after the window ends,
-    /// because that state is not saved.
+    /// The number of records that the function processed in the call that made the window's state too large. The
+    /// oversized state is not saved in a checkpoint, so these records count as processed only after the tumbling window
+    /// ends.
     pub done: usize,
-    /// The rest of the interrupted batch, which continues after the window ends.
+    /// The rest of the interrupted batch, which is sent to the function after the tumbling window has ended.
     pub remaining: Vec<Chunk>,
 }
 
@@ -89,7 +90,8 @@ impl Chunk {
 }
 
 impl Lane {
-    /// Marks the lane's current chunk or final window call as discarded. Repeated calls have no effect.
+    /// Marks the work in progress as discarded: either the records of a function call, or a tumbling window's final
+    /// call. Calling this again has no effect.
     pub fn mark_discarded(&mut self, condition: Condition) {
         let Some(Work { job, backoffs, .. }) = &mut self.work else { return };
         let reason = match job {
@@ -131,7 +133,7 @@ impl Lane {
         work.phase = Phase::Waiting { until: now.elapsed + wait };
     }
 
-    /// Makes the lane idle if its batch has no records left.
+    /// Marks this record queue as idle if its current batch has no records left.
     pub fn clear_if_done(&mut self) {
         if matches!(&self.work, Some(Work { job: Job::Records(chunks), .. }) if chunks.is_empty()) {
             self.work = None;

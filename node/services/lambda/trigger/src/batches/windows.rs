@@ -13,7 +13,8 @@ use bytes::Bytes;
 use stator_commands::triggers::{TriggerWindow, WINDOW_STATE_BYTES_MAX};
 use std::time::Duration;
 
-/// The time for which a window stays open after its end, because a record created in it may be applied late.
+/// How long a tumbling window stays open after its end, because a record with a creation time inside the window may
+/// reach the stream late.
 const GRACE: Duration = Duration::from_secs(1);
 /// The initial state of a tumbling window.
 const INITIAL_STATE: &[u8] = b"{}";
@@ -23,11 +24,11 @@ impl Batches {
         u64::from(self.settings.tumbling_window_s) * 1_000
     }
 
-    /// Returns the start of the window for a record created at `created_ms`, or 0 if the mapping has no windows.
+    /// Returns the start of the tumbling window for a record created at `created_ms`, or 0 if such windows are off.
     pub(super) fn window_of(&self, created_ms: u64) -> u64 {
         match self.window_ms() {
             0 => 0,
-            // A record older than the open window joins that window. This happens if a clock was set back.
+            // A record older than the open tumbling window joins that window. This happens if a clock was set back.
             length => (created_ms - created_ms % length).max(self.window.as_ref().map_or(0, |window| window.start_ms)),
         }
     }
@@ -37,7 +38,8 @@ impl Batches {
         self.is_at_end || self.last_read >= now.last_change && now.wall_ms >= over_ms
     }
 
-    /// Returns the monotonic time at which the open window times out, or `None` if there is none or a lane is busy.
+    /// Returns the monotonic time at which the open tumbling window times out, or `None` if no window is open or a
+    /// batch is in progress.
     pub(super) fn window_wakes_at(&self, now: &Now) -> Option<Duration> {
         let window = self.window.as_ref()?;
         let is_idle = self.lanes.iter().all(|lane| lane.work.is_none() && lane.queue.is_empty());
@@ -45,7 +47,8 @@ impl Batches {
         is_idle.then(|| now.elapsed + Duration::from_millis(over_ms.saturating_sub(now.wall_ms).max(1)))
     }
 
-    /// Returns the job for the open window's final call, if no more records can join the window.
+    /// Returns the job that makes the open tumbling window's final function call, if no more records can join the
+    /// window.
     pub(super) fn window_end(&self, lane: usize, now: &Now) -> Option<Job> {
         let window = self.window.as_ref()?;
         let is_over = match self.lanes[lane].queue.front() {
@@ -55,7 +58,8 @@ impl Batches {
         is_over.then_some(Job::WindowEnd(WindowEnd::default()))
     }
 
-    /// Opens the window for the lane's next batch, unless a window is already open or windows are off.
+    /// Opens the tumbling window for the next batch of the record queue `lane`, unless a window is already open or
+    /// windows are off.
     pub(super) fn open_window(&mut self, lane: usize) {
         let first = self.lanes[lane].queue.front().map(|queued| queued.record.created_ms);
         let is_records = matches!(&self.lanes[lane].work, Some(Work { job: Job::Records(_), .. }));
@@ -66,8 +70,8 @@ impl Batches {
         {
             let start_ms = self.window_of(created_ms);
             self.window = Some(TriggerWindow { start_ms, state: Bytes::from_static(INITIAL_STATE) });
-            // Start the window's recursion depth at the maximum, because each call in the window lowers it to the
-            // call's own depth.
+            // The tumbling window tracks the lowest Lambda recursion depth among its function calls, so start at the
+            // maximum.
             self.window_hops = u8::MAX;
         }
     }
@@ -85,7 +89,8 @@ impl Batches {
         })
     }
 
-    /// Starts the window's final call, or reports the window to the on-failure destination if it is being discarded.
+    /// Starts the tumbling window's final function call, or reports the window to the on-failure destination if the
+    /// window is being discarded.
     pub(super) fn begin_window_end(&mut self, lane: usize, now: &Now) -> Option<Action> {
         let Some(Work { job: Job::WindowEnd(end), backoffs, .. }) = &self.lanes[lane].work else { return None };
         let call = self.window_of_call(true, end.early.is_some())?;
@@ -93,7 +98,8 @@ impl Batches {
         let event = event::event([], Some(WindowContext { state, ..call }));
         let (start_ms, attempts, hops) = (call.start_ms, end.attempts, self.window_hops);
         let is_exhausted = self.settings.retries_max.is_some_and(|most| attempts > most);
-        // Check the age only after a failed try, so that even a late window gets at least one call.
+        // Check the maximum record age only after a failed attempt, so that even an old tumbling window gets its final
+        // function call at least once.
         let is_old = *backoffs > 0 && now.wall_ms.saturating_sub(call.end_ms) > self.age_max_ms();
         let condition = end
             .discard_reason
@@ -111,9 +117,9 @@ impl Batches {
         Some(Action::Report { lane, discard })
     }
 
-    /// Stores the window state that the function returned. Returns `false` if the state is too large. The window then
-    /// ends early, and the records that produced the state count as processed only afterwards. Otherwise a new leader
-    /// would have neither those records nor the state.
+    /// Stores the tumbling window state that the function returned. Returns `false` if the state is too large to save.
+    /// The window then ends early, and the records that produced the state count as processed only afterwards, so that
+    /// a new leader can rebuild the state from them.
     pub(super) fn keep_state(&mut self, lane: usize, done: usize, state: Bytes) -> bool {
         if state.len() <= WINDOW_STATE_BYTES_MAX {
             if let Some(window) = &mut self.window {
@@ -137,7 +143,7 @@ impl Batches {
         false
     }
 
-    /// Handles the result of a window's final call.
+    /// Handles the result of the final function call of a tumbling window.
     pub(super) fn final_call_finished(&mut self, lane: usize, result: CallResult, now: &Now) {
         let Some(Work { job: Job::WindowEnd(end), phase, .. }) = &mut self.lanes[lane].work else { return };
         match result {
@@ -154,7 +160,8 @@ impl Batches {
         }
     }
 
-    /// Drops the window, after its final call succeeded or it was reported to the destination.
+    /// Drops the tumbling window, after its final function call succeeded or the window was reported to the on-failure
+    /// destination.
     pub(super) fn close_window(&mut self, lane: usize) {
         let Some(Work { job: Job::WindowEnd(WindowEnd { early, .. }), .. }) = self.lanes[lane].work.take() else {
             return;

@@ -282,7 +282,8 @@ impl Cidr {
 
     fn matches(&self, text: &str) -> bool {
         let Some((bits, width)) = bits_of(text) else { return false };
-        // A prefix length of 0 shifts by all 128 bits. That overflows, and is treated as no difference.
+        // For a prefix length of 0, the shift by 128 bits overflows. Use 0 as the result, because such a prefix matches
+        // every address.
         let differ = (bits ^ self.bits).checked_shr(128 - self.prefix_bits).unwrap_or(0);
         (width == 128) == self.is_v6 && differ == 0
     }

@@ -24,7 +24,7 @@ pub struct GetLogEvents {
     pub group: String,
     /// The name of the log stream (`logStreamName`).
     pub stream: String,
-    /// The direction of reading, from the token or else from `startFromHead`.
+    /// The direction of reading, taken from `nextToken` or else from `startFromHead`.
     pub direction: Direction,
     /// The position to continue from (`nextToken`). If `None`, reading starts at the first or the last event.
     pub token: Option<StreamToken>,
@@ -56,8 +56,8 @@ impl GetLogEvents {
         })
     }
 
-    /// Returns an empty page with the request's bounds. Events before `retention_cutoff_ms` have expired and are
-    /// excluded.
+    /// Returns an empty page that collects the log events in the requested range. Events before `retention_cutoff_ms`
+    /// have expired and are excluded.
     pub fn page(&self, retention_cutoff_ms: u64) -> StreamPage {
         let from = Cursor::at(self.start_ms.max(retention_cutoff_ms));
         let to = self.end_ms.map(Cursor::at);
@@ -71,7 +71,8 @@ impl GetLogEvents {
         StreamPage { from, to, direction: self.direction, budget: ResponseBudget::new(self.limit), events: Vec::new() }
     }
 
-    /// Builds the response. If no events are left in a token's direction, the same token is returned again.
+    /// Builds the response. If no events are left in the direction of the request's pagination token, the response
+    /// repeats that token.
     pub fn reply(&self, page: StreamPage) -> GetLogEventsResponse {
         let StreamPage { from, mut events, direction, .. } = page;
         if direction == Direction::Backward {

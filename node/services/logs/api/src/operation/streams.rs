@@ -4,8 +4,8 @@ use super::groups::PAGE_MAX;
 use crate::{Stream, error_table::LogsError, generated::*, names};
 use stator_aws::{arn::Owner, model::Input, pagination};
 
-/// The maximum number of a group's streams that are loaded to sort them by last event, or to search them without a
-/// prefix.
+/// The maximum number of a log group's streams that one request loads. It applies when streams are sorted by their last
+/// event, or are searched without a name prefix.
 pub const STREAMS_MAX: usize = 50_000;
 
 /// A validated DescribeLogStreams request.

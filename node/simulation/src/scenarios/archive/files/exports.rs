@@ -90,7 +90,8 @@ pub(crate) fn failed_exports(seed: u64) -> ScenarioResult {
             let took = fixture.ctx.now() - started;
             ensure((took >= STALL_TIMEOUT) == is_late, || format!("the export ended with {code:?} after {took:?}"))
         };
-        // Waiting for the base snapshot must not count towards the export's stall timeout.
+        // Waiting for the table's base snapshot must not count towards the timeout for an export that makes no
+        // progress.
         fixture.stores.inject_faults(|call| call.key.contains("/copy-").then_some(StoreFault::Unavailable));
         fixture.call(BackupCall::Recovery { enabled: true }).await?;
         fixture.wait_until("a backup chain", |fixture| fixture.chains().iter().any(|chain| chain.from_ms > 0)).await?;

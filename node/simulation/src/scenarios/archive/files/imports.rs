@@ -152,7 +152,7 @@ pub(crate) fn failed_imports(seed: u64) -> ScenarioResult {
         fails(fixture.start_import(csv_in(BUCKET)).await, "S3ServiceUnavailable").await?;
         ensure(fixture.ctx.now() >= started + STALL_TIMEOUT, || "the import failed before its timeout".to_owned())?;
 
-        // An object changes between the listing and the read.
+        // An input object changes after the import has listed it and before the import reads it.
         for code in ["S3PreconditionFailed", "S3NoSuchKey"] {
             fixture.stores.inject_faults(|call| (call.key == "in/0").then_some(StoreFault::Stalled));
             let import = fixture.start_import(csv_in(BUCKET)).await;
@@ -171,8 +171,8 @@ pub(crate) fn failed_imports(seed: u64) -> ScenarioResult {
             fails(import, code).await?;
         }
 
-        // Replace a checkpointed object with another of the same size. The resumed import can detect that only from the
-        // listing.
+        // Replace an object that the import has already processed with another of the same size. The resumed import can
+        // detect that only from the bucket listing.
         for key in ["in/0", "in/1", "in/2"] {
             fixture.put_object(key, "pk\na\n").await;
         }

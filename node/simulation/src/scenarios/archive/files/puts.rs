@@ -142,7 +142,8 @@ pub(crate) fn bulk_put_reports(seed: u64) -> ScenarioResult {
     })
 }
 
-/// The output prefix is inside the input prefix, so the resumed job sees its own reports when it lists the input.
+/// Tests a bulk put job whose output prefix is inside its input prefix, so that after a crash the job finds its own
+/// report files when it lists its input.
 pub(crate) fn long_puts(seed: u64) -> ScenarioResult {
     with_fixture(seed, small_settings(), async |fixture| {
         let bytes = fixture.fill_with_long_object().await;
@@ -177,7 +178,7 @@ pub(crate) fn slow_puts(seed: u64) -> ScenarioResult {
     let mut settings = AllSettings::default();
     settings.replica.throttling = Throttling::Enforce;
     with_custom_fixture(seed, settings, short_stall_settings(), async |fixture| {
-        // Each object costs 256 write units, half of them for puts whose conditions fail.
+        // Loading each input file costs 256 write units. Half of them are spent on puts whose conditions fail.
         let large = |at| record(at, json!({"v": {"S": "v".repeat(8_000)}}));
         let records = text((0..16).flat_map(|at| [large(at), only_if("attribute_not_exists(pk)", large(at))]));
         for object in 0..21 {

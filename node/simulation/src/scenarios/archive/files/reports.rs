@@ -37,7 +37,8 @@ impl ArchiveFixture<'_> {
         self.stores.lines(BUCKET, substrings)
     }
 
-    /// Writes three objects under `in/`, of which the second spans three chunks. Returns their total size in bytes.
+    /// Writes three input objects under `in/`, of which the second is large enough to be read in three chunks. Returns
+    /// their total size in bytes.
     pub(super) async fn fill_with_long_object(&self) -> usize {
         let mut bytes = 0;
         for (object, count) in RECORD_COUNTS.into_iter().enumerate() {
@@ -54,8 +55,8 @@ impl ArchiveFixture<'_> {
     }
 }
 
-/// Returns a fault rule under which each read of an object in `in/` fails for more than a second, so that a checkpoint
-/// is due after the read.
+/// Returns a fault injection rule that makes each read of an object in `in/` fail for more than a second, so that the
+/// reading job saves a checkpoint after every read.
 pub fn slow_reads() -> impl FnMut(&Call<'_>) -> Option<StoreFault> {
     let mut calls = 0;
     move |call| {

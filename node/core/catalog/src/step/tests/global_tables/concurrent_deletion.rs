@@ -38,7 +38,7 @@ fn replica_deletion_completes_when_the_other_replicas_were_deleted_first() {
 }
 
 #[test]
-fn changing_disassociation_protection_does_not_cancel_a_deletion_requested_by_another_region() {
+fn toggling_replica_protection_does_not_cancel_a_deletion_requested_by_another_region() {
     let (mut home, mut away) = two_regions();
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut home);

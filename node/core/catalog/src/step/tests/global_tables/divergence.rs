@@ -32,7 +32,7 @@ fn items_stop_expiring_as_soon_as_a_region_learns_that_ttl_is_disabled() {
 }
 
 #[test]
-fn table_recreated_after_replica_deletion_is_flagged_as_diverged_from_the_old_global_table() {
+fn deleted_and_recreated_table_is_reported_as_separate_from_its_former_global_table() {
     let (mut home, away) = two_regions();
     let (id, group) = (table_id(&home), (own(&away), GROUP));
     assert!(!is_split_from(&home, id, group));
@@ -56,7 +56,7 @@ fn disassociated_table_is_not_flagged_as_diverged_from_its_former_global_table()
 }
 
 #[test]
-fn removing_a_replica_is_rejected_if_an_item_that_regions_disagree_on_would_then_be_replicated() {
+fn replica_cannot_be_removed_while_regions_have_an_unresolved_difference_in_an_item() {
     let (mut home, away) = two_regions();
     let (table, east) = (table_id(&home), own(&region("east", &[])));
     let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
@@ -135,7 +135,7 @@ fn older_cluster_formats_do_not_record_that_a_replica_was_deleted_before_becomin
 }
 
 #[test]
-fn last_replica_survives_deletion_if_it_was_active() {
+fn active_replica_is_not_deleted_if_it_is_the_last_replica_of_its_global_table() {
     let (mut home, mut away) = two_regions();
     away.format = REPLICA_DELETION_FORMAT;
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));

@@ -70,7 +70,7 @@ fn conflicting_replica_records_resolve_to_the_higher_version_and_then_the_later_
 }
 
 #[test]
-fn unlinked_region_is_recorded_as_lost_and_other_regions_learn_of_it() {
+fn unlinking_a_region_before_its_replica_is_deleted_marks_it_as_lost_in_other_regions() {
     for (status, is_lost) in [(Deleting { is_local_request: false }, true), (Failed("why".into()), true), (Gone, false)]
     {
         let (mut home, mut away) = two_regions();
@@ -120,7 +120,7 @@ fn new_replica_copies_the_source_table_except_per_region_settings() {
 }
 
 #[test]
-fn region_without_the_table_reacts_only_to_replica_creation_and_deletion() {
+fn region_without_the_table_ignores_replica_statuses_other_than_creating_and_deleting() {
     let (home, _) = two_regions();
     let answers = [Some(Creating), None, None, Some(Gone), Some(Gone), None, None];
     for (status, answer) in statuses().into_iter().zip(answers) {
@@ -142,7 +142,7 @@ fn region_that_cannot_create_the_table_reports_the_reason() {
 }
 
 #[test]
-fn catalog_keeps_the_latest_record_of_only_the_1000_most_recent_deleted_table_replicas() {
+fn catalog_remembers_the_last_state_of_at_most_1000_deleted_table_replicas() {
     let ((home, _), mut east) = (two_regions(), region("east", &["home"]));
     let (remote_update, description, own) =
         (known_with(&home, "east", Deleting { is_local_request: false }), description_of_t(&home), own(&east));
@@ -157,7 +157,7 @@ fn catalog_keeps_the_latest_record_of_only_the_1000_most_recent_deleted_table_re
 }
 
 #[test]
-fn global_table_requests_are_accepted_or_rejected_by_the_status_of_the_other_replicas() {
+fn status_of_other_replicas_determines_which_global_table_changes_are_allowed() {
     let (home, _) = two_regions();
     let requests = [
         replica_request(ReplicaAction::Update(ReplicaSettings::default()), "away"),
@@ -177,7 +177,7 @@ fn global_table_requests_are_accepted_or_rejected_by_the_status_of_the_other_rep
 }
 
 #[test]
-fn replica_deletion_requested_by_another_region_requires_another_active_replica() {
+fn region_ignores_a_remote_request_to_delete_its_replica_unless_another_one_is_active() {
     for status in statuses() {
         let (mut home, _) = two_regions();
         receive_status(&mut home, "away", status.clone());
@@ -193,7 +193,7 @@ fn replica_deletion_requested_by_another_region_requires_another_active_replica(
 }
 
 #[test]
-fn delete_table_on_a_replica_is_idempotent_and_waits_for_index_backfill() {
+fn replica_deletion_does_not_finish_until_a_running_index_backfill_completes() {
     let ((mut home, _), delete) = (two_regions(), || Change::DeleteTable { name: "t".into() });
     let table = table_id(&home);
     done(&mut home, protect(false));
@@ -212,7 +212,7 @@ fn delete_table_on_a_replica_is_idempotent_and_waits_for_index_backfill() {
 }
 
 #[test]
-fn disassociating_a_replica_is_rejected_if_it_is_protected_or_the_only_replica() {
+fn last_or_deletion_protected_replica_cannot_be_detached_from_its_global_table() {
     let ((mut home, _), disassociate) = (two_regions(), || replica_request(ReplicaAction::Disassociate, "home"));
     done(&mut home, protect(false));
     refused(&mut edited(home.clone(), |home| drop(done(home, protect(true)))), disassociate());
@@ -233,7 +233,7 @@ fn disassociating_a_replica_is_rejected_if_it_is_protected_or_the_only_replica()
 }
 
 #[test]
-fn table_gets_a_new_replication_group_only_if_it_has_no_other_replicas() {
+fn adding_a_replica_assigns_a_new_global_table_id_only_if_no_other_replica_exists() {
     let update = ReplicaUpdate { region: "east".into(), action: create_action() };
     let create = GlobalTableChange::UpdateReplicas { table: "t".into(), update, group: 5 };
     for (status, group) in [(Active, GROUP), (Gone, 5)] {
@@ -291,7 +291,7 @@ proptest! {
 }
 
 #[test]
-fn new_replica_stays_creating_until_it_has_a_stream_even_if_another_region_reports_it_active() {
+fn new_replica_without_a_stream_ignores_another_regions_report_that_it_is_active() {
     for (format, expected) in [(4, Active), (5, Creating)] {
         let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
         away.format = format;

@@ -173,7 +173,7 @@ fn capacity_set_by_auto_scaling_is_not_replicated() {
 }
 
 #[test]
-fn conflicting_index_from_another_region_is_created_once_the_conflict_is_removed() {
+fn index_from_another_region_is_created_after_the_conflicting_local_index_is_deleted() {
     let (mut home, mut away) = two_regions();
     done(&mut home, update("t", create_index("text", KeyType::String)));
     done(&mut away, update("t", create_index("number", KeyType::Number)));
@@ -325,7 +325,7 @@ fn replica_can_override_the_read_limit_of_an_index() {
 }
 
 #[test]
-fn index_replicated_from_a_region_with_another_billing_mode_gets_enough_warm_throughput() {
+fn index_from_an_on_demand_region_gets_warm_throughput_equal_to_the_provisioned_capacity() {
     let (mut home, mut away) = two_regions();
     done(&mut home, update("t", provisioned(20_000)));
     done(&mut away, update("t", create_index("i", KeyType::String)));

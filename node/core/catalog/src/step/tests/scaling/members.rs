@@ -45,7 +45,7 @@ fn put_policy(name: &str, target_percent: f64) -> Change {
 }
 
 #[test]
-fn reregistering_a_target_keeps_unspecified_fields_and_clears_the_retry_delay() {
+fn registering_a_scalable_target_again_keeps_the_fields_that_the_request_omits() {
     let mut catalog = table();
     let registration = |min, max, role: Option<&str>, suspended, tags| {
         let (resource, role_arn) = (resource(None, Write), role.map(str::to_owned));
@@ -105,7 +105,7 @@ fn each_scalable_target_has_its_own_policies_and_tags_and_ids_are_never_reused()
 }
 
 #[test]
-fn each_read_and_write_capacity_scales_independently_and_records_its_last_scale_in_or_out() {
+fn auto_scaling_changes_one_capacity_of_a_table_or_index_without_affecting_the_others() {
     let (mut catalog, table) = registered();
     let (all, mut expected, policy) = (dimensions(&catalog), [10, 20, 30, 40], || "p".to_owned());
     let index = catalog.tables[&table].global_indexes[1].id;
@@ -148,7 +148,7 @@ fn scaling_is_skipped_for_a_busy_table_or_index_or_a_removed_target() {
 }
 
 #[test]
-fn scalable_targets_of_an_index_are_removed_with_it() {
+fn deleting_an_index_removes_its_auto_scaling_targets() {
     let (mut catalog, table) = registered();
     let all = dimensions(&catalog);
     done(&mut catalog, global_indexes::drop("i"));
@@ -198,7 +198,7 @@ fn write_auto_scaling_settings_are_replicated_to_other_regions_since_cluster_for
 }
 
 #[test]
-fn scalable_target_from_another_region_creates_updates_or_removes_the_local_target() {
+fn auto_scaling_settings_from_another_region_replace_the_local_ones() {
     let (mut catalog, _) = registered();
     let (dimension, at) = (dimensions(&catalog)[1], Stamp { now_ms: 2_000 });
     for name in ["changed", "gone"] {

@@ -80,9 +80,9 @@ impl Backups {
         })
     }
 
-    /// Fences client writes before the final backup of a deleted table fixes its point in time, because a node with a
-    /// stale catalog still routes writes. Returns `NotYet` while a transaction is prepared, because that transaction
-    /// could commit after the backup's time.
+    /// Blocks client writes to a deleted table before the point in time of its final backup is chosen, because a node
+    /// with a stale catalog still routes writes to the table. Returns `NotYet` while a transaction is prepared, because
+    /// that transaction could commit after the backup's time.
     async fn fence_deleted_table(&self, backup: &Backup) -> Result<(), ArchiveError> {
         if backup.kind != BackupKind::System || self.0.node.catalog().format() < SAFEGUARDS_FORMAT {
             return Ok(());
@@ -107,8 +107,9 @@ impl Backups {
     }
 }
 
-/// Converts the catalog change to a form that all nodes can decode. Before cluster format 5 a change cannot name its
-/// backup chain, so this node checks the chain instead and returns `None` if the backup has moved to another one.
+/// Converts the catalog change to a form that all nodes can decode. Before cluster format version 5, a change cannot
+/// name the backup chain that it applies to. In that case this node checks the chain itself, and returns `None` if the
+/// backup now uses another chain.
 fn for_cluster_format(change: BackupChange, id: JobId, catalog: &Catalog) -> Option<BackupChange> {
     if catalog.format() >= SAFEGUARDS_FORMAT {
         return Some(change);
@@ -130,7 +131,7 @@ impl Job for Backups {
     type Error = ArchiveError;
 
     /// Returns the backups with pending work, newest first, because a CreateBackup call waits until its backup's point
-    /// in time is fixed.
+    /// in time is chosen.
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
         let backups = catalog.archive.backups.values().rev();
         backups.filter(|backup| self.step(backup, catalog).is_some()).map(|backup| backup.id).collect()

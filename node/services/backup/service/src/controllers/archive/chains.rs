@@ -19,7 +19,8 @@ use std::{
     time::Duration,
 };
 
-/// How long a running step is monitored, so that it can be cancelled if the backup chain needs a different step.
+/// How long a running lifecycle step of a backup chain is monitored, so that it can be cancelled if the chain needs a
+/// different step.
 const STEP_WATCH_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Chains(pub Arc<Shared>);
@@ -48,7 +49,8 @@ struct StepContext<'a> {
 }
 
 impl StepContext<'_> {
-    /// Returns whether a deleted table's final backup must wait until the files of its failed attempts are deleted.
+    /// Returns whether a deleted table's final backup has failed so often that it must not be retried until the files
+    /// of the failed attempts are deleted.
     fn has_too_many_failed_snapshots(&self, table: TableId) -> bool {
         let chains = self.catalog.archive.chains_of(table);
         let failed = chains.filter(|chain| chain.failure.is_some() && !self.needed.contains(&chain.id));

@@ -17,8 +17,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if was_needed && let Err(error) = lease.maintain(node.id(), leads_majority(node, &catalog)).await {
             shared.record_failure(&"lease", &error);
         }
-        // Wake up when the catalog's list of archive sessions changes, so that a newly started node need not wait for
-        // the next lease renewal.
+        // Wake up when the catalog's list of processes that may write to the archive changes, so that a newly started
+        // node need not wait for the next lease renewal.
         let has_changed =
             |now: &Catalog| is_needed(now) != was_needed || now.archive_sessions != catalog.archive_sessions;
         node.wait_for_catalog(has_changed, next).await;

@@ -33,7 +33,7 @@ impl Metrics {
 }
 
 /// Reports overdue backups and clock skew. Reads the catalog on each scrape, so that every node reports an overdue
-/// schedule even if no node is working on it.
+/// scheduled backup even if no node is working on it.
 #[derive(Debug)]
 struct OverdueCollector(Weak<Node>);
 

@@ -155,8 +155,8 @@ impl Job for Restores {
         }
     }
 
-    /// Returns the number of restored items. While the source's base snapshot is incomplete, returns the current time
-    /// instead, which keeps changing, so that the wait does not count as a stall.
+    /// Returns the number of restored items, which is used to detect a stalled restore. While the restore waits for the
+    /// source table's base snapshot, returns the current time instead, so that the wait does not count as a stall.
     fn progress(&self, catalog: &Catalog, table: &TableId) -> u64 {
         let Some(restore) = catalog.archive.restore(*table) else { return 0 };
         match restore.source {

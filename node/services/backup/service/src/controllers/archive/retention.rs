@@ -14,7 +14,8 @@ use std::{sync::Arc, time::Duration};
 const SAVE_INTERVAL_MS: u64 = JUMP_TOLERANCE_MS / 3;
 
 impl Shared {
-    /// Returns the current retention clock, and the milliseconds since this node first saw its saved value.
+    /// Returns the current value of the clock that decides when backups expire. That clock is also saved in the
+    /// catalog. The second result is the time in milliseconds since this node first saw the currently saved value.
     fn retention_clock(&self, catalog: &Catalog) -> (RetentionClock, u64) {
         let (saved, clock) = (catalog.archive_clocks.retention, &self.node.environment().clock);
         let mut seen = self.retention_seen.lock();
@@ -39,7 +40,8 @@ impl Shared {
 pub(super) struct Retention(pub Arc<Shared>);
 
 impl Retention {
-    /// If a save is due, returns the new retention clock and the uptime in milliseconds since the last save.
+    /// If the backup expiry clock is due to be saved in the catalog, returns its new value and the uptime in
+    /// milliseconds since the last save.
     fn next(&self, catalog: &Catalog) -> Option<(RetentionClock, u64)> {
         if catalog.format() < SAFEGUARDS_FORMAT || catalog.archive.chains.is_empty() {
             return None;
@@ -72,7 +74,8 @@ impl Job for Retention {
         if from.jump_ms == 0 && to.jump_ms > 0 {
             tracing::warn!(
                 jump_seconds = to.jump_ms / 1_000,
-                "the clock jumped forward or the cluster was down; backup expiry ignores the jump for now"
+                "the clock jumped forward or the cluster was down; for now, the skipped time does not count toward \
+                 the retention period of backups"
             );
         }
         Ok(())

@@ -15,7 +15,7 @@ use stator_environment::{Environment, ObjectError, Objects};
 use stator_export::{EncodedFile, Encoder, FileError, FileWriter, ItemChange, has_same_items, manifest, md5};
 use std::sync::Arc;
 
-/// A batch of export entries from one partition, in key order.
+/// A batch of items or item changes to export from one partition, in key order.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Batch {
     pub entries: Vec<ItemChange>,
@@ -70,13 +70,13 @@ pub struct Exporter {
     owner: Owner,
     file_bytes: usize,
     batches: Batches,
-    /// The entries of the latest batch that are not yet written.
+    /// The items or item changes of the latest batch that are not yet written to a data file.
     entries: std::vec::IntoIter<ItemChange>,
     next: Continuation,
 }
 
 impl Exporter {
-    /// Creates an exporter. `batches` must start at the export's current position.
+    /// Creates an exporter. `batches` must start at the point in the table where the export resumes.
     pub fn new(environment: Environment, bucket: Arc<dyn Objects>, owner: Owner, batches: Batches) -> Exporter {
         let (entries, next) = (Vec::new().into_iter(), Continuation::Batch);
         let file_bytes = crate::Settings::default().export_file_bytes;
@@ -133,7 +133,8 @@ impl Exporter {
         Ok(ExportStep { from: from.clone(), to, file, read_bytes: encoded.read_bytes })
     }
 
-    /// Encodes entries until the file is full or the partition ends. Batch boundaries do not affect where a file ends.
+    /// Encodes items or item changes until the data file is full or the partition ends. Batch boundaries do not affect
+    /// where a file ends.
     async fn encode_file(&mut self, mut writer: FileWriter) -> Result<EncodedFile, ExportStepError> {
         loop {
             let mut entries = std::mem::take(&mut self.entries);

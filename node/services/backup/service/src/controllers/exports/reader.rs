@@ -1,4 +1,4 @@
-//! Reads the entries of an export from the archive.
+//! Reads the items of a full export, or the item changes of an incremental export, from the backup archive.
 
 use super::{Batch, Batches, Continuation, ExportStepError};
 use crate::{Archive, ArchiveError, ChangedItemReader, ItemReader, RestorePoint};
@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 /// Maximum time that an export waits before each batch for the node to have no client requests in flight.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Returns the export's batches from its current position. The stream is lazy and ends after the first error.
+/// Returns the batches of items that the export has not written yet. The stream is lazy and ends after the first error.
 pub fn batches(node: &Arc<Node>, archive: &Arc<Archive>, export: &Export) -> Batches {
     let ExportState::Data(position) = &export.state else { return stream::empty().boxed() };
     let reader = ExportReader {
@@ -82,7 +82,8 @@ impl ExportReader {
             Entries::All(items) => items.next().await.map(|rows| Some(rows?.into_iter().map(entry).collect())),
             Entries::Changed(changes) => changes.next().await,
         };
-        // Mark a backup chain as damaged only if the export reads just one. With several, the damaged one is unknown.
+        // Mark a backup chain as damaged only if the export reads from a single chain. With several chains, it is
+        // unknown which one is damaged.
         if let [(chain, _)] = self.chains[..] {
             read = self.archive.break_if_damaged((self.table, chain), read).await;
         }

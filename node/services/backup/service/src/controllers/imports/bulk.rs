@@ -99,8 +99,8 @@ impl BulkSink<'_> {
             .map(drop)
     }
 
-    /// Deletes output files that the previous attempt uploaded for a checkpoint that it never saved. If the deletion
-    /// fails, their lines appear twice in the output.
+    /// Deletes the output files that the previous attempt at this bulk operation uploaded after its last saved
+    /// checkpoint. If the deletion fails, their lines appear twice in the output.
     async fn remove_uncounted(&self, worker: &Worker) {
         let Ok(store) = worker.shared.archive.buckets.open(&self.bucket()) else { return };
         for kind in OUTPUT_KINDS.into_iter().filter(|_| self.job.attempts > 1) {
@@ -159,7 +159,8 @@ impl BulkSink<'_> {
 type Line = (usize, Option<u64>, String, Option<Bytes>, Option<Bytes>);
 
 impl Sink for BulkSink<'_> {
-    /// Kept small because a batch's puts are in flight together and each may return an old item.
+    /// Maximum number of records per batch. It is small because a batch's puts run concurrently and each may return an
+    /// old item.
     const RECORDS_MAX: usize = 128;
     const HAS_CONDITIONS: bool = true;
 

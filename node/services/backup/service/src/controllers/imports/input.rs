@@ -42,8 +42,9 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Returns the reason if the object ended here because it is corrupt. An object that produced no text and is not
-    /// listed in a manifest does not count, because it is more likely in a different format than the request specified.
+    /// Returns the error message if reading stopped at this batch because the input object is corrupt. Returns `None`
+    /// for an object that yielded no text and is not listed in a manifest. Such an object is more likely in the wrong
+    /// format than corrupt.
     pub fn corruption(&self) -> Option<&str> {
         match &self.end {
             Some(Err(FileReadError::Damaged(reason))) if self.text_bytes > 0 || self.is_in_manifest => Some(reason),
@@ -157,7 +158,7 @@ impl Input {
         });
         let (key, is_in_manifest) = (object.key.clone(), md5.is_some());
         let mut batch = Batch { key, puts: Vec::new(), end: None, is_in_manifest, stored_bytes: 0, text_bytes: 0 };
-        // The input text is about twice as large as the encoded items.
+        // Allow twice the batch size in input text, because the text is about twice as large as the encoded items.
         let limits = (S::RECORDS_MAX, 2 * worker.shared.archive.settings.batch_bytes);
         loop {
             let table = table.clone();
@@ -181,8 +182,8 @@ impl Input {
                     reader
                 })
                 .await?;
-            // End the batch after every downloaded chunk but the first, even if the batch is empty, so that the worker
-            // can check for cancellation.
+            // End the batch after each downloaded chunk, so that the worker can check for cancellation. Do so even if
+            // the batch is empty, but not after the first chunk.
             if fed_bytes > CHUNK_BYTES && !is_last {
                 break;
             }
@@ -191,7 +192,8 @@ impl Input {
         match batch.end {
             None => self.reader = Some((reader, fed_bytes)),
             Some(Err(FileReadError::Damaged(_))) => {
-                // Discard the batch's records, because they may be corrupt and have not been written yet.
+                // Discard the records of the current batch, because they come from a damaged input file and have not
+                // been written yet.
                 batch.puts.clear();
                 self.object_index += 1;
             }
@@ -293,7 +295,8 @@ fn count(worker: &Worker, batch: &Batch, refused: u64, progress: &mut Progress) 
     for ([before, present], bytes) in
         [(&mut progress.stored_bytes, batch.stored_bytes), (&mut progress.text_bytes, batch.text_bytes)]
     {
-        // Take the maximum, because a new attempt rereads its first object from the beginning.
+        // Never decrease the byte count of the current input object, although a resumed job rereads that object from
+        // the beginning.
         (*before, *present) = if batch.end.is_some() { (*before + bytes, 0) } else { (*before, bytes.max(*present)) };
     }
     if let Some(end) = &batch.end {

@@ -50,7 +50,8 @@ async fn read_metadata(
                 Err(error) => Err(error),
             }
         };
-        // Retry each file separately, because a flaky store would rarely return all of them in a row.
+        // Retry each file separately, because with a flaky object store, an attempt to read all files would rarely
+        // succeed.
         match worker.with_retries(read).await? {
             Ok(content) => drop(metadata.insert(name, content.to_vec())),
             Err(ObjectError::Denied(reason)) if name.ends_with(".json") => {
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn export_folder_is_found_only_if_prefix_is_exactly_a_data_folder() {
+    fn import_recognizes_an_export_only_if_the_s3_prefix_ends_in_a_folder_named_data() {
         let prefixes = ["a/data/", "a/data", "data/", "a/metadata/", "a/data/x", ""];
         assert_eq!(prefixes.map(export_folder), [Some("a/"), Some("a/"), Some(""), None, None, None]);
     }

@@ -18,7 +18,8 @@ use std::{sync::Arc, time::Duration};
 
 /// Maximum number of errors logged per import. Further errors are only counted.
 const LOGGED_ERRORS_MAX: u64 = 10_000;
-/// Number of buffered log lines that triggers a checkpoint, because the log's queue drops lines from larger bursts.
+/// Once this many log lines are buffered, the import saves a checkpoint and logs them. Logging more lines at once would
+/// overflow the log's queue, which then drops lines.
 const WAITING_LINES_MAX: usize = 500;
 /// Maximum time that an import waits before each batch for the node to have no client requests in flight.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
@@ -76,8 +77,8 @@ impl Sink for ImportSink<'_> {
     const HAS_CONDITIONS: bool = false;
 
     async fn write(&mut self, worker: &Worker, batch: &Batch, progress: &mut Progress) -> Result<u64, StopReason> {
-        // Items from the corrupt object may already be in the table. Fail with a code that causes the table to be
-        // deleted, which the code for invalid items does not.
+        // Items from the corrupt input file may already be in the table, so use a `FailureCode` that causes the table
+        // to be deleted. The code for invalid items would keep the table.
         if let Some(reason) = batch.corruption() {
             let text = format!(
                 "{}: {reason}. Items that were already written: {}. The table is deleted. Replace the object, and \

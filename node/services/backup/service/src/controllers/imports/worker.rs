@@ -29,7 +29,7 @@ pub(super) enum Kind {
 /// The reason why a worker stops working on a job.
 #[derive(Clone, Debug)]
 pub(crate) enum StopReason {
-    /// Another attempt has taken over the job.
+    /// Another worker has taken over the import or bulk put.
     Superseded,
     Cancelled,
     Failed(Failure),
@@ -63,7 +63,8 @@ impl From<Refusal> for RequestError {
     fn from(refusal: Refusal) -> RequestError {
         match refusal {
             Refusal::Throttled(_) => RequestError::Throttled,
-            // `NoSuchTable` is transient too, because the partitions of a new table may not know it yet.
+            // `NoSuchTable` is transient too, because the partitions of a new table may not have received the table's
+            // description yet.
             refusal => RequestError::Transient(Failure::new(
                 Failure::INTERNAL,
                 &format!("Cannot write to the table: {refusal}"),

@@ -23,8 +23,8 @@ const LIST_BYTES_MAX: u64 = 64 << 10;
 const ROW_OVERHEAD_BYTES: u64 = 32;
 /// The quota of each non-root caller is the cluster's quota divided by this number.
 const SHARES: u64 = 4;
-/// Names of the counter attributes in a caller's usage row. That row is keyed by the caller's ARN, so it cannot collide
-/// with the numeric keys of lists.
+/// Names of the counter attributes in the row that tracks a caller's quota usage. That row is keyed by the caller's
+/// ARN, so it cannot collide with the rows of attribute lists, whose keys are numeric.
 const COUNTERS: [&str; 2] = ["lists", "bytes"];
 
 pub(super) fn stored_bytes(names: &[String]) -> u64 {
@@ -66,7 +66,8 @@ impl Quota {
         let (lists_max, bytes_max) = (self.lists_max / SHARES, self.bytes_max / SHARES);
         let below = |counter: &str, limit: u64| {
             let (path, limit) = (Operand::Path(Path::attribute(counter)), Operand::Value(Value::Number(limit.into())));
-            // Negate the comparison, so that the condition also holds for a caller without a usage row.
+            // Negate the quota comparison, so that the write's condition also holds for a caller whose usage counters
+            // do not exist yet.
             Condition::test(Test::Compare(Comparator::GreaterOrEqual, path, limit)).not()
         };
         let fits = below(COUNTERS[0], lists_max).and(below(COUNTERS[1], (bytes_max + 1).saturating_sub(bytes)));
@@ -109,7 +110,8 @@ fn exceeded(owner: &str, lists_max: u64, bytes_max: u64) -> ApiError {
         owner,
         lists_max,
         bytes_max,
-        "rejecting a DAX request because the attribute list quota is exhausted"
+        "rejecting a DAX request: the quota for attribute lists (the sets of attribute names that DAX clients \
+         register) is used up"
     );
     ApiError::Validation(format!(
         "{owner} has reached its limit of {lists_max} different sets of attribute names, or {bytes_max} bytes of \

@@ -63,8 +63,8 @@ impl GetRecords {
         Command::ReadShard(Box::new(ReadShard { stream, shard, from, records_max: self.limit, wait_ms }))
     }
 
-    /// Converts a partition's refusal to an API error. A valid iterator proves that its shard once existed, so a
-    /// missing shard is reported as trimmed.
+    /// Converts a partition's error to an API error. A valid iterator proves that its shard once existed, so a missing
+    /// shard is reported as trimmed.
     pub fn refusal(refusal: Refusal) -> ApiError {
         match refusal {
             Refusal::NoSuchShard => ApiError::TrimmedDataAccess,

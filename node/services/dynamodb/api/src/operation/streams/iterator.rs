@@ -26,7 +26,8 @@ const MAC_BYTES: usize = 16;
 pub struct IteratorKey(ClusterKeys);
 
 impl IteratorKey {
-    /// Derives the iterator keys from the catalog. Returns `None` if the cluster has not been bootstrapped yet.
+    /// Derives the keys that sign shard iterators from the catalog. Returns `None` if the cluster has not been
+    /// bootstrapped yet.
     pub fn of(catalog: &Catalog, now_ms: u64) -> Option<IteratorKey> {
         TrustedAuthorities::of(catalog).keys("shard iterators", now_ms).map(IteratorKey)
     }
@@ -82,7 +83,8 @@ impl ShardIterator {
             return Err(invalid());
         }
         let iterator = ShardIterator::read(payload).ok_or_else(invalid)?;
-        // The subtraction saturates because the issuing node's clock may be ahead of this node's.
+        // Compute the iterator's age with saturating subtraction, because the issuing node's clock may be ahead of this
+        // node's.
         if now_ms.saturating_sub(iterator.issued_ms) > ITERATOR_AGE_MS_MAX {
             return Err(ApiError::ExpiredIterator(
                 "Iterator expired. The iterator was created more than 15 minutes ago.".to_owned(),

@@ -27,7 +27,7 @@ pub struct StreamPosition {
 
 /// The string is not a resume token, or is a truncated one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not a resume token")]
+#[error("the stream resume token is malformed or truncated")]
 pub struct StreamPositionError;
 
 impl fmt::Display for StreamPosition {

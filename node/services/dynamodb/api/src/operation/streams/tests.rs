@@ -217,7 +217,7 @@ fn malformed_shard_id_is_treated_as_an_unknown_shard() {
 
 proptest! {
     #[test]
-    fn shard_pagination_start_follows_the_string_order_of_shard_ids(
+    fn describe_stream_resumes_after_the_start_shard_id_in_string_order(
         (created_ms, tail) in any::<(u64, u32)>(),
         text in "shardId-[0-9]{20}-[0-9a-zA-Z]{8}",
     ) {

@@ -92,7 +92,7 @@ fn write_response_has_attributes_capacity_and_collection_metrics() {
 }
 
 #[test]
-fn partition_refusals_map_to_dynamodb_errors() {
+fn errors_from_partitions_map_to_dynamodb_errors() {
     let body = format!(r#"{{"TableName":"music",{KEY}}}"#);
     let prefix = "com.amazonaws.dynamodb.v20120810";
     for (refusal, status, expected) in [
@@ -206,7 +206,7 @@ fn run_scan(body: &str) -> (Vec<(PageRange, Option<u64>)>, String) {
 }
 
 #[test]
-fn scan_visits_partitions_in_token_order() {
+fn scan_visits_partitions_in_key_hash_order() {
     let tokens = |number, count| PageRange::Tokens(TokenRange::slice(number, count));
     for (rest, expected) in [
         (

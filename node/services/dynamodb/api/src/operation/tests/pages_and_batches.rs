@@ -207,7 +207,7 @@ fn batch_write_with_a_vector_of_the_wrong_size_is_rejected_before_any_write() {
 }
 
 #[test]
-fn batch_with_too_many_duplicate_or_invalid_items_is_rejected() {
+fn batch_is_rejected_if_it_has_too_many_items_or_a_duplicate_or_invalid_item() {
     let key = |number: usize| format!(r#"{{"artist":{{"S":"a"}},"track":{{"N":"{number}"}}}}"#);
     let keys = |numbers: std::ops::Range<usize>| numbers.map(key).collect::<Vec<_>>().join(",");
     let deletes = |numbers: std::ops::Range<usize>| {

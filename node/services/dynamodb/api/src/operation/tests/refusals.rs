@@ -338,7 +338,7 @@ fn key_that_does_not_match_the_table_schema_is_rejected() {
 }
 
 #[test]
-fn only_update_item_accepts_new_or_updated_return_values() {
+fn put_item_and_delete_item_reject_return_values_other_than_all_old_or_none() {
     for returns in ["UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"] {
         let text = "ReturnValues can only be ALL_OLD or NONE";
         assert_invalid_request("DeleteItem", &keyed(&format!(r#","ReturnValues":"{returns}""#)), text);

@@ -33,7 +33,7 @@ fn start_search(body: &str) -> VectorSearch {
 }
 
 #[test]
-fn search_goes_to_all_partitions_unless_the_index_has_a_hash_key() {
+fn search_vectors_reads_all_partitions_unless_the_index_has_a_partition_key() {
     let all = start_search(&body("near", json!({})));
     assert_eq!((all.token(), all.index_id().0), (None, 10));
     let here = TokenRange::slice(1, 4);

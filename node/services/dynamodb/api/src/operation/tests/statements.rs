@@ -159,7 +159,8 @@ fn select_projects_items_and_resumes_from_next_token() {
             r#""track":{"N":"1"}},{"name":{"S":"label 3"},"track":{"N":"3"}}]}"#,
         )
     );
-    // The second of three queries reaches the limit. The next request resumes that query and then runs the third.
+    // The SELECT runs one query for each of its three partition keys, and the second query reaches `Limit`. The next
+    // request resumes that query and then runs the third.
     let first = read(&body(statement, r#","Limit":2"#), &[found(&[1]), stopped(&[2], "x")]);
     let token = first
         .split(r#""NextToken":""#)
@@ -174,7 +175,7 @@ fn select_projects_items_and_resumes_from_next_token() {
 }
 
 #[test]
-fn next_token_is_rejected_after_the_table_is_recreated_since_cluster_format_6() {
+fn next_token_from_before_a_table_was_recreated_is_rejected_since_cluster_format_6() {
     let parse = |more: &str| {
         ExecuteStatement::parse(body("SELECT * FROM music", more).as_bytes()).expect("the request should be valid")
     };
@@ -202,7 +203,7 @@ fn next_token_is_rejected_after_the_table_is_recreated_since_cluster_format_6() 
 }
 
 #[test]
-fn write_statement_returns_items_or_reports_a_failed_condition() {
+fn partiql_write_responds_with_an_item_list_or_with_the_error_for_its_failed_condition() {
     let render = |statement: &str, outcome: Result<Reply, Refusal>| {
         let input = ExecuteStatement::parse(body(statement, "").as_bytes()).expect("the request should be valid");
         let mut out = Vec::new();

@@ -76,7 +76,7 @@ fn transaction_that_violates_api_model_constraints_is_rejected() {
 }
 
 #[test]
-fn transaction_entry_needs_exactly_one_action_and_a_distinct_item() {
+fn each_transaction_entry_needs_exactly_one_action_and_must_target_a_different_item() {
     assert_invalid(
         "TransactWriteItems",
         r#"{"TransactItems":[{}]}"#,
@@ -91,7 +91,7 @@ fn transaction_entry_needs_exactly_one_action_and_a_distinct_item() {
     assert_invalid("TransactGetItems", &writes(&[get.clone(), get]), REPEATED);
 }
 
-/// Errors that can be detected without the table are rejected as in single-item requests.
+/// In a transaction, errors that can be detected without the table's schema are reported as in single-item requests.
 #[test]
 fn invalid_expressions_in_transactions_are_rejected_as_in_single_requests() {
     for (item, text) in [

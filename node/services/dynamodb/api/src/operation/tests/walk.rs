@@ -40,7 +40,7 @@ impl Model {
         json.into()
     }
 
-    /// Returns the reply that a partition would give to a page command.
+    /// Returns the reply that a partition would give to a command that reads one page of a scan.
     fn answer(&self, command: Command) -> PageReply {
         let Command::Page(page) = command else { panic!("expected a page command") };
         let PageRange::Tokens(tokens) = page.range else { panic!("expected a token range") };

@@ -7,7 +7,7 @@ const DETECTED: &str = "1 validation error detected: ";
 const NOT_A_NUMBER: &str = "The parameter cannot be converted to a numeric value";
 const COLLECTION: &str = "One or more parameter values were invalid: Input collection";
 
-/// Returns invalid attribute values, each with its error message in DynamoDB's older wording and in its newer wording.
+/// Returns invalid attribute values, each with the two variants (older and newer) of DynamoDB's error message for it.
 fn wrong_values() -> Vec<(Json, String, String)> {
     let both = |value: Json, text: &str| (value, text.to_owned(), text.to_owned());
     vec![
@@ -121,7 +121,7 @@ fn error_message_for_invalid_expression_depends_on_operation() {
     }
 }
 
-/// UpdateItem reports an invalid `ReturnValues` without the member's path, and omits all other violations.
+/// UpdateItem reports an invalid `ReturnValues` without naming the field, and omits all other validation errors.
 #[test]
 fn update_item_with_invalid_return_values_omits_other_validation_errors() {
     assert_invalid(

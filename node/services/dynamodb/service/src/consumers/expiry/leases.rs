@@ -20,18 +20,20 @@ use std::{
     time::Duration,
 };
 
-/// Lifetime of an expiry lease. It is limited because new items can be written with an expiry time in the past.
+/// Lifetime of a lease for deleting a global table's expired items. It is limited because new items can be written with
+/// an expiry time in the past.
 const LEASE_DURATION: Duration = Duration::from_secs(5);
-/// The age at which an expiry lease is renewed, if there are expired items to delete.
+/// A node needs a lease to delete a global table's expired items. While there are expired items, it renews the lease
+/// once it is this old.
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a lease is requested again after a region did not respond.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Maximum number of tables whose leases are renewed concurrently.
 const RENEWALS_MAX: usize = 64;
 
-/// The action that an expiry pass may take on a partition.
+/// The action that this node may take on a partition's expired items.
 pub(super) enum Permission {
-    /// Delete the items that expired in this window.
+    /// Delete the items whose TTL timestamps are in this range.
     Delete(Window),
     /// Only count the expired items, so that the lag shows in metrics and in `stator status`.
     Count,
@@ -41,9 +43,9 @@ pub(super) enum Permission {
 
 /// The result of the last attempt to get a lease for deleting a table's expired items.
 struct Attempt {
-    /// When the attempt ended, on the node's monotonic clock.
+    /// When the attempt to get the lease ended, on the node's monotonic clock.
     ended_at: Duration,
-    /// The window of expired timestamps that the lease covers, or `None` if a region did not respond.
+    /// The range of TTL timestamps whose items the lease allows deleting, or `None` if a region did not respond.
     granted: Option<Window>,
     /// The partitions whose expired items have been counted for metrics since the lease attempt failed.
     counted: BTreeSet<PartitionId>,
@@ -61,13 +63,14 @@ impl ExpiryLeases {
         Arc::new(ExpiryLeases { node: node.clone(), attempts: Mutex::default(), renewing: InFlight::new(RENEWALS_MAX) })
     }
 
-    /// Returns whether an expiry pass on `replica` has any work now. Starts renewing the table's lease if that is due.
+    /// Returns whether the expired items of `replica` may be deleted or counted now. Starts renewing the table's lease
+    /// if that is due.
     pub fn is_ready(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> bool {
         !matches!(self.check(replica, expired), Permission::Wait)
     }
 
-    /// Returns the permission for an expiry pass that starts now. After a failed lease renewal, each partition may
-    /// count its expired items only once.
+    /// Returns what may now be done with a partition's expired items: delete them, only count them, or wait. After a
+    /// failed attempt to renew the table's TTL lease, each partition may count its expired items only once.
     pub fn permission(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
         let (permission, table, partition) =
             (self.check(replica, expired), replica.table_id(), replica.description().id);
@@ -79,12 +82,13 @@ impl ExpiryLeases {
         permission
     }
 
-    /// Returns what an expiry pass on `replica` may do. `expired` is the range of TTL timestamps that have expired by
-    /// this cluster's clocks. Never blocks: leases are renewed in the background, so that an unreachable region does
-    /// not delay other tables.
+    /// Returns what this node may do with the expired items of `replica`. `expired` is the range of TTL timestamps that
+    /// have expired by this cluster's clocks. Never blocks: leases are renewed in the background, so that an
+    /// unreachable region does not delay other tables.
     fn check(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
         let table = replica.table_id();
-        // Read the lease before the catalog, so that the catalog includes the settings that the regions returned.
+        // Read the lease first and the catalog second. Granting a lease fetches the other regions' TTL settings into
+        // the catalog, and this order ensures that those settings are seen.
         let by_lease = self.by_lease(table, replica.description().id);
         let catalog = self.node.catalog();
         let read = |state: &PartitionState| {
@@ -112,7 +116,8 @@ impl ExpiryLeases {
         }
     }
 
-    /// Returns the action that the table's last expiry lease attempt permits, and whether another attempt is due.
+    /// Returns the action on expired items that the table's last lease request permits, and whether it is time to
+    /// request the lease again.
     fn by_lease(&self, table: TableId, partition: PartitionId) -> (Permission, bool) {
         let attempts = self.attempts.lock();
         let Some(attempt) = attempts.get(&table) else { return (Permission::Wait, true) };
@@ -136,7 +141,9 @@ impl ExpiryLeases {
         match shared {
             Ok(()) if was_paused => tracing::info!(table, "all regions are reachable again; TTL expiry resumed"),
             Err(error) if !was_paused => {
-                tracing::warn!(table, %error, "TTL expiry is paused until all regions are reachable")
+                tracing::warn!(table, %error,
+                    "deletion of a global table's expired items (TTL) is paused until all regions are reachable"
+                )
             }
             Ok(()) | Err(_) => {}
         }

@@ -14,10 +14,11 @@ use stator_jobs::PartitionLeader;
 use stator_mutants::Mutant;
 use std::time::Duration;
 
-/// Default batch size in bytes of change records. During a backfill, a batch also has a page of items of this size.
+/// Default size of a batch for the index, in bytes of change records. During a backfill, a batch also carries up to
+/// this many bytes of existing items.
 const BATCH_BYTES_MIN: u64 = 256 * 1024;
-/// Maximum batch size in bytes while the index is lagging. The change records and the backfill page together must fit
-/// in one Raft entry.
+/// Maximum batch size in bytes while the index is lagging. A batch's change records and backfilled items together must
+/// fit in one Raft entry.
 const BATCH_BYTES_MAX: u64 = 3 << 20;
 /// If a batch takes longer than this, the next one is smaller, so that deliveries over a slow link meet their deadline.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
@@ -29,10 +30,11 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Under continuous writes, batches are sent when the wall clock reaches a multiple of this many milliseconds. The
 /// batches of all table partitions then arrive together and share one Raft entry in the index partition.
 const FLUSH_INTERVAL_MS: u64 = 100;
-/// Minimum time between two saves of the cursor, because each save is a Raft entry in the table's partition.
+/// Minimum time between two saves of the index's position in the change log, because each save is a Raft entry in the
+/// table's partition.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An error that ends an index writer's session.
+/// An error that stops the task that writes one partition's changes to a global index.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IndexWriteError {
     #[error("{0}")]
@@ -48,7 +50,7 @@ struct IndexWriter<'a> {
     leader: &'a mut PartitionLeader,
     index: TableId,
     session: Session,
-    /// When the cursor was last saved, on the node's monotonic clock.
+    /// When the index's position in the change log was last saved, on the node's monotonic clock.
     saved_at: Duration,
     /// The size of the next batch in bytes.
     batch_bytes: u64,
@@ -103,8 +105,8 @@ impl IndexWriter<'_> {
         environment.sleep(Duration::from_millis(left_ms)).await;
     }
 
-    /// Waits for the next change, saving the cursor when due. Returns `false` if leadership was lost or the index was
-    /// deleted.
+    /// Waits for the partition's next change, and periodically saves the index's position in the change log meanwhile.
+    /// Returns `false` if leadership was lost or the index was deleted.
     async fn wait(&mut self) -> Result<bool, IndexWriteError> {
         loop {
             if !self.leader.is_leader() || !self.leader.feeds(self.index) {
@@ -158,7 +160,7 @@ impl IndexWriter<'_> {
         Ok(more)
     }
 
-    /// Saves the cursor, the position up to which every index partition has received all changes.
+    /// Saves the change log position up to which every index partition has received all changes.
     async fn save(&mut self) -> Result<(), IndexWriteError> {
         let receivers = self.receivers()?;
         let others = self.session.advance_idle_receivers(&receivers);

@@ -21,11 +21,11 @@ use tokio::sync::mpsc;
 
 /// Maximum number of batches, of up to 1 MB each, buffered for one client.
 pub const READS_MAX: usize = 4;
-/// Maximum number of concurrent tails per node.
+/// Maximum number of clients per node that concurrently follow (tail) a stream.
 pub const TAILS_MAX: i64 = 64;
 /// Timeout for fetching the latest catalog from the catalog leader.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of partitions whose end position is requested concurrently.
+/// Maximum number of partitions that are asked concurrently for the position of their last stream record.
 const END_LOOKUPS_MAX: usize = 16;
 
 /// The start position of a stream tail.
@@ -35,11 +35,11 @@ pub enum TailFrom {
     Beginning,
     /// Start after the newest record.
     Latest,
-    /// Resume at the position that an earlier tail reached.
+    /// Resume at the stream position that an earlier reader reached.
     Position(StreamPosition),
 }
 
-/// An error that prevents a tail from starting or ends it.
+/// An error that prevents a client from following (tailing) a stream, at the start or later.
 #[derive(Debug, thiserror::Error)]
 pub enum TailError {
     #[error("table {0} does not exist or has no stream; enable a stream with UpdateTable")]
@@ -48,7 +48,9 @@ pub enum TailError {
     OtherStream,
     #[error("the records after that position have expired; a stream retains records for 24 hours")]
     Trimmed,
-    #[error("this node has reached its limit of {max} concurrent tails", max = TAILS_MAX)]
+    #[error(
+        "this node has reached its limit of {max} clients that follow a stream at once: close one, or use another \
+         node", max = TAILS_MAX)]
     TooMany,
     #[error("partition {0} is unavailable: {1}")]
     Unavailable(PartitionId, Refusal),
@@ -60,7 +62,7 @@ pub struct TailDeps {
     pub partition_client: Arc<dyn PartitionClient>,
     pub tables: Arc<dyn Tables>,
     pub environment: Environment,
-    /// The number of open tails on this node.
+    /// The number of clients that are following (tailing) a stream on this node.
     pub tails: Gauge,
 }
 
@@ -161,7 +163,7 @@ fn find(
     latest.ok_or_else(|| TailError::NoStream(table.to_owned()))
 }
 
-/// Counts a tail as open until the guard is dropped.
+/// Counts one client as following (tailing) a stream until the guard is dropped.
 struct OpenTailGuard(Gauge);
 
 impl OpenTailGuard {

@@ -31,7 +31,7 @@ fn replica_list_is_sent_to_a_region_immediately_if_changed_and_otherwise_with_ba
 }
 
 #[test]
-fn partitions_remove_and_add_a_recreated_replica_to_restart_its_backfill() {
+fn recreating_a_replica_stops_and_then_restarts_replication_to_its_region() {
     let own = RegionId(1);
     let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active), (3, ReplicaStatus::Creating)]);
     let receivers = |table: &GlobalTable| -> Vec<_> {
@@ -48,17 +48,18 @@ fn partitions_remove_and_add_a_recreated_replica_to_restart_its_backfill() {
 }
 
 #[test]
-fn replication_config_sent_to_partitions_names_local_destination_and_lost_regions() {
+fn partitions_are_configured_to_replicate_to_the_other_active_regions() {
     let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active)]);
     table.lost.insert(RegionId(3));
-    // A high version alone does not restart the copy. The replica must also be in the `Creating` state.
+    // A high replica version alone does not make partitions copy all items to the replica again. The replica must also
+    // be in the `Creating` state.
     table.replicas.get_mut(&RegionId(2)).expect("the replica should exist").version = 3;
     let (version, to, lost) = (table.version(), BTreeSet::from([RegionId(2)]), table.lost.clone());
     assert_eq!(replicate_commands(&table, RegionId(1)), [Replicate { version, region: RegionId(1), to, lost }]);
 }
 
 #[test]
-fn replication_catch_up_target_is_the_last_change_of_each_partition() {
+fn last_change_of_a_partition_is_the_highest_one_reported_for_any_region() {
     let feed = |last| RegionFeedStatus {
         region: RegionId(2),
         is_backfilled: true,
@@ -107,7 +108,7 @@ fn replica_becomes_active_once_all_partitions_have_backfilled_it() {
 }
 
 #[test]
-fn replication_config_lists_the_region_of_a_deleted_or_recreated_replica_as_lost() {
+fn deleted_or_recreated_replica_is_reported_to_partitions_as_a_lost_region() {
     for (status, version) in [(ReplicaStatus::Gone, 2), (ReplicaStatus::Creating, 3)] {
         let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active), (3, status)]);
         table.replicas.get_mut(&RegionId(3)).expect("the replica should exist").version = version;
@@ -117,7 +118,7 @@ fn replication_config_lists_the_region_of_a_deleted_or_recreated_replica_as_lost
 }
 
 #[test]
-fn recreating_the_only_remote_replica_never_leaves_partitions_without_a_destination() {
+fn partitions_always_have_a_target_region_while_the_only_remote_replica_is_recreated() {
     let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Creating), (3, ReplicaStatus::Gone)]);
     table.replicas.get_mut(&RegionId(2)).expect("the replica should exist").version = 3;
     let receivers: Vec<_> = replicate_commands(&table, RegionId(1)).into_iter().map(|replicate| replicate.to).collect();

@@ -4,7 +4,7 @@ use super::*;
 use FunctionChangeKind as Kind;
 
 #[test]
-fn code_storage_limit_counts_all_function_versions_and_rejects_only_changes_that_add_code() {
+fn function_change_is_rejected_if_it_adds_code_beyond_the_code_storage_limit() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("g", code(1, 20), true));
     done(&mut catalog, create_with("f", code(1, 30), false));
@@ -41,7 +41,7 @@ fn configuration_size_limit_rejects_growth_but_allows_shrinking() {
     for more in [describe("f", 11), publish(3), create_with("h", code(1, 10), false)] {
         assert!(matches!(function_refusal(&mut catalog, more), FunctionRefusal::ConfigurationsFull { .. }));
     }
-    // Put the catalog above the limit, as if an earlier release had allowed more.
+    // Make the function configurations exceed their total size limit, as if an earlier release had allowed more.
     let larger = catalog.section_mut::<Functions>().0.get_mut("g").expect("the function exists");
     std::sync::Arc::make_mut(larger).tags = numbered_tags(0..9, "");
     done(&mut catalog, change("f", 4, Kind::SetRecursion { allows_recursion: true }));
@@ -49,7 +49,7 @@ fn configuration_size_limit_rejects_growth_but_allows_shrinking() {
 }
 
 #[test]
-fn concurrency_reservation_replaces_the_old_one_and_counts_toward_the_total() {
+fn changing_reserved_concurrency_counts_only_the_new_value_against_the_total_limit() {
     let mut catalog = cluster(1);
     let reserve = |name, reserved| change(name, 2, Kind::ReserveConcurrency(Some(reserved)));
     for name in ["f", "g", "h"] {

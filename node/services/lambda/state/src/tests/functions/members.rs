@@ -183,7 +183,7 @@ fn publish_version_checks_the_code_hash_and_gives_the_version_the_requested_desc
 }
 
 #[test]
-fn revision_id_precondition_is_checked_against_the_resource_that_the_request_changes() {
+fn revision_id_must_match_the_function_or_alias_that_the_request_changes() {
     let mut catalog = published();
     done(&mut catalog, change("f", 20, add_permission("a", "one")));
     for (kind, present) in [

@@ -1,5 +1,5 @@
-//! Tests that records and windows are discarded only for the reasons that AWS defines, and that each discard is
-//! reported.
+//! Tests that stream records and tumbling windows are discarded only for the reasons that AWS defines, and that each
+//! discard is reported to the on-failure destination.
 
 use super::super::*;
 use super::examples::{Fixture, defaults, record, source};
@@ -47,7 +47,7 @@ fn failed_batch_resumed_from_checkpoint_is_split_if_larger_than_batch_size() {
 }
 
 #[test]
-fn failed_batch_resumed_from_checkpoint_gets_one_more_call_despite_retry_limit() {
+fn batch_that_used_up_its_retries_before_a_restart_is_tried_once_more_and_then_discarded() {
     let mut fixture = Fixture::from(MappingSettings { retries_max: Some(1), ..defaults() }, after_three_failures());
     fixture.add_records(1..=4);
     assert_eq!(fixture.next_call(), Some(vec![1, 2, 3, 4]));
@@ -56,7 +56,7 @@ fn failed_batch_resumed_from_checkpoint_gets_one_more_call_despite_retry_limit()
 }
 
 #[test]
-fn failed_batch_resumed_from_checkpoint_is_bisected_before_it_is_discarded() {
+fn batch_that_fails_again_after_a_restart_is_split_in_half_instead_of_discarded() {
     let settings = MappingSettings { retries_max: Some(1), bisects: true, ..defaults() };
     let mut fixture = Fixture::from(settings, after_three_failures());
     fixture.add_records(1..=4);
@@ -110,7 +110,7 @@ fn failed_final_call_of_tumbling_window_sends_full_state_to_on_failure_destinati
 }
 
 #[test]
-fn throttled_final_window_call_is_retried_until_maximum_record_age() {
+fn throttled_last_invocation_of_a_tumbling_window_is_retried_until_records_are_too_old() {
     let settings = MappingSettings { retries_max: Some(0), age_max_s: Some(100), ..defaults() };
     let mut fixture = ended_window(settings, &json!({}));
     for _ in 0..2 {
@@ -122,7 +122,7 @@ fn throttled_final_window_call_is_retried_until_maximum_record_age() {
 }
 
 #[test]
-fn open_window_gets_its_final_call_when_windows_are_turned_off() {
+fn open_tumbling_window_gets_its_final_function_call_when_windows_are_turned_off() {
     let position = ended_window(defaults(), &json!({"n": 1})).batches.position();
     let mut fixture = Fixture::from(MappingSettings { parallelization: 2, ..defaults() }, position);
     fixture.add_records(2..=3);

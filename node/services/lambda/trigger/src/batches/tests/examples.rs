@@ -51,7 +51,8 @@ impl Fixture {
         self.now.wall_ms += seconds * 1_000;
     }
 
-    /// Polls, and returns the sequence numbers of the next function call. Panics if a discard is reported instead.
+    /// Polls, and returns the sequence numbers of the records in the next function call. Panics if records are
+    /// discarded instead.
     pub fn next_call(&mut self) -> Option<Vec<u64>> {
         let mut actions = self.batches.poll(&self.now);
         assert!(actions.len() <= 1);
@@ -230,7 +231,7 @@ fn failing_destination_does_not_block_the_shard_forever() {
     assert_eq!((tries, fixture.done()), (REPORT_ATTEMPTS_MAX, 1));
 }
 
-/// The other records of the same read, which are below the recursion limit, still reach the function.
+/// One read returns records both at and below the recursion limit. Those below the limit must still reach the function.
 #[test]
 fn records_from_a_recursive_loop_are_discarded_and_reported() {
     let mut fixture = Fixture::new(defaults());
@@ -264,7 +265,7 @@ fn filtered_records_advance_the_checkpoint_without_a_call() {
 }
 
 #[test]
-fn parallel_lanes_complete_batches_independently() {
+fn concurrent_batches_of_one_shard_complete_independently() {
     let mut fixture = Fixture::new(MappingSettings { parallelization: 2, ..defaults() });
     fixture.add_records(1..=4);
     let lanes: Vec<(usize, Vec<u64>)> = fixture
@@ -322,7 +323,7 @@ fn tumbling_window_carries_state_between_calls_and_ends_with_final_call() {
 }
 
 #[test]
-fn window_with_oversized_state_ends_early() {
+fn tumbling_window_with_oversized_state_ends_early() {
     let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, ..defaults() });
     fixture.add_records(1..=2);
     fixture.next_call();
@@ -338,7 +339,7 @@ fn window_with_oversized_state_ends_early() {
 }
 
 #[test]
-fn no_new_reads_or_calls_start_after_stop() {
+fn stopped_event_source_mapping_neither_reads_records_nor_invokes_its_function() {
     let mut fixture = Fixture::new(MappingSettings { batch_size: 1, ..defaults() });
     fixture.add_records(1..=2);
     fixture.next_call();
@@ -453,7 +454,7 @@ fn read_ahead_is_bounded_by_record_count_and_bytes() {
 }
 
 #[test]
-fn final_window_call_has_the_same_retry_limit_as_a_batch() {
+fn final_call_of_a_tumbling_window_has_the_same_retry_limit_as_a_batch() {
     let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, retries_max: Some(2), ..defaults() });
     fixture.add_records(1..=1);
     fixture.next_call();
@@ -469,7 +470,7 @@ fn final_window_call_has_the_same_retry_limit_as_a_batch() {
 }
 
 #[test]
-fn pending_retries_of_a_bisected_batch_stay_checkpointed_when_tumbling_window_ends_early() {
+fn ending_a_tumbling_window_early_keeps_the_pending_retries_of_a_split_batch() {
     let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, bisects: true, ..defaults() });
     fixture.add_records(1..=8);
     for _ in 0..2 {

@@ -65,13 +65,13 @@ struct Harness {
     batches: Batches,
     saved: TriggerPosition,
     now: Now,
-    /// The records of the function calls in flight, by lane.
+    /// The records of each function call in flight, by the index of the queue (lane) that they come from.
     calls: BTreeMap<usize, Vec<SequenceNumber>>,
     reports: BTreeMap<usize, Vec<SequenceNumber>>,
     completed: BTreeSet<SequenceNumber>,
     /// For each item, its records in the order in which they were first completed.
     by_item: BTreeMap<u64, Vec<SequenceNumber>>,
-    /// The number of final calls of tumbling windows.
+    /// How many times the function was called to end a tumbling window. Such a call carries no records.
     windows_ended: usize,
 }
 
@@ -111,7 +111,7 @@ impl Harness {
         let to = (from.0 as usize - 1 + count).min(self.records.len());
         let batch = (from.0..=to as u64).map(|sequence| {
             let (item, passes_filter) = self.records[sequence as usize - 1];
-            // Create five records per second, so that each window has several.
+            // Create five records per second, so that each tumbling window contains several.
             record(sequence, item, if passes_filter { "MODIFY" } else { "INSERT" }, 10_000 + 200 * sequence)
         });
         let batch: Vec<BufferedRecord> = batch.collect();
@@ -153,7 +153,8 @@ impl Harness {
         }
     }
 
-    /// Completes the first function call and the first discard report that are in flight, as `turn` specifies.
+    /// Completes the first function call and the first on-failure report that are in flight, with the result that
+    /// `turn` specifies.
     fn turn(&mut self, turn: Turn) {
         if let Some((lane, records)) = self.calls.pop_first() {
             let state = if self.settings.tumbling_window_s > 0 { r#""state": {}"# } else { r#""none": 0"# };

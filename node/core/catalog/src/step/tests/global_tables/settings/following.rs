@@ -6,7 +6,8 @@ use crate::{
     step::tests::descriptions::{index_update, provisioned_with_indexes},
 };
 
-/// Returns the table description without per-region fields, and the table's scalable targets.
+/// Returns the table's description, without the fields that differ between regions, together with its auto scaling
+/// targets.
 fn shared(catalog: &Catalog) -> (TableDescription, BTreeMap<Option<String>, String>) {
     let plain = |billing: &mut Billing| {
         if let Billing::Provisioned { throughput, .. } = billing {
@@ -208,7 +209,7 @@ fn ttl_and_index_changes_from_another_region_wait_until_the_previous_ones_have_f
 }
 
 #[test]
-fn index_being_deleted_is_not_mistaken_for_a_new_index_of_the_same_name() {
+fn regions_converge_if_one_recreates_an_index_that_the_other_is_still_deleting() {
     let table = TableSpec { global_indexes: vec![global_indexes::index("i", "i", KeyType::String)], ..spec("t") };
     let (mut home, mut away) = with_pending_settings(table, [global_indexes::drop("i")]);
     assert!(follow(&mut away, 1_000));
@@ -248,7 +249,7 @@ fn settings_from_another_region_show_the_time_at_which_they_were_applied_locally
 }
 
 #[test]
-fn index_from_another_region_gets_the_local_partition_count_and_avoids_unresponsive_nodes() {
+fn index_added_by_another_region_is_partitioned_by_local_settings_on_responsive_nodes() {
     let (_, mut away) = with_pending_settings(spec("t"), [global_indexes::add("i")]);
     for number in 2..=4 {
         done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
@@ -272,7 +273,7 @@ fn table_with_a_vector_index_does_not_follow_another_region_into_provisioned_mod
 }
 
 #[test]
-fn local_table_update_does_not_discard_unapplied_settings_from_another_region() {
+fn local_update_table_keeps_a_pending_settings_change_from_another_region() {
     let (mut home, mut away) = with_pending_settings(spec("t"), [update("t", provisioned(7))]);
     done(&mut away, expire_by("a", true));
     converge(&mut home, &mut away);
@@ -307,7 +308,7 @@ fn new_index_replicates_to_the_other_region_despite_a_concurrent_billing_mode_ch
 }
 
 #[test]
-fn index_throughput_replicates_even_if_a_vector_index_delayed_the_billing_mode_switch() {
+fn regions_converge_after_deleting_a_vector_index_and_switching_to_provisioned_mode() {
     let global_indexes = vec![index("a", KeyType::String), vector_indexes::index("v", "vector", 3)];
     let indexes = vec![index_update("a", |request| request.throughput = Some(units(3, 2)))];
     let drop = global_indexes::change(IndexUpdate::DeleteVector { name: "v".into() });

@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn latest_setting_change_wins_and_a_causally_later_one_wins_despite_an_earlier_timestamp() {
+fn conflicting_settings_changes_are_ordered_by_causality_and_then_by_timestamp() {
     // If the timestamps are equal, the region with the higher id wins. Here that is the region named `home`.
     for (away_ms, is_causally_later, limit) in [(5_001, false, 2), (4_999, false, 1), (5_000, false, 1), (0, true, 2)] {
         let (mut home, mut away) = two_regions();
@@ -62,7 +62,7 @@ fn check_steps<const N: usize>(table: TableSpec, steps: [(bool, Change, [&str; 2
 }
 
 #[test]
-fn per_region_read_limit_override_lasts_until_the_read_limit_is_changed_for_all_regions() {
+fn setting_the_read_limit_for_all_regions_clears_a_regions_override() {
     let index = |read, write| {
         global_indexes::change(index_update("g", |request| {
             (request.on_demand_read, request.on_demand_write) = (read, write)
@@ -84,7 +84,7 @@ fn per_region_read_limit_override_lasts_until_the_read_limit_is_changed_for_all_
 }
 
 #[test]
-fn per_region_index_read_capacity_lasts_until_changed_for_all_regions_or_the_index_is_deleted() {
+fn regional_override_of_index_read_capacity_ends_on_a_global_change_or_index_deletion() {
     let index = |read, write| {
         global_indexes::change(index_update("a", |request| request.throughput = Some(units(read, write))))
     };
@@ -115,7 +115,7 @@ fn auto_scale(catalog: &mut Catalog, capacity_kind: CapacityKind, to: u64) {
 }
 
 #[test]
-fn changing_a_per_region_override_keeps_other_capacities_set_by_auto_scaling() {
+fn overriding_one_setting_for_a_region_does_not_reset_its_other_auto_scaled_capacities() {
     let (mut home, mut away) = two_regions_with(provisioned_with_indexes());
     away.format = 6;
     converge(&mut home, &mut away);
@@ -153,7 +153,7 @@ fn replica_overrides_accumulate_and_are_reset_when_the_replica_is_recreated() {
         mark_ready(&mut home);
     }
     assert_eq!(overrides(&home), Some(ReplicaSettings { class: infrequent, ..limit }));
-    // Add a third region, so that the replication group survives the deletion of the second replica.
+    // Add a third region, so that the table stays global after the second region's replica is deleted.
     let mut known = known_group(&home, GROUP).expect("the region has the table");
     known.replicas.insert(RegionId(1), TableReplica::new("third".into(), ReplicaStatus::Active));
     known.replicas.entry(own(&away)).and_modify(|replica| replica.status = ReplicaStatus::Gone);
@@ -163,7 +163,7 @@ fn replica_overrides_accumulate_and_are_reset_when_the_replica_is_recreated() {
 }
 
 #[test]
-fn override_for_wrong_billing_mode_or_unknown_index_is_rejected() {
+fn replica_throughput_override_is_rejected_for_a_wrong_billing_mode_or_unknown_index() {
     let (mut home, _) = two_regions_with(provisioned_with_indexes());
     for (settings, expected) in [
         (reads(None, None, Some(Unlimited)), "OnDemandThroughputOverride"),
@@ -181,7 +181,7 @@ fn override_for_wrong_billing_mode_or_unknown_index_is_rejected() {
 fn replicated_settings_keep_tombstones_only_for_the_most_recently_deleted_indexes() {
     let (mut home, _) = two_regions();
     let table = table_id(&home);
-    // Use descending names, so that the order of names differs from the order of deletion.
+    // Give the indexes descending names, so that the order of names differs from the order of deletion.
     for number in (100..=200).rev() {
         let (name, index) = (format!("i{number}"), TableId(home.last_ids.table.0 + 1));
         let resource =
@@ -204,7 +204,7 @@ fn replicated_settings_keep_tombstones_only_for_the_most_recently_deleted_indexe
 }
 
 #[test]
-fn concurrent_update_of_another_setting_keeps_per_region_overrides_and_raised_warm_throughput() {
+fn throughput_change_survives_a_concurrent_change_of_another_setting_in_another_region() {
     let (mut home, mut away) = two_regions_with(non_default_spec());
     done(&mut home, override_in_away(reads(None, None, Some(Units(70)))));
     converge(&mut home, &mut away);

@@ -30,14 +30,14 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Reads records until the partition's last shard ends or the tail is dropped.
+    /// Reads records until the partition's last shard ends or the `Tail` that receives them is dropped.
     pub async fn run(self, next: SequenceNumber, reads: Reads) {
         tokio::select! {
             biased;
             () = reads.closed() => {}
             outcome = self.read_all(next, &reads) => {
                 if let Err(error) = outcome {
-                    // Sending fails only if the tail was dropped.
+                    // Sending fails only if the receiver, the client's `Tail`, was dropped.
                     let _ = reads.send(Err(error)).await;
                 }
             }
@@ -58,7 +58,7 @@ impl Reader {
             match NextRead::find(next, &self.shards().await?) {
                 NextRead::At(shard, from) => next = self.read_shard(shard, from, reads).await?,
                 NextRead::Trimmed => return Err(TailError::Trimmed),
-                // A stream is enabled in the catalog before the partition opens it, and disabled there after the
+                // The catalog marks a stream as enabled before the partition opens it, and as disabled only after the
                 // partition closes it. So while the catalog shows the stream as enabled, more shards may appear.
                 NextRead::Exhausted if self.is_enabled() => self.pause().await,
                 NextRead::Exhausted => return Ok(()),
@@ -75,8 +75,8 @@ impl Reader {
     ) -> Result<SequenceNumber, TailError> {
         let mut is_behind = true;
         loop {
-            // Reserve a queue slot before reading a full batch. While long-polling, hold no slot, because other
-            // partitions may need it, and request only one record.
+            // Before reading a full batch, reserve space for it in the queue to the client. While long-polling, reserve
+            // nothing, because other partitions may need the space, and request only one record.
             let slot = if is_behind { Some(reserve_slot(reads).await) } else { None };
             let (records_max, wait) = if is_behind { (RECORDS_MAX, Duration::ZERO) } else { (1, RECORD_WAIT_MAX) };
             let (wait_ms, started) = (wait.as_millis() as u64, self.elapsed());
@@ -92,7 +92,8 @@ impl Reader {
             };
             is_behind = !records.is_empty();
             if !is_behind && next_position.is_some() && self.elapsed() < started + wait {
-                // The partition did not long-poll because too many reads are already waiting there.
+                // The partition answered immediately instead of waiting for new records, because too many reads are
+                // already waiting there.
                 self.pause().await;
             }
             if let Some(last) = records.last() {
@@ -141,7 +142,8 @@ impl Reader {
     }
 }
 
-/// Reserves a queue slot for one batch. Never returns if the tail was dropped, because `run` then cancels the reader.
+/// Reserves space for one batch in the queue to the client. Never returns if the client's `Tail` was dropped, because
+/// `run` then cancels this reader.
 async fn reserve_slot(reads: &Reads) -> mpsc::Permit<'_, Result<TailRead, TailError>> {
     match reads.reserve().await {
         Ok(slot) => slot,
