@@ -67,16 +67,18 @@ impl Node {
         }
     }
 
-    /// Returns the leader of each partition that is led by one of `nodes`. Partitions whose leader does not respond are
-    /// omitted.
-    pub async fn leaders_on(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<PartitionId, NodeId> {
-        let mut leaders = BTreeMap::new();
+    /// Returns the leader of each partition that is led by one of `nodes`, and the nodes that did not respond. The
+    /// partitions that those nodes lead are omitted.
+    pub async fn leaders_on(&self, nodes: &BTreeSet<NodeId>) -> (BTreeMap<PartitionId, NodeId>, BTreeSet<NodeId>) {
+        let (mut leaders, mut unresponsive) = (BTreeMap::new(), BTreeSet::new());
         for node in nodes {
             if let Some(Answer::LedPartitions(led)) = self.ask(*node, &Message::LedPartitions, RESPONSE_TIMEOUT).await {
                 leaders.extend(led.into_iter().map(|partition| (partition, *node)));
+            } else {
+                unresponsive.insert(*node);
             }
         }
-        leaders
+        (leaders, unresponsive)
     }
 
     /// Asks a partition's leader to change the members of its Raft group. After an error, the change may be incomplete

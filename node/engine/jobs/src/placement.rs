@@ -87,8 +87,11 @@ impl Placement {
 
     async fn rebalance(self: &Arc<Placement>, catalog: &Catalog) {
         let alive = self.node.alive();
-        let leaders = self.node.leaders_on(&alive).await;
-        let impaired = alive.iter().copied().filter(|node| !self.node.impairments.of(*node).is_empty()).collect();
+        let (leaders, unresponsive) = self.node.leaders_on(&alive).await;
+        // A node that did not respond appears to lead no partition. Exclude it from leader balancing, or a single lost
+        // message would move leaders to it. Moving the catalog leader also restarts all running jobs.
+        let is_impaired = |node: &NodeId| unresponsive.contains(node) || !self.node.impairments.of(*node).is_empty();
+        let impaired = alive.iter().copied().filter(is_impaired).collect();
         let stalled_for = self.watch_plans(catalog, &self.snapshot_progress(catalog, &leaders).await);
         let stall_timeout = self.settings.move_stall_timeout;
         let view = ClusterView { alive, impaired, presumed_lost: BTreeSet::new(), leaders, stalled_for, stall_timeout };

@@ -23,7 +23,7 @@ pub struct ClusterView {
     /// Nodes that are presumed permanently lost, whose replicas are replaced without an operator removing them. Empty
     /// if automatic replacement is disabled.
     pub presumed_lost: BTreeSet<NodeId>,
-    /// Nodes that are responsive but impaired, and should not lead any partition.
+    /// Live nodes that leader balancing skips, because they are impaired or did not report which partitions they lead.
     pub impaired: BTreeSet<NodeId>,
     /// The known leaders of partitions.
     pub leaders: BTreeMap<PartitionId, NodeId>,
