@@ -68,7 +68,7 @@ def main():
             archive, debs = image.build(program, license_files, work, args.compression)
             move(archive, out)
             components += [contents.of_deb(deb) for deb in debs]
-        bill = work / f"{program.stem}-{'program' if args.what == 'packages' else 'image'}.cdx.json"
+        bill = work / f"{program.stem}-{'program' if args.artifact == 'packages' else 'image'}.cdx.json"
         bill.write_text(json.dumps(contents.bill_of_materials(program, components), indent=1) + "\n")
         move(bill, out)
     write_checksums(out)

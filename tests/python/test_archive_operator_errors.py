@@ -15,7 +15,7 @@ from test_backup_commands import (
     back_up,
     backups,
     change,
-    cut,
+    truncate_file,
     numbered,
     started,
     stator,
@@ -180,7 +180,7 @@ def test_archive_rollback_restarts_point_in_time_recovery_and_reports_the_lost_b
     check_restores(node, client, numbered(9))
 
 
-@pytest.mark.parametrize(("pattern", "damage"), [("log-*", cut), ("copy-*", change)])
+@pytest.mark.parametrize(("pattern", "damage"), [("log-*", truncate_file), ("copy-*", change)])
 def test_damaged_archive_file_fails_a_manual_backup_but_not_the_backup_on_table_deletion(
     start, tmp_path, pattern, damage
 ):

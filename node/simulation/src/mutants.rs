@@ -146,9 +146,9 @@ fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
         Mutant::DropRefusedFill | Mutant::ResumeImportLate | Mutant::ResumeExportAtPartition => 43,
         Mutant::SealAfterFirstPartition => 50,
         Mutant::IgnoreClockSkew => 64,
-        Mutant::InvalidateDuringLoad => 77,
+        Mutant::InvalidateDuringLoad => 119,
         Mutant::MisnumberBusyItems => 92,
-        Mutant::LeaveAfterFirstPartition => 320,
+        Mutant::LeaveAfterFirstPartition => 382,
         Mutant::CoalesceStaleLoad => 677,
         _ => return None,
     })

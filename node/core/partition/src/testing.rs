@@ -199,7 +199,7 @@ impl Leader {
     }
 
     pub fn evaluate_as(&mut self, call: &Call<'_>) -> EvalResult {
-        let needed = self.replica.state.rows_needed(&call.command).into_iter();
+        let needed = self.replica.state.rows_needed(call.command).into_iter();
         let read_ahead: BTreeMap<Vec<u8>, Option<Bytes>> = needed
             .map(|key| (key.clone(), self.replica.store.get(&key).expect("the in-memory store is readable")))
             .collect();

@@ -23,7 +23,7 @@ use stator_dynamodb_api::Operation;
 use stator_environment::{DiskError, Family};
 use stator_item::{NodeId, TableId};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Enough time for every node to complete a handshake with every region, even if a message is lost, and to try to send
 /// its pending changes.
@@ -415,7 +415,10 @@ pub(crate) fn queue_overflow(seed: u64) -> ScenarioResult {
         }
         regions.put(1, "last", number(1)).await?;
         regions.links.heal_all();
-        regions.await_value([2], "last", number(1)).await
+        // Limit the wait, because each lost message halves the sender's congestion window. After minutes of retries,
+        // the messages would be small enough for one command, and would no longer overflow the queue.
+        let arrived = timeout(2 * SYNC_TIME, regions.await_value([2], "last", number(1))).await;
+        arrived.map_err(|_| "replication stalled on a message that overflows the partition's queue".to_owned())?
     })
 }
 

@@ -99,7 +99,14 @@ pub(crate) fn expiry_unsent(seed: u64) -> ScenarioResult {
             }
         }
         sleep(2 * SYNC_TIME).await;
-        regions.links.filter(Box::new(|_, _, body| !matches!(stator_format::decode(body), Ok(Message::Merge { .. }))));
+        // Block replication, and also the other regions' requests for an expiry lease. If they expired the item too, an
+        // anti-entropy pass could find all regions equal and correctly drop the tombstone.
+        let first = id(regions, 0);
+        regions.links.filter(Box::new(move |from, _, body| match stator_format::decode(body) {
+            Ok(Message::Merge { .. }) => false,
+            Ok(Message::Share(_)) => from == first,
+            _ => true,
+        }));
         set_time_to_live(regions, true).await?;
         regions.await_value([0], "expiring", Json::Null).await?;
         sleep(SYNC_TIME).await;
