@@ -108,6 +108,7 @@ pub enum Command {
     Audit(audit::AuditCommand),
     /// Show the most accessed keys of a table or global index that has Contributor Insights enabled
     Insights {
+        /// Name of the table
         table: String,
         /// Show this global index instead of the table
         #[arg(long, value_name = "NAME")]
@@ -124,13 +125,14 @@ pub enum Command {
     /// Show a function's log output from all nodes
     #[command(after_help = help::LOGS_MORE, arg_required_else_help = true)]
     Logs {
+        /// Name of the function
         function: String,
         #[command(flatten)]
         target: AnyTarget,
         /// Keep printing new output until interrupted
         #[arg(long, short)]
         follow: bool,
-        /// How far back to start: a number followed by s, m, h or d
+        /// How far back to start, such as 90m, 1h30m or 2d
         #[arg(long, default_value = "10m", value_name = "TIME")]
         since: Ago,
         /// Show only events that match this CloudWatch Logs filter pattern
@@ -146,6 +148,7 @@ pub enum Command {
     },
     /// Print a table's stream records as they arrive, one JSON line each, in GetRecords format
     Tail {
+        /// Name of the table
         table: String,
         #[command(flatten)]
         target: AnyTarget,

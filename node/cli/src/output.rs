@@ -5,17 +5,50 @@ use stator_admin::NODE_DOWN_TIMEOUT;
 use stator_proto::admin::Node;
 use stator_server::{error::ServerError, logging};
 use std::{
-    io::{self, Write},
+    cell::RefCell,
+    io::{self, IsTerminal, Write},
     sync::OnceLock,
 };
 
 /// The first error that occurred while writing to stdout.
 static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
-/// Prints one line. An error does not interrupt the command's work: [`check_output`] reports it later.
+thread_local! {
+    /// The lines printed so far, while [`capture`] runs.
+    static CAPTURED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// Prints one line. On a terminal, control characters are escaped, because the text may contain user data. An error
+/// does not interrupt the command's work: [`check_output`] reports it later.
 pub fn line(text: &str) {
+    let captured = CAPTURED.with_borrow_mut(|lines| lines.as_mut().map(|lines| lines.push(escape_controls(text))));
+    if captured.is_some() {
+        return;
+    }
     let mut out = io::stdout().lock();
-    record(writeln!(out, "{text}").and_then(|()| out.flush()));
+    let written = if out.is_terminal() { writeln!(out, "{}", escape_controls(text)) } else { writeln!(out, "{text}") };
+    record(written.and_then(|()| out.flush()));
+}
+
+/// Runs `print` and returns its output instead of printing it.
+pub fn capture(print: impl FnOnce()) -> String {
+    CAPTURED.set(Some(Vec::new()));
+    print();
+    CAPTURED.take().unwrap_or_default().join("\n")
+}
+
+/// Escapes all control characters except line feeds and tabs, so that a terminal does not interpret them. It uses
+/// JSON's notation (`\u001b`), so a JSON text keeps its value.
+pub fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() && !matches!(character, '\n' | '\t') {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 /// Records the result of a write to the standard output, for [`check_output`].
@@ -39,6 +72,8 @@ pub fn check_output() -> Result<(), ServerError> {
 
 /// Prints a table. Each column is as wide as its widest cell, and columns are two spaces apart.
 pub fn table(heads: &[&str], rows: Vec<Vec<String>>) {
+    // Escape the cells first, so that the column widths include the escape sequences.
+    let rows = rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell)).collect::<Vec<String>>());
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(heads).add_rows(rows);
     for column in table.column_iter_mut() {
@@ -93,4 +128,18 @@ pub fn accelerator(url: &str) {
 /// Prints a startup message for the operator, or logs it if logs are JSON.
 pub fn announce(text: &str) {
     if logging::is_json() { tracing::info!("{}", text.trim()) } else { line(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn capture_returns_lines_with_control_characters_escaped() {
+        let text = capture(|| {
+            line("a\x1b[2J\r\u{9b}");
+            line("\té\nb");
+        });
+        assert_eq!(text, "a\\u001b[2J\\u000d\\u009b\n\té\nb");
+    }
 }

@@ -39,6 +39,7 @@ pub struct DevSettings {
     pub accelerator: AcceleratorSettings,
     /// Memory limit for the node, excluding functions; allocated only as needed
     #[arg(long, env = "STATOR_MEMORY", default_value = "512MiB", value_name = "SIZE")]
+    #[arg(value_parser = values::size)]
     pub memory: Size,
     #[command(flatten)]
     pub capacity: Capacity,
@@ -66,9 +67,11 @@ pub struct StartSettings {
     /// Memory limit for the node, excluding functions; a limit below 512MiB can be exceeded [default: half of the
     /// machine's memory]
     #[arg(long, env = "STATOR_MEMORY", value_name = "SIZE", help_heading = "Data")]
+    #[arg(value_parser = values::size)]
     pub memory: Option<Size>,
     /// Reject writes other than deletes below this much free disk space [default: 1GiB, or a quarter of a smaller disk]
     #[arg(long, env = "STATOR_DISK_RESERVE", value_name = "SIZE", help_heading = "Data")]
+    #[arg(value_parser = values::size)]
     pub disk_reserve: Option<Size>,
     /// Number of worker threads; one is enough if several nodes share few cores [default: number of cores, at least 2]
     #[arg(long, env = "STATOR_THREADS", value_name = "COUNT")]
@@ -249,7 +252,7 @@ pub struct Logs {
 
 #[derive(Args, Debug)]
 pub struct ConfigFileArgs {
-    /// TOML settings file with keys named after flags, such as `peer-listen = "10.0.0.1:8100"`. Flags and environment
+    /// TOML settings file with keys named after flags, such as `listen = "127.0.0.1:8001"`. Flags and environment
     /// variables take precedence
     #[arg(long, env = "STATOR_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,

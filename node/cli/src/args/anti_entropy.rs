@@ -6,13 +6,14 @@ use std::time::Duration;
 
 const EXIT_STATUSES: &str = "Exit status:
   0  the regions are equal
-  1  the pass did not complete
+  1  the comparison did not complete
   3  differences were found, and all are repaired
   4  some differences must be resolved manually";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXIT_STATUSES)]
 pub struct Verify {
+    /// Name of the global table
     pub table: String,
     /// Keep or delete, in all regions, every item that cannot be repaired automatically [default: only report such
     /// items]
@@ -29,7 +30,9 @@ pub struct Verify {
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("items").required(true).args(["ids", "all"])))]
 pub struct Resolve {
+    /// Name of the global table
     pub table: String,
+    /// Whether to keep or delete the items
     pub choice: Choice,
     /// IDs of the items, as shown by `stator regions differences`
     #[arg(value_name = "ID")]

@@ -34,6 +34,7 @@ pub enum BackupsCommand {
 pub enum BackupCommand {
     /// Back up a table now and print the backup ID
     Create {
+        /// Name of the table
         table: String,
         /// Name of the backup; need not be unique [default: the table name]
         #[arg(long)]
@@ -58,8 +59,9 @@ pub enum BackupCommand {
     },
     /// Back up a table periodically, starting now; the latest backup is kept regardless of its age
     Schedule {
+        /// Name of the table
         table: String,
-        /// Interval between backups: a number followed by s, m, h or d [default: unchanged, or 1d for a new schedule]
+        /// Interval between backups, such as 90m, 1h30m or 2d [default: unchanged, or 1d for a new schedule]
         #[arg(long, value_name = "TIME", value_parser = period)]
         every: Option<Duration>,
         /// How long to keep each backup: 1 to 1,000 times --every [default: unchanged, or 30d for a new schedule]
@@ -131,6 +133,7 @@ pub enum ArchiveCommand {
     #[doc = "Run a test restore: restore a table as TABLE.stator-drill,"] // vocabulary: allow
     /// compare it with the original, then delete the copy
     TestRestore {
+        /// Name of the table
         table: String,
         /// ID or ARN of the backup to restore [default: the latest restorable point in time]
         #[arg(long, value_name = "ID", value_parser = backup_id)]

@@ -15,9 +15,15 @@ pub enum KeysCommand {
     /// List the access keys, without their secrets
     List,
     /// Disable an access key, so that requests signed with it are rejected until it is deleted
-    Disable { access_key_id: String },
+    Disable {
+        /// ID of the access key, as shown by `stator keys list`
+        access_key_id: String,
+    },
     /// Permanently delete an access key
-    Delete { access_key_id: String },
+    Delete {
+        /// ID of the access key, as shown by `stator keys list`
+        access_key_id: String,
+    },
 }
 
 #[derive(Subcommand, Debug)]

@@ -18,7 +18,7 @@ pub enum JoinSecretCommand {
 /// Limits on the lifetime and number of uses of a new join secret.
 #[derive(Args, Debug)]
 pub struct JoinSecretSettings {
-    /// How long the secret is valid: a number followed by s, m, h or d
+    /// How long the secret is valid, such as 90m, 1h30m or 2d
     #[arg(long, default_value = "24h", value_name = "TIME", value_parser = lifetime)]
     pub expires: Duration,
     /// Maximum number of nodes that may join with the secret [default: unlimited]

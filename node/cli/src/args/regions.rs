@@ -9,7 +9,7 @@ use std::{path::PathBuf, time::Duration};
 pub enum RegionsCommand {
     /// Create a region secret, which lets one other cluster link to this one
     Secret {
-        /// How long the secret is valid: a number followed by s, m, h or d
+        /// How long the secret is valid, such as 90m, 1h30m or 2d
         #[arg(long, default_value = "24h", value_name = "TIME", value_parser = lifetime)]
         expires: Duration,
         /// Copy access keys between the two clusters, once; `stator regions add` must pass this flag too
@@ -37,6 +37,7 @@ pub enum RegionsCommand {
     },
     /// Show writes from other regions to a global table that lost to later writes in this region
     Conflicts {
+        /// Name of the global table
         table: String,
         /// Keep printing new conflicts
         #[arg(long)]
@@ -52,6 +53,7 @@ pub enum RegionsCommand {
     Verify(anti_entropy::Verify),
     /// List the items that differ between regions and must be resolved manually
     Differences {
+        /// Name of the global table
         table: String,
         /// Print JSON
         #[arg(long)]
@@ -60,5 +62,8 @@ pub enum RegionsCommand {
     /// Resolve differing items by keeping or deleting them in all regions
     Resolve(anti_entropy::Resolve),
     /// Unlink this cluster and another region, on both sides
-    Remove { name: String },
+    Remove {
+        /// Name of the region, as shown by `stator regions list`
+        name: String,
+    },
 }

@@ -51,6 +51,39 @@ fn help_fits_80_columns_and_short_help_fits_24_lines() {
 }
 
 #[test]
+fn every_positional_argument_has_help() {
+    let mut commands = vec![help::definition()];
+    while let Some(command) = commands.pop() {
+        for argument in command.get_positionals() {
+            assert!(argument.get_help().is_some(), "{}: {}", command.get_name(), argument.get_id());
+        }
+        commands.extend(command.get_subcommands().cloned());
+    }
+}
+
+#[test]
+fn size_flags_reject_small_numbers_without_a_unit() {
+    for flag in ["memory", "functions-memory", "functions-code-max", "audit-size", "disk-reserve"] {
+        let error = parse(&format!("stator start --data d --{flag} 512")).expect_err(flag);
+        assert!(error.contains("512MiB"), "{error}");
+        for size in ["0", "512B", "1048576", "512MiB"] {
+            assert!(parse(&format!("stator start --data d --{flag} {size}")).is_ok(), "{flag} {size}");
+        }
+    }
+}
+
+#[test]
+fn retry_delay_accepts_durations_and_seconds_up_to_one_hour() {
+    for (text, seconds) in [("60", 60), ("60s", 60), ("1m30s", 90), ("1h", 3_600)] {
+        let settings = start(&format!("stator start --data d --functions-retry-delay {text}"));
+        assert_eq!(settings.functions.functions_retry_delay, seconds);
+    }
+    for text in ["0", "0s", "3601", "2h", "soon"] {
+        assert!(parse(&format!("stator start --data d --functions-retry-delay {text}")).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn every_node_flag_has_a_matching_environment_variable() {
     let definition = help::definition();
     for command in ["dev", "start"].map(|name| definition.find_subcommand(name).expect("the subcommand exists")) {

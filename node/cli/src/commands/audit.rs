@@ -23,7 +23,7 @@ pub fn run(AuditCommand::Verify { target, folder, public_key }: AuditCommand) ->
     output::line(&match sealed {
         Some(sealed) if sealed == last => format!("all events are sealed with key {key}"),
         Some(sealed) => format!("only events up to {sealed} are sealed with key {key}"),
-        None => format!("NO events are sealed yet with key {key}"),
+        None => format!("no events are sealed yet with key {key}"),
     });
     Ok(())
 }

@@ -43,7 +43,10 @@ fn print(reply: &DescribeCaReply) {
         Step::Unspecified => "rotation, in a step that this version of stator does not know",
     });
     for node in &rotation.pending_nodes {
-        output::line(&format!("waiting for node {node}: if it is permanently lost, run `stator nodes remove {node}`"));
+        output::line(&format!("waiting for node {node}"));
+    }
+    if !rotation.pending_nodes.is_empty() {
+        output::line("only if a node is permanently lost, remove it with `stator nodes remove ID`");
     }
     for region in &rotation.pending_regions {
         output::line(&format!(

@@ -45,6 +45,7 @@ const NO_PARQUET: &str = "this build does not support Parquet: use a release bin
 
 #[derive(Args, Debug)]
 pub struct ExportArgs {
+    /// Name of the table
     table: String,
     /// Destination: a folder or `s3://BUCKET/PREFIX`
     #[arg(long, value_name = "LOCATION")]

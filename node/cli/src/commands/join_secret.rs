@@ -9,6 +9,7 @@ use crate::{
     },
     output,
 };
+use stator_admin_common::text;
 use stator_proto::admin::{JoinSecretRequest, ListJoinSecretsRequest, RevokeJoinSecretRequest};
 use stator_server::error::ServerError;
 
@@ -29,13 +30,12 @@ pub async fn run(
         Some(JoinSecretCommand::List) => {
             let secrets =
                 admin.list_join_secrets(ListJoinSecretsRequest {}).await.map_err(call_failed)?.into_inner().secrets;
-            let time = |ms: u64| format!("{}h {}m", ms / 3_600_000, ms / 60_000 % 60);
             let rows = secrets.iter().map(|secret| {
                 let uses = secret.nodes_max.map_or_else(String::new, |max| format!(" of {max}"));
                 vec![
                     secret.id.clone(),
-                    time(secret.age_ms),
-                    time(secret.remaining_ms),
+                    text::duration(secret.age_ms),
+                    text::duration(secret.remaining_ms),
                     format!("{}{uses}", secret.nodes),
                 ]
             });

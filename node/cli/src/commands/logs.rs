@@ -72,7 +72,7 @@ async fn show_new(
         let reply = client.find_logs(request).await.map_err(call_failed)?.into_inner();
         for event in reply.events {
             if printed.insert(&event) {
-                output::line(&format!("{} {}", text::timestamp(event.at_ms), event.message.trim_end()));
+                output::line(&format!("{} {}", text::timestamp(event.at_ms), printable(&event.message)));
             }
         }
         output::check_output()?;
@@ -86,7 +86,23 @@ async fn show_new(
     Ok(())
 }
 
+/// Formats a log message for display. A carriage return becomes a line break, because runtimes use it to keep a
+/// traceback in one event. Other control characters are escaped.
+fn printable(message: &str) -> String {
+    output::escape_controls(&message.trim_end().replace("\r\n", "\n").replace('\r', "\n"))
+}
+
 fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_message_breaks_lines_at_carriage_returns_and_escapes_other_controls() {
+        assert_eq!(printable("Traceback\r  File\r\n\tx\x1b[0m\r\n"), "Traceback\n  File\n\tx\\u001b[0m");
+    }
 }

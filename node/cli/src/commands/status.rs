@@ -1,6 +1,7 @@
 //! `stator status`: prints the cluster's health, advice on any problems, and an overview of the cluster, as text or
 //! JSON.
 
+mod frame;
 pub mod health;
 mod work;
 
@@ -26,7 +27,6 @@ use std::{
 use tonic::Code;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
     let (mut previous_head, clock) = (String::new(), Environment::system().clock);
@@ -44,10 +44,15 @@ pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
             }
             _ if is_log && head == previous_head => Ok(()),
             _ if is_log => writeln!(io::stdout(), "{now} {head}"),
-            (_, true) => writeln!(io::stdout(), "{CLEAR_SCREEN}{now} {head}"),
-            (_, false) => writeln!(io::stdout(), "{head}"),
+            (_, true) => frame::draw(&output::capture(|| {
+                output::line(&format!("{now} {head}"));
+                if let Some(status) = &status {
+                    print(status, settings.partitions);
+                }
+            })),
+            (_, false) => writeln!(io::stdout(), "{}", output::escape_controls(&head)),
         };
-        if let Some(status) = status.filter(|_| !settings.json && !is_log) {
+        if let Some(status) = status.filter(|_| !settings.json && !settings.watch) {
             print(&status, settings.partitions);
         }
         // The write can fail if the reader of a pipe has exited.

@@ -8,7 +8,7 @@ use stator_proto::admin::{
 };
 use stator_server::{error::ServerError, shutdown::Signals};
 use std::{
-    io::{self, BufWriter, Write},
+    io::{self, BufWriter, IsTerminal, Write},
     time::Duration,
 };
 
@@ -84,8 +84,14 @@ pub async fn run(target: AnyTarget, options: TailOptions) -> Result<(), ServerEr
 
 fn print(records: &[StreamRecord]) -> io::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
+    let is_terminal = io::stdout().is_terminal();
     for record in records {
-        out.write_all(&record.json)?;
+        if is_terminal {
+            // JSON allows unescaped DEL and C1 control characters, which some terminals interpret.
+            out.write_all(output::escape_controls(&String::from_utf8_lossy(&record.json)).as_bytes())?;
+        } else {
+            out.write_all(&record.json)?;
+        }
         out.write_all(b"\n")?;
     }
     out.flush()

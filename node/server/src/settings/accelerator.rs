@@ -11,7 +11,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 #[derive(Args, Debug)]
 pub struct AcceleratorSettings {
-    /// Also serve DynamoDB Accelerator (DAX) clients at this address, typically 127.0.0.1:8111 [default: disabled]
+    /// Also serve DynamoDB Accelerator (DAX) clients at this address [default: 127.0.0.1:8111 for `stator
+    /// accelerator`, otherwise disabled]
     #[arg(long, env = "STATOR_ACCELERATOR", value_name = "HOST:PORT", help_heading = "Clients", value_parser = address)]
     pub accelerator: Option<SocketAddr>,
     /// Address advertised to DAX clients [default: --accelerator, with the IP of --advertise in place of 0.0.0.0]

@@ -17,6 +17,7 @@ pub struct AuditSettings {
     pub audit_writes: Vec<String>,
     /// Maximum size of the audit log in the data directory; the oldest files are deleted
     #[arg(long, env = "STATOR_AUDIT_SIZE", default_value = "256MiB", value_name = "SIZE", help_heading = "Audit log")]
+    #[arg(value_parser = super::values::size)]
     pub audit_size: Size,
 }
 

@@ -12,16 +12,17 @@ pub struct FunctionSettings {
     /// Maximum total code size of all functions and versions; use the same value on all nodes [default: 75GiB, as in
     /// Lambda]
     #[arg(long, env = "STATOR_FUNCTIONS_CODE_MAX", value_name = "SIZE", help_heading = "Functions")]
+    #[arg(value_parser = super::values::size)]
     pub functions_code_max: Option<Size>,
-    /// Seconds before the first retry of an event whose function failed; the second retry waits twice as long
+    /// Delay before the first retry of an event whose function failed; the second retry waits twice as long
     #[arg(
         long,
         alias = "functions-retry-wait",
         env = "STATOR_FUNCTIONS_RETRY_DELAY",
-        default_value = "60",
-        value_name = "SECONDS",
+        default_value = "60s",
+        value_name = "TIME",
         help_heading = "Functions",
-        value_parser = clap::value_parser!(u64).range(1..=3_600)
+        value_parser = super::values::retry_delay_seconds
     )]
     pub functions_retry_delay: u64,
     /// Days to keep function output in automatically created log groups; `forever` keeps it until deleted
@@ -39,6 +40,7 @@ pub struct FunctionSettings {
     pub functions_sandbox: Option<Sandbox>,
     /// Total memory for all functions running on this node [default: a quarter of the machine's memory]
     #[arg(long, env = "STATOR_FUNCTIONS_MEMORY", value_name = "SIZE", help_heading = "Functions")]
+    #[arg(value_parser = super::values::size)]
     pub functions_memory: Option<Size>,
     /// Interpreter for the `python3.x` runtimes [default: python3.x in PATH, else python3]
     #[arg(long, env = "STATOR_FUNCTIONS_PYTHON", value_name = "FILE", help_heading = "Functions")]

@@ -38,7 +38,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     // Reject `10M`, which humantime reads as ten months, and a `0` without a unit.
     let has_unit = text.ends_with(|c: char| c.is_ascii_lowercase()) && !text.contains('M');
     let duration = humantime::parse_duration(text).ok().filter(|duration| has_unit && duration.subsec_nanos() == 0);
-    duration.ok_or_else(|| "expected a whole number followed by s, m, h or d, such as 30s, 10m or 2d".to_owned())
+    duration.ok_or_else(|| "expected a duration such as 30s, 10m, 1h30m or 2d".to_owned())
 }
 
 /// Log retention in days. `None` keeps logs until they are deleted.

@@ -57,6 +57,26 @@ pub fn account_id(text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses a size. A number without a unit is in bytes, and is rejected between 0 and 1 MiB (exclusive), where the unit
+/// was probably forgotten.
+pub fn size(text: &str) -> Result<Size, String> {
+    let size: Size = text.parse()?;
+    let number = text.trim();
+    if (1..(1 << 20)).contains(&size.0) && !number.ends_with(char::is_alphabetic) {
+        return Err(format!("a size without a unit is in bytes: add a unit, such as {number}MiB"));
+    }
+    Ok(size)
+}
+
+/// Parses `--functions-retry-delay` into seconds. A number without a unit is in seconds.
+pub fn retry_delay_seconds(text: &str) -> Result<u64, String> {
+    let seconds = match text.parse::<u64>() {
+        Ok(seconds) => seconds,
+        Err(_) => time::duration(text)?.as_secs(),
+    };
+    if (1..=3_600).contains(&seconds) { Ok(seconds) } else { Err("the delay must be between 1s and 1h".to_owned()) }
+}
+
 /// Parses `--stream-quota`. A partition tracks the size of its stream records only to within 1 MiB, so the quota must
 /// be well above that.
 pub fn stream_quota(text: &str) -> Result<Size, String> {

@@ -14,7 +14,10 @@ use stator_proto::backups::Progress;
 use stator_server::{
     error::ServerError,
     objects::{archive_at, default_archive},
-    settings::{archive::ArchiveKey, data_directory},
+    settings::{
+        archive::{ArchiveKey, ArchiveLocation},
+        data_directory,
+    },
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -22,9 +25,23 @@ fn open(files: &Files, keys: &[ArchiveKey]) -> Result<Store, ServerError> {
     let access = files.access(None);
     let location = match access.archive.clone() {
         Some(location) => location,
-        None => default_archive(&data_directory(files.data.clone())?),
+        None => existing_default_archive(files)?,
     };
     Ok(Store::new(archive_at(&location, &access)?, Arc::new(Keyring::new(keys)), Environment::system()))
+}
+
+/// Returns the archive in the data directory. Fails with advice if it is missing, as it is on a node with `--archive`.
+fn existing_default_archive(files: &Files) -> Result<ArchiveLocation, ServerError> {
+    match default_archive(&data_directory(files.data.clone())?) {
+        ArchiveLocation::Folder(folder) if matches!(folder.try_exists(), Ok(false)) => {
+            Err(ServerError::Administration(format!(
+                "the folder {} does not exist. If the nodes run with --archive, pass that location as an argument; \
+                 `stator status` shows it",
+                folder.display()
+            )))
+        }
+        location => Ok(location),
+    }
 }
 
 fn failed(error: impl Into<ArchiveError>) -> ServerError {
