@@ -113,7 +113,7 @@ def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_c
     listed = {one["key"]["writer"]["S"]: one for one in home.node.ask("regions", "differences", TABLE)["differences"]}
     assert sorted(listed) == ["bulk", "drop", "keep"] and all(one["regions"] == [home.name] for one in listed.values())
     assert "only in us-east-1" in home.run("differences", TABLE)
-    assert "no item 123 is listed" in home.run("resolve", TABLE, "delete", "123")
+    assert "no item with id 123 is listed" in home.run("resolve", TABLE, "delete", "123")
     assert home.run("resolve", TABLE, "keep", listed["keep"]["id"]) == "1 kept, 2 still undecided"
     assert home.run("resolve", TABLE, "delete", listed["drop"]["id"]) == "1 deleted, 1 still undecided"
     status, report = verify(away, "--resolve", "keep")

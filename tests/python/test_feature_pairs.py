@@ -362,7 +362,9 @@ def test_a_write_by_a_triggered_function_invalidates_the_cache(cluster, client, 
     assert wait_until(note, 60, "the function's write")["of"] == {"S": "a"}
 
 
-def test_restoring_a_table_in_place_invokes_no_function_for_its_items(home, client, functions, source, function, mapping, notes):
+def test_restoring_a_table_in_place_invokes_no_function_for_its_items(
+    home, client, functions, source, function, mapping, notes
+):
     table = source["TableName"]
     mapping()
     client.put_item(TableName=table, Item=text(pk="restored"))

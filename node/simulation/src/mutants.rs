@@ -116,7 +116,7 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         Mutant::KeepStaleQueryPages => accelerated(&["set"], 15, 1),
         // Catching this mutant needs a request to be retried after its response was lost, which happens in about one
         // seed in fifty.
-        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 151),
+        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 162),
         Mutant::ReadIgnoresIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteIgnoresIntent
         | Mutant::TransactGetIgnoresIntent
@@ -142,14 +142,14 @@ fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
         Mutant::ResumeCopyAtNextToken | Mutant::IgnoreCacheConsistencyLevel => 15,
         Mutant::ResumeAtNextFile => 25,
-        Mutant::ExpireWithoutLease | Mutant::RestoreAfterFirstPartition => 32,
+        Mutant::ExpireWithoutLease => 32,
         Mutant::DropRefusedFill | Mutant::ResumeImportLate | Mutant::ResumeExportAtPartition => 43,
-        Mutant::SealAfterFirstPartition => 50,
-        Mutant::IgnoreClockSkew => 64,
-        Mutant::InvalidateDuringLoad => 119,
+        Mutant::SealAfterFirstPartition | Mutant::RestoreAfterFirstPartition => 60,
+        Mutant::IgnoreClockSkew => 253,
+        Mutant::InvalidateDuringLoad => 147,
         Mutant::MisnumberBusyItems => 92,
-        Mutant::LeaveAfterFirstPartition => 382,
-        Mutant::CoalesceStaleLoad => 677,
+        Mutant::LeaveAfterFirstPartition => 399,
+        Mutant::CoalesceStaleLoad => 971,
         _ => return None,
     })
 }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn error_message_says_that_a_change_may_still_be_made_only_if_its_outcome_is_unknown() {
+    fn error_reports_that_a_change_may_still_be_made_only_if_its_outcome_is_unknown() {
         let is_uncertain = |status| change_failed(status).to_string().contains("may still be made");
         assert!(is_uncertain(Status::unavailable("no majority")) && is_uncertain(Status::unknown("no answer")));
         assert!(!is_uncertain(Status::not_found("no such key")));

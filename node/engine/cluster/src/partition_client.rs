@@ -63,7 +63,7 @@ pub trait PartitionClient: Send + Sync + 'static {
 
     /// Returns the node that is expected to enforce the read capacity limit for the partition that holds the key hash
     /// `token`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
-    /// [`stator_partition::admission`] yet.
+    /// [`stator_commands::admission`] yet.
     fn admitting_node(&self, _table: TableId, _token: Token) -> Option<NodeId> {
         None
     }

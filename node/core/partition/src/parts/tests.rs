@@ -79,7 +79,9 @@ proptest! {
     }
 
     #[test]
-    fn partition_split_does_not_change_which_items_a_backfill_has_already_processed(up_to in 0..50, item in 0..50, token in any::<u64>()) {
+    fn partition_split_does_not_change_which_items_a_backfill_has_already_processed(
+        up_to in 0..50, item in 0..50, token in any::<u64>()
+    ) {
         let row_key = |a: i32| match command(&format!("get a={a}")) {
             Command::Get(get) => item_row_key(&table(false, false), &get.key),
             other => panic!("{other:?}"),

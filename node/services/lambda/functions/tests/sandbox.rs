@@ -488,7 +488,7 @@ async fn functions_are_rejected_if_a_complete_sandbox_is_required_but_unavailabl
         [refused.err(), fixture.runner.sandbox_error_for("python3.11").await, fixture.runner.known_sandbox_error()]
     {
         let text = refusal.expect("the incomplete sandbox must be rejected").to_string();
-        assert!(text.contains("layers: namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
+        assert!(text.contains("features: namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
     }
     assert!(fixture.runner.sandbox_error_for("provided.wasm").await.is_none(), "WebAssembly needs no OS sandbox");
     fixture.close().await;

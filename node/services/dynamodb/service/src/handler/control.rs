@@ -216,7 +216,7 @@ impl OperationHandler<'_> {
         self.gateway.change_catalog(change, self.deadline, ApiError::from).await
     }
 
-    /// Waits until the catalog shows that a change is complete, for at most [`COMPLETION_TIMEOUT`].
+    /// Waits until the catalog shows that a change is complete, for at most `COMPLETION_TIMEOUT`.
     pub async fn wait_until(&self, is_complete: CatalogPredicate<'_>) {
         self.gateway.tables.wait_until_catalog(is_complete, self.gateway.deadline_in(COMPLETION_TIMEOUT)).await;
     }
