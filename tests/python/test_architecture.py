@@ -13,7 +13,7 @@ import pytest
 OVERSIZED = {
     "node/core/catalog: Catalog": 76,
     "node/core/expression: Parser": 44,
-    "node/services/dynamodb/partiql: Parser": 55,
+    "node/services/dynamodb/partiql: Parser": 47,
     "node/services/lambda/trigger: Batches": 44,
     "node/engine/cluster: Node": 42,
     "node/simulation/src/wire.rs: request": 82,

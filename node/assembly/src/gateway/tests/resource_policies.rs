@@ -281,7 +281,7 @@ async fn each_item_of_a_transaction_or_partiql_request_is_authorized_for_its_own
     let statement = |text: &str| json!({"Statement": text});
     let at = "WHERE artist = 'Bach' AND song = 'Air'";
     let exists = json!({"TransactStatements": [
-        {"Statement": format!("EXISTS(SELECT * FROM music {at})")},
+        {"Statement": format!("EXISTS(SELECT * FROM music {at} AND deleted IS MISSING)")},
         {"Statement": "DELETE FROM music WHERE artist = 'Bach' AND song = 'Other'"},
     ]});
     root.ok("PutItem", of(json!({"Item": key}))).await;

@@ -37,8 +37,22 @@ pub enum PartiqlError {
     )]
     InsertMultipleItems,
     /// A number literal is outside DynamoDB's range or precision.
-    #[error(transparent)]
-    Number(NumberError),
+    #[error("{error} under root{path}")]
+    Number {
+        /// The limit that the number exceeds.
+        error: NumberError,
+        /// The number's position in the enclosing literal, such as `.a[1]`. Empty if the number stands alone.
+        path: String,
+    },
+    /// A table or column has an alias.
+    #[error("Aliasing is not supported")]
+    Alias,
+    /// A condition uses this SQL operator, which DynamoDB's conditions lack.
+    #[error("Unsupported operator in a condition: {0}")]
+    UnsupportedOperator(String),
+    /// `IS` names this PartiQL type, which corresponds to no DynamoDB type.
+    #[error("Unsupported type after IS: {0}. Use BOOL, STRING, DECIMAL, BLOB, LIST, TUPLE, BAG, NULL or MISSING")]
+    UnsupportedType(String),
     /// A set literal is empty. Holds the set type to name in the message.
     #[error("One or more parameter values were invalid: An {0} set  may not be empty")]
     SetEmpty(&'static str),
@@ -66,6 +80,9 @@ pub enum PartiqlError {
     /// The WHERE clause of a single-item statement lacks an equality for a key attribute.
     #[error("Where clause does not contain a mandatory equality on all key attributes")]
     KeyNotGiven,
+    /// The WHERE clause in `EXISTS(...)` has nothing but the primary key.
+    #[error("EXISTS() must contain a single item read with additional condition")]
+    ExistsWithoutCondition,
     /// The statement has ORDER BY but no WHERE clause.
     #[error("Must have WHERE clause in the statement when using ORDER BY clause.")]
     OrderWithoutWhere,
@@ -78,6 +95,16 @@ pub enum PartiqlError {
     /// A DELETE has a RETURNING clause other than `ALL OLD *`.
     #[error("Only RETURNING ALL OLD * is supported for DELETE statement")]
     InvalidDeleteReturning,
+}
+
+impl PartiqlError {
+    /// Prepends `step`, such as `.a` or `[1]`, to the position of an invalid number. Other errors have no position.
+    pub(crate) fn under(mut self, step: std::fmt::Arguments<'_>) -> PartiqlError {
+        if let PartiqlError::Number { path, .. } = &mut self {
+            *path = format!("{step}{path}");
+        }
+        self
+    }
 }
 
 /// The kind of syntax error in a statement.
@@ -95,22 +122,37 @@ pub enum Problem {
     /// A keyword is misplaced, or a required keyword is missing.
     #[error("Unexpected keyword")]
     Keyword,
-    /// An operator or punctuation symbol is misplaced.
+    /// An operator is misplaced.
     #[error("Unexpected operator")]
     Operator,
     /// A string or number literal is misplaced.
     #[error("Unexpected literal")]
     Literal,
-    /// An identifier is misplaced, or a character is invalid.
+    /// An identifier or punctuation symbol is misplaced, or the statement ends where a name or value must follow.
     #[error("Unexpected term")]
     Term,
-    /// The statement ends too early.
+    /// The statement ends where a keyword or symbol must follow.
     #[error("Unexpected end of statement")]
     End,
-    /// A string or quoted identifier has no closing quote.
-    #[error("Unterminated string or identifier")]
-    Unterminated,
-    /// A document path has an invalid component.
+    /// The statement ends after a binary operator, such as `AND` or `=`.
+    #[error("Missing right-hand side expression of infix operator")]
+    RightOperand,
+    /// A complete statement is followed by more text.
+    #[error("Unexpected token after expression")]
+    TrailingToken,
+    /// The table of an INSERT or DELETE, or the attribute of a SET or REMOVE, is not a name.
+    #[error("Expected identifier for simple path")]
+    WriteTarget,
+    /// `IS` is not followed by a type.
+    #[error("Expected type name")]
+    TypeName,
+    /// The text cannot be split into tokens. DynamoDB gives no details in this case.
+    #[error("")]
+    InvalidToken,
+    /// A dot in a document path is not followed by a name.
+    #[error("Invalid path dot component")]
+    DotComponent,
+    /// The brackets in a document path hold neither an index nor a string.
     #[error("Unexpected path component")]
     PathComponent,
 }

@@ -1,11 +1,11 @@
-//! Splits a statement into tokens with their byte offsets. Never fails: invalid input becomes a token that the parser
-//! rejects.
+//! Splits a statement into tokens with their byte offsets, and skips white space and comments. Never fails: invalid
+//! input becomes a token that the parser rejects.
 
 use std::borrow::Cow;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TokenKind {
-    /// An unquoted identifier.
+    /// An unquoted identifier, or a reserved word that is not a [`Keyword`].
     Word,
     Keyword(Keyword),
     /// A quoted identifier, `"identifier"`, including the quotes.
@@ -15,10 +15,9 @@ pub(crate) enum TokenKind {
     /// A number literal, without its sign.
     Number,
     Symbol,
-    /// A string or quoted identifier that has no closing quote.
-    Unterminated,
-    /// A character that is invalid outside of quotes.
-    Stray,
+    /// A character that is invalid outside of quotes, an unterminated string, quoted identifier or comment, or a number
+    /// whose exponent exceeds 32 bits.
+    Invalid,
     End,
 }
 
@@ -44,7 +43,7 @@ impl<'t> Token<'t> {
     }
 }
 
-/// Reserved words, which must be quoted to be used as names.
+/// The reserved words that give a statement its structure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Keyword {
     And,
@@ -110,8 +109,8 @@ impl<'t> Lexer<'t> {
 
     pub fn token(&mut self) -> Token<'t> {
         let bytes = self.text.as_bytes();
-        while bytes.get(self.offset).is_some_and(u8::is_ascii_whitespace) {
-            self.offset += 1;
+        while let Some(skipped) = self.text.get(self.offset..).and_then(separator_bytes) {
+            self.offset += skipped;
         }
         let start = self.offset;
         let Some((first, rest)) = bytes.get(start).zip(self.text.get(start..)) else {
@@ -128,22 +127,36 @@ impl<'t> Lexer<'t> {
     }
 }
 
+/// Returns the byte length of the white space character or the complete comment at the start of `rest`, if there is
+/// one. Comments do not nest.
+fn separator_bytes(rest: &str) -> Option<usize> {
+    match rest.as_bytes() {
+        [first, ..] if first.is_ascii_whitespace() => Some(1),
+        [b'-', b'-', ..] => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
+        [b'/', b'*', ..] => Some(rest.get(2..)?.find("*/")? + "/**/".len()),
+        _ => None,
+    }
+}
+
 /// Returns the kind and byte length of the token at the start of `rest`. The token is never empty and ends on a
 /// character boundary.
 fn first_token(first: u8, rest: &str) -> (TokenKind, usize) {
     let next = rest.as_bytes().get(1).copied().unwrap_or_default();
     match first {
         b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'$' => (TokenKind::Word, bytes_while(rest, is_word)),
-        b'0'..=b'9' => (TokenKind::Number, number_bytes(rest)),
-        b'.' if next.is_ascii_digit() => (TokenKind::Number, number_bytes(rest)),
+        b'0'..=b'9' => number(rest),
+        b'.' if next.is_ascii_digit() => number(rest),
         b'\'' => quoted(rest, b'\'', TokenKind::Text),
         b'"' => quoted(rest, b'"', TokenKind::Quoted),
         b'<' if matches!(next, b'=' | b'>' | b'<') => (TokenKind::Symbol, 2),
         b'>' if matches!(next, b'=' | b'>') => (TokenKind::Symbol, 2),
         b'!' if next == b'=' => (TokenKind::Symbol, 2),
+        b'|' if next == b'|' => (TokenKind::Symbol, 2),
+        // A complete comment was skipped, so this one is unterminated.
+        b'/' if next == b'*' => (TokenKind::Invalid, rest.len()),
         b'=' | b'<' | b'>' | b'(' | b')' | b'[' | b']' | b'{' | b'}' | b',' | b'.' | b':' | b';' | b'?' | b'*'
-        | b'+' | b'-' => (TokenKind::Symbol, 1),
-        _ => (TokenKind::Stray, rest.chars().next().map_or(1, char::len_utf8)),
+        | b'+' | b'-' | b'/' | b'%' => (TokenKind::Symbol, 1),
+        _ => (TokenKind::Invalid, rest.chars().next().map_or(1, char::len_utf8)),
     }
 }
 
@@ -155,9 +168,9 @@ fn bytes_while(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-/// Returns the byte length of the number at the start of `rest`: digits, an optional fraction and an optional exponent.
-/// A trailing decimal point is included, but a second one is not.
-fn number_bytes(rest: &str) -> usize {
+/// Returns the kind and byte length of the number at the start of `rest`: digits, an optional fraction and an optional
+/// exponent. A trailing decimal point is included, but a second one is not.
+fn number(rest: &str) -> (TokenKind, usize) {
     let digits = |from: usize| from + bytes_while(rest.get(from..).unwrap_or_default(), |byte| byte.is_ascii_digit());
     let mut bytes = digits(0);
     if rest.get(bytes..).is_some_and(|rest| rest.starts_with('.')) {
@@ -167,10 +180,11 @@ fn number_bytes(rest: &str) -> usize {
         let sign = usize::from(rest.get(bytes + 1..).is_some_and(|rest| rest.starts_with(['+', '-'])));
         let end = digits(bytes + 1 + sign);
         if end > bytes + 1 + sign {
-            bytes = end;
+            let fits = rest.get(bytes + 1..end).is_some_and(|exponent| exponent.parse::<i32>().is_ok());
+            return (if fits { TokenKind::Number } else { TokenKind::Invalid }, end);
         }
     }
-    bytes
+    (TokenKind::Number, bytes)
 }
 
 /// Returns the kind and byte length of the quoted token at the start of `rest`. A doubled quote is an escape and does
@@ -182,5 +196,5 @@ fn quoted(rest: &str, quote: u8, kind: TokenKind) -> (TokenKind, usize) {
             return (kind, offset + 1);
         }
     }
-    (TokenKind::Unterminated, rest.len())
+    (TokenKind::Invalid, rest.len())
 }

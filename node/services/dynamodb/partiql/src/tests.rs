@@ -5,6 +5,7 @@ mod lowering;
 mod print;
 mod refusals;
 mod round_trip;
+mod syntax;
 
 use crate::{KeyNames, PartiqlError, Statement};
 use stator_item::json::Json;

@@ -74,7 +74,8 @@ impl ExecuteTransaction {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let statements = members.list("TransactStatements").unwrap_or_default().iter().filter_map(Members::of);
-        let statements = statements.map(BoundStatement::read_in_transaction).collect::<Result<Vec<_>, _>>()?;
+        let read = |(index, members)| BoundStatement::read_in_transaction(members).map_err(in_statement(index));
+        let statements = statements.enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
         let reads = statements.iter().filter(|bound| matches!(bound.statement, Statement::Select(_))).count();
         if reads > 0 && reads < statements.len() {
             return Err(ApiError::validation(
@@ -100,9 +101,9 @@ impl ExecuteTransaction {
     pub fn transaction(&self, tables: &Tables) -> Result<Transaction, ApiError> {
         let (mut seen, mut writes) = (BTreeSet::new(), Vec::new());
         let mut reads = Reads { gets: Vec::new(), selecting: Vec::new() };
-        for bound in &self.statements {
+        for (index, bound) in self.statements.iter().enumerate() {
             let table = tables.get(&bound.table.name).ok_or_else(ApiError::no_such_table)?;
-            let key = match bound.transaction_write(table)? {
+            let key = match bound.transaction_write(table).map_err(in_statement(index))? {
                 Some(write) => {
                     let key = write.write.key().clone();
                     writes.push(write);
@@ -110,7 +111,7 @@ impl ExecuteTransaction {
                 }
                 None => {
                     let reading = SelectOptions { consistency: ReadConsistency::Strong, ..SelectOptions::default() };
-                    let get = bound.transaction_get(table)?;
+                    let get = bound.transaction_get(table).map_err(in_statement(index))?;
                     reads.selecting.push(bound.select(table, reading)?.ok_or_else(ApiError::internal)?);
                     let key = get.get.key.clone();
                     reads.gets.push(get);
@@ -194,6 +195,16 @@ impl ExecuteTransaction {
         render_responses(items, object.member("Responses"))?;
         object.end();
         Ok(())
+    }
+}
+
+/// Returns a function that adds the index of the invalid statement to a validation error, as DynamoDB does.
+fn in_statement(index: usize) -> impl Fn(ApiError) -> ApiError {
+    move |error| match error {
+        ApiError::Validation(message) => {
+            ApiError::Validation(format!("Validation failed in TransactStatements[{index}]: {message}"))
+        }
+        other => other,
     }
 }
 

@@ -140,7 +140,7 @@ impl BoundStatement {
         let write = if let Statement::Exists(select) = &self.statement {
             let (key, rest) = self.key_of_select(select, table)?;
             let exists = Condition::test(Test::Exists(Path::attribute(&table.key.hash.name)));
-            let condition = rest.map_or(exists.clone(), |rest| exists.and(rest));
+            let condition = exists.and(rest.ok_or(PartiqlError::ExistsWithoutCondition)?);
             TransactionWrite::Check(Check { key, options: self.options(Some(condition), None) })
         } else {
             match self.write(table)?.map(|routed| routed.command) {

@@ -94,7 +94,7 @@ fn valid_requests() -> Vec<(&'static str, Json)> {
             "ExecuteTransaction",
             json!({"TransactStatements": [
                 {"Statement": "DELETE FROM music WHERE artist = ? AND track = 1", "Parameters": [{"S": "a"}]},
-                {"Statement": "EXISTS(SELECT * FROM music WHERE artist = 'a' AND track = 2)"}],
+                {"Statement": "EXISTS(SELECT * FROM music WHERE artist = 'a' AND track = 2 AND plays > 0)"}],
             "ReturnConsumedCapacity": "TOTAL"}),
         ),
         ("ListTables", json!({"Limit": 5, "ExclusiveStartTableName": "music"})),

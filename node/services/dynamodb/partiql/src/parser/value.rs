@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 impl Parser<'_> {
     /// Returns whether the current token starts a value rather than a path.
     pub(super) fn at_value(&self) -> bool {
-        match self.peek().kind {
+        match self.tokens.peek().kind {
             TokenKind::Text | TokenKind::Number => true,
-            TokenKind::Symbol => matches!(self.peek().text, "?" | "[" | "{" | "<<" | "-" | "+"),
+            TokenKind::Symbol => matches!(self.tokens.peek().text, "?" | "[" | "{" | "<<" | "-" | "+"),
             TokenKind::Keyword(keyword) => matches!(keyword, Keyword::True | Keyword::False | Keyword::Null),
             _ => false,
         }
@@ -25,10 +25,10 @@ impl Parser<'_> {
     /// Parses a value that is nested at most `levels_left` levels deep, counting the value itself.
     fn nested_value(&mut self, levels_left: usize) -> ParseResult<Value> {
         let levels_inside = levels_left.checked_sub(1).ok_or(PartiqlError::NestedTooDeep)?;
-        let token = self.peek();
+        let token = self.tokens.peek();
         match token.kind {
             TokenKind::Text => {
-                self.advance();
+                self.tokens.advance();
                 Ok(Value::String(token.unquoted().into_owned()))
             }
             TokenKind::Number => Ok(Value::Number(self.number()?)),
@@ -38,34 +38,34 @@ impl Parser<'_> {
                     Keyword::True => Value::Bool(true),
                     Keyword::False => Value::Bool(false),
                     Keyword::Null => Value::Null,
-                    _ => return Err(self.unexpected()),
+                    _ => return Err(self.tokens.unexpected()),
                 };
-                self.advance();
+                self.tokens.advance();
                 Ok(value)
             }
-            _ => Err(self.unexpected()),
+            _ => Err(self.tokens.unexpected_term()),
         }
     }
 
     /// Parses a value that starts with a symbol: a parameter, signed number, list, map or set.
     fn composite(&mut self, symbol: &str, levels_inside: usize) -> ParseResult<Value> {
         if !matches!(symbol, "?" | "[" | "{" | "<<" | "-" | "+") {
-            return Err(self.unexpected());
+            return Err(self.tokens.unexpected());
         }
-        self.advance();
+        self.tokens.advance();
         match symbol {
             "?" => self.parameter(levels_inside + 1),
             "-" => Ok(Value::Number(self.number()?.negated())),
             "+" => Ok(Value::Number(self.number()?)),
-            "[" => Ok(Value::List(self.elements("]", |parser| parser.nested_value(levels_inside))?)),
+            "[" => Ok(Value::List(self.literal_elements("]", |parser| parser.nested_value(levels_inside))?)),
             "{" => Ok(Value::Map(self.map(levels_inside)?)),
-            _ => set(self.elements(">>", Parser::member)?),
+            _ => set(self.literal_elements(">>", Parser::member)?),
         }
     }
 
     /// Parses a set member, which cannot be a list, map or set.
     fn member(&mut self) -> ParseResult<Value> {
-        if ["[", "{", "<<"].iter().any(|open| self.at_symbol(open)) {
+        if ["[", "{", "<<"].iter().any(|open| self.tokens.at_symbol(open)) {
             return Err(PartiqlError::SetMixed);
         }
         self.nested_value(1)
@@ -85,53 +85,64 @@ impl Parser<'_> {
     }
 
     fn number(&mut self) -> ParseResult<Number> {
-        let token = self.peek();
+        let token = self.tokens.peek();
         if token.kind != TokenKind::Number {
-            return Err(self.unexpected());
+            return Err(self.tokens.unexpected_term());
         }
-        self.advance();
-        Number::parse(token.text).map_err(PartiqlError::Number)
+        self.tokens.advance();
+        Number::parse(token.text).map_err(|error| PartiqlError::Number { error, path: String::new() })
     }
 
-    /// Parses comma-separated values and consumes the closing symbol `close`.
-    pub(super) fn elements_until(&mut self, close: &str) -> ParseResult<Vec<Value>> {
-        self.elements(close, Parser::value)
-    }
-
-    fn elements(
+    /// Parses the elements of a list or set literal. The error for an invalid number names the element's index.
+    fn literal_elements(
         &mut self,
         close: &str,
-        element: impl FnMut(&mut Self) -> ParseResult<Value>,
+        mut element: impl FnMut(&mut Self) -> ParseResult<Value>,
     ) -> ParseResult<Vec<Value>> {
-        if self.eat_symbol(close) {
+        let mut index = 0_usize;
+        self.elements(close, |parser| {
+            let value = element(parser).map_err(|error| error.under(format_args!("[{index}]")));
+            index += 1;
+            value
+        })
+    }
+
+    /// Parses zero or more comma-separated elements and consumes the closing symbol `close`.
+    pub(super) fn elements<T>(
+        &mut self,
+        close: &str,
+        element: impl FnMut(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<Vec<T>> {
+        if self.tokens.eat_symbol(close) {
             return Ok(Vec::new());
         }
         let elements = self.comma_separated(element)?;
-        self.expect_symbol(close)?;
+        self.tokens.expect_symbol(close)?;
         Ok(elements)
     }
 
     /// Parses the entries of a map after its opening brace. If a name is repeated, the last value wins.
     pub(super) fn map(&mut self, levels_inside: usize) -> ParseResult<Item> {
         let mut map = Item::new();
-        if self.eat_symbol("}") {
+        if self.tokens.eat_symbol("}") {
             return Ok(map);
         }
         loop {
-            let token = self.peek();
+            let token = self.tokens.peek();
             if token.kind != TokenKind::Text && token.kind != TokenKind::Quoted {
-                return Err(self.unexpected());
+                return Err(self.tokens.unexpected_term());
             }
             let name = token.unquoted().into_owned();
             check_name(&name)?;
-            self.advance();
-            self.expect_symbol(":")?;
-            map.insert(name, self.nested_value(levels_inside)?);
-            if !self.eat_symbol(",") {
+            self.tokens.advance();
+            self.tokens.expect_symbol(":")?;
+            let value = self.nested_value(levels_inside).map_err(|error| error.under(format_args!(".{name}")))?;
+            map.insert(name, value);
+            if !self.tokens.eat_symbol(",") {
                 break;
             }
         }
-        self.expect_symbol("}")?;
+        self.tokens.expect_symbol("}")?;
         Ok(map)
     }
 }

@@ -4,7 +4,7 @@ use crate::fuzz::parse_any;
 use proptest::prelude::*;
 use stator_item::Value;
 
-const FRAGMENTS: [&str; 56] = [
+const FRAGMENTS: [&str; 67] = [
     "SELECT ",
     "* ",
     "FROM ",
@@ -61,14 +61,26 @@ const FRAGMENTS: [&str; 56] = [
     "set_add(",
     "list_append(",
     "é",
+    "attribute_exists(",
+    "attribute_not_exists(",
+    "true ",
+    "BAG ",
+    "AS ",
+    "SET ",
+    "-- ",
+    "\n",
+    "/* ",
+    "*/ ",
+    "1e9999999999 ",
 ];
 
-const STATEMENTS: [&str; 4] = [
+const STATEMENTS: [&str; 5] = [
     "SELECT a, b.c[1] FROM \"t\".\"i\" WHERE pk IN ['a', ?] AND (sk BETWEEN 1 AND 2 OR NOT contains(x, 'y')) ORDER BY \
      sk",
     "INSERT INTO t VALUE {'pk': 'it''s', 'm': {'l': [1, <<2>>, null]}, 'q': ?}",
     "UPDATE t SET a = a + 1, b = list_append(b, [1]) SET c = set_add(c, <<'x'>>) REMOVE d[0] WHERE pk = 'a' AND sk = 1",
     "DELETE FROM t WHERE pk = 'a' AND sk = 1 AND a IS NOT MISSING RETURNING ALL OLD *",
+    "/* é */ FROM t -- é\n WHERE (pk) = 'a' AND attribute_exists(a.b) = true AND c IS NOT BAG SET n = n - (1 + ?)",
 ];
 
 proptest! {
@@ -92,7 +104,7 @@ proptest! {
     fn statement_with_an_inserted_special_character_does_not_panic(
         position in 0_usize..120,
         inserted in proptest::sample::select(vec![
-            'é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-',
+            'é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-', '/', '*',
         ]),
     ) {
         for text in STATEMENTS {
@@ -130,6 +142,8 @@ fn deeply_nested_statements_do_not_overflow_the_stack() {
         assert_eq!(parse_any(&text, &[]), Err(crate::PartiqlError::SetMixed), "{open}");
     }
     too_deep(format!("UPDATE t SET a = {} WHERE pk = 1", depth("list_append(", "a", ", [1])", 300)));
+    too_deep(format!("UPDATE t SET a = {} WHERE pk = 1", depth("(", "a", ")", 3000)));
+    assert!(parse_any(&format!("SELECT * FROM t WHERE a = {}", depth("(", "1", ")", 3000)), &[]).is_ok());
     let conditions = [depth("(", "a = 1", ")", 4000), format!("{}a = 1", "NOT ".repeat(2000))];
     for condition in conditions {
         assert!(parse_any(&format!("SELECT * FROM t WHERE {condition}"), &[]).is_ok(), "{condition}");

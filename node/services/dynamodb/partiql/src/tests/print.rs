@@ -12,20 +12,29 @@ pub fn statement(statement: &Statement) -> String {
             format!("INSERT INTO {} VALUE {}", name(table), value(&Value::Map(item.clone())))
         }
         Statement::Update(Update { table, update, condition, returning: it }) => {
-            let mut clauses: Vec<String> = update.sets.iter().map(|set| format!("SET {}", assignment(set))).collect();
-            clauses.extend(update.removes.iter().map(|removed| format!("REMOVE {}", path(removed))));
-            for (target, set) in &update.adds {
-                clauses.push(format!("SET {0} = set_add({0}, {1})", path(target), value(set)));
-            }
-            for (target, set) in &update.deletes {
-                clauses.push(format!("SET {0} = set_delete({0}, {1})", path(target), value(set)));
-            }
-            format!("UPDATE {} {}{}{}", name(table), clauses.join(" "), where_clause(condition), returning(it))
+            format!("UPDATE {} {}{}{}", name(table), actions(update), where_clause(condition), returning(it))
         }
         Statement::Delete(Delete { table, condition, returning: it }) => {
             format!("DELETE FROM {}{}{}", name(table), where_clause(condition), returning(it))
         }
     }
+}
+
+/// Prints an UPDATE in the form that starts with `FROM`.
+pub fn update_from(Update { table, update, condition, returning: it }: &Update) -> String {
+    format!("FROM {}{} {}{}", name(table), where_clause(condition), actions(update), returning(it))
+}
+
+fn actions(update: &stator_expression::Update) -> String {
+    let mut clauses: Vec<String> = update.sets.iter().map(|set| format!("SET {}", assignment(set))).collect();
+    clauses.extend(update.removes.iter().map(|removed| format!("REMOVE {}", path(removed))));
+    for (target, set) in &update.adds {
+        clauses.push(format!("SET {0} = set_add({0}, {1})", path(target), value(set)));
+    }
+    for (target, set) in &update.deletes {
+        clauses.push(format!("SET {0} = set_delete({0}, {1})", path(target), value(set)));
+    }
+    clauses.join(" ")
 }
 
 fn select(Select { columns, source, condition, order }: &Select) -> String {
@@ -77,8 +86,18 @@ fn test(test: &Test) -> String {
     match test {
         Test::Exists(it) => format!("{} IS NOT MISSING", path(it)),
         Test::NotExists(it) => format!("{} IS MISSING", path(it)),
-        Test::HasType(it, ValueType::Null) => format!("{} IS NULL", path(it)),
-        Test::HasType(it, _) => format!("attribute_type({}, 'S')", path(it)),
+        Test::HasType(it, value_type) => match value_type {
+            ValueType::Null => format!("{} IS NULL", path(it)),
+            ValueType::Bool => format!("{} IS BOOL", path(it)),
+            ValueType::String => format!("{} IS STRING", path(it)),
+            ValueType::Number => format!("{} IS DECIMAL", path(it)),
+            ValueType::Binary => format!("{} IS BLOB", path(it)),
+            ValueType::List => format!("{} IS LIST", path(it)),
+            ValueType::Map => format!("{} IS TUPLE", path(it)),
+            ValueType::StringSet => format!("attribute_type({}, 'SS')", path(it)),
+            ValueType::NumberSet => format!("attribute_type({}, 'NS')", path(it)),
+            ValueType::BinarySet => format!("attribute_type({}, 'BS')", path(it)),
+        },
         Test::BeginsWith(whole, start) => format!("begins_with({}, {})", operand(whole), operand(start)),
         Test::Contains(whole, part) => format!("contains({}, {})", operand(whole), operand(part)),
         Test::Compare(comparator, first, second) => {

@@ -1,6 +1,7 @@
 //! Property tests: printing and parsing any statement yields the same statement, and parameters behave like literals.
 
 use super::print;
+use crate::lexer::{Lexer, TokenKind};
 use crate::statement::{Delete, Direction, Insert, OrderKey, Returning, Select, Source, Statement, Update};
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
@@ -9,7 +10,7 @@ use stator_expression::{Assignment, Comparator, Condition, Operand, Path, Step, 
 use stator_item::{Number, Value};
 
 fn name() -> impl Strategy<Value = String> {
-    prop_oneof![Just("select".to_owned()), "[a-zé\" '.]{1,6}"]
+    prop_oneof![Just("select".to_owned()), Just("-- /*".to_owned()), "[a-zé\" '.]{1,6}"]
 }
 
 fn path() -> impl Strategy<Value = Path> {
@@ -48,16 +49,18 @@ fn test() -> impl Strategy<Value = Test> {
         sample::select(vec![Comparator::Equal, Comparator::NotEqual, Comparator::Less, Comparator::GreaterOrEqual]);
     let operand = || prop_oneof![path().prop_map(Operand::Path), path().prop_map(Operand::Size)];
     let given = || value().prop_map(Operand::Value);
+    let argument = || prop_oneof![given(), path().prop_map(Operand::Path)];
+    let types = ["S", "N", "B", "BOOL", "NULL", "L", "M", "SS", "NS", "BS"].into_iter().filter_map(ValueType::named);
+    let value_type = sample::select(types.collect::<Vec<_>>());
     prop_oneof![
         path().prop_map(Test::Exists),
         path().prop_map(Test::NotExists),
-        path().prop_map(|path| Test::HasType(path, ValueType::Null)),
-        path().prop_map(|path| Test::HasType(path, ValueType::String)),
-        (path(), given()).prop_map(|(path, start)| Test::BeginsWith(Operand::Path(path), start)),
-        (path(), given()).prop_map(|(path, part)| Test::Contains(Operand::Path(path), part)),
+        (path(), value_type).prop_map(|(path, value_type)| Test::HasType(path, value_type)),
+        (path(), argument()).prop_map(|(path, start)| Test::BeginsWith(Operand::Path(path), start)),
+        (path(), argument()).prop_map(|(path, part)| Test::Contains(Operand::Path(path), part)),
         (comparator, operand(), given()).prop_map(|(comparator, path, value)| Test::Compare(comparator, path, value)),
         (operand(), given(), given()).prop_map(|(path, lower, upper)| Test::Between(path, lower, upper)),
-        (operand(), vec(given(), 1..4)).prop_map(|(path, list)| Test::In(path, list)),
+        (operand(), vec(argument(), 1..4)).prop_map(|(path, list)| Test::In(path, list)),
     ]
     .prop_filter("the test must be one that the parser accepts", |test| test.clone().checked().is_ok())
 }
@@ -127,6 +130,36 @@ proptest! {
     #[test]
     fn printed_statement_parses_back_to_the_same_statement(statement in statement()) {
         let text = print::statement(&statement);
+        prop_assert_eq!(Statement::parse(&text, &[]), Ok(statement), "{}", text);
+    }
+
+    #[test]
+    fn update_that_starts_with_from_parses_to_the_same_statement(
+        table in name(),
+        update in update(),
+        condition in option::of(condition()),
+        returning in option::of(Just(Returning::ModifiedNew)),
+    ) {
+        let update = Update { table, update, condition, returning };
+        let text = print::update_from(&update);
+        prop_assert_eq!(Statement::parse(&text, &[]), Ok(Statement::Update(update)), "{}", text);
+    }
+
+    #[test]
+    fn comments_between_tokens_do_not_change_a_statement(
+        statement in statement(),
+        comments in vec(sample::select(vec!["/**/", "/*'?*/", "/*--*/", " --\"/*\n"]), 1..4),
+    ) {
+        let printed = print::statement(&statement);
+        let (mut lexer, mut text) = (Lexer::new(&printed), String::new());
+        for comment in comments.iter().cycle() {
+            let token = lexer.token();
+            text.extend([*comment, token.text]);
+            if token.kind == TokenKind::End {
+                break;
+            }
+        }
+        prop_assume!(text.len() <= crate::STATEMENT_BYTES_MAX);
         prop_assert_eq!(Statement::parse(&text, &[]), Ok(statement), "{}", text);
     }
 

@@ -84,7 +84,7 @@ fn partiql_write_statements_are_executed_as_conditional_writes() {
 fn invalid_statements_are_rejected() {
     const KEY: &str = "Where clause does not contain a mandatory equality on all key attributes";
     for (statement, text) in [
-        ("SELECT", "Statement wasn't well formed, can't be processed: Unexpected end of statement"),
+        ("SELECT", "Statement wasn't well formed, can't be processed: Unexpected term"),
         ("DELETE FROM music WHERE artist = 'x'", KEY),
         ("UPDATE music SET a = 1", KEY),
         ("DELETE FROM music WHERE artist = 5 AND track = 1", "The provided key element does not match the schema"),
@@ -250,7 +250,7 @@ fn batch_execute_statement_returns_one_result_per_statement() {
         r#""Responses":[{"Item":{"title":{"S":"t"}},"TableName":"music"},{"Error":{"Code":"ValidationError","#,
         concat!(
             r#"{"Error":{"Code":"ValidationError","#,
-            r#""Message":"Statement wasn't well formed, can't be processed: Unexpected end of statement"}}"#,
+            r#""Message":"Statement wasn't well formed, can't be processed: Unexpected term"}}"#,
         ),
         r#"{"Error":{"Code":"ResourceNotFound","Message":"Requested resource not found"},"TableName":"nowhere"}"#,
         r#"{"Error":{"Code":"ThrottlingError","#,

@@ -345,11 +345,22 @@ fn execute_transaction_accepts_single_item_reads_and_rejects_invalid_statements(
         (vec![one.as_str(), one.as_str()], REPEATED),
         (
             vec!["DELETE FROM music WHERE artist = 'a' AND track = 3 RETURNING ALL OLD *"],
-            "RETURNING is not supported in ExecuteTransaction",
+            "Validation failed in TransactStatements[0]: RETURNING is not supported in ExecuteTransaction",
         ),
         (
             vec![r#"SELECT * FROM "music"."by_title" WHERE artist = 'a' AND track = 3"#],
-            "Select statements within ExecuteTransaction must specify the primary key in the where clause.",
+            "Validation failed in TransactStatements[0]: Select statements within ExecuteTransaction must specify the \
+             primary key in the where clause.",
+        ),
+        (
+            vec!["EXISTS(SELECT * FROM music WHERE artist = 'a' AND track = 4)", delete],
+            "Validation failed in TransactStatements[0]: EXISTS() must contain a single item read with additional \
+             condition",
+        ),
+        (
+            vec![delete, "DELETE FROM"],
+            "Validation failed in TransactStatements[1]: Statement wasn't well formed, can't be processed: Expected \
+             identifier for simple path",
         ),
     ] {
         assert_invalid("ExecuteTransaction", &statements(&texts), text);
