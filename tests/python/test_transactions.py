@@ -265,7 +265,7 @@ def test_execute_transaction_applies_statements_atomically(client, keys):
     inserts = [
         statement(target, "INSERT INTO {table} VALUE {{'n': ?, 'h': ?, 'r': ?}}", {"N": "1"}) for target in keys[:3]
     ]
-    assert client.execute_transaction(TransactStatements=inserts)["Responses"] == [{}] * 3
+    assert client.execute_transaction(TransactStatements=inserts)["Responses"] == []
     writes = [
         statement(keys[0], f"UPDATE {{table}} SET n = n + ? {WHERE}", {"N": "1"}),
         statement(keys[1], f"DELETE FROM {{table}} {WHERE}"),

@@ -107,6 +107,11 @@ impl<'p> ReplyMemory<'p> {
         self.cover(state, expected, bytes_max)
     }
 
+    /// Returns the approximate size of the last item that a batch read from the table, or 0 if it was small.
+    pub fn expected_item_bytes(&self, table: TableId) -> usize {
+        self.pool.item_sizes.last(table)
+    }
+
     /// Like [`admit`](ReplyMemory::admit), but for one item of a batch. Records the item's size as an estimate for
     /// later batches.
     pub fn admit_to_batch(

@@ -16,6 +16,7 @@ mod owners;
 mod replies;
 mod resource_policies;
 mod services;
+mod statements;
 mod transactions;
 mod unauthenticated;
 mod wire_format;

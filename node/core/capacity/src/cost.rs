@@ -8,7 +8,7 @@ use stator_commands::{
     Command, Refusal, Reply,
     admission::AdmittedRead,
     capacity::Units,
-    items::{PageReply, WriteReply},
+    items::{PageRange, PageReply, WriteReply},
     transactions::TransactGetResult,
 };
 use stator_item::{TableId, size};
@@ -95,8 +95,10 @@ impl Cost {
 
 fn of_page(command: &Command, page: &PageReply, read: impl Fn(u64) -> Units) -> Units {
     let mut units = read(page.read_bytes);
+    // Only a Scan continues an earlier read. Each key range of a SELECT is rounded up on its own.
     if let Command::AdmittedRead(admitted) = command
-        && let AdmittedRead::Page { paid_bytes, .. } = **admitted
+        && let AdmittedRead::Page { page: ref request, paid_bytes } = **admitted
+        && matches!(request.range, PageRange::Tokens(_))
     {
         let whole_request = read(paid_bytes.saturating_add(page.read_bytes));
         units = Units::of_halves(whole_request.halves() - read(paid_bytes).halves());
@@ -178,8 +180,8 @@ mod tests {
     }
 
     #[test]
-    fn continuing_a_query_or_scan_page_costs_only_the_additional_capacity_units() {
-        let page = Command::from(Page {
+    fn admitted_page_costs_only_the_additional_units_of_a_scan_but_all_units_of_a_key_range() {
+        let page = Page {
             index: IndexNumber::ITEMS,
             range: PageRange::Tokens(stator_catalog::TokenRange::ALL),
             after: None,
@@ -190,7 +192,11 @@ mod tests {
             projection: None,
             fetch_items: false,
             items_as: ItemsAs::Encoded,
-        });
+        };
+        let range = PageRange::Hash { hash: stator_item::KeyPart::String("a".into()), range: None };
+        let of_key = Command::from(Page { range, ..page.clone() }).into_admitted_page(0);
+        assert_eq!(Cost::of(&of_key, &Ok(Reply::Page(PageReply::default())), true).own, Units::whole(1));
+        let page = Command::from(page);
         for (paid_bytes, read_bytes, units) in [(0, 0, 0), (0, 4_096, 0), (4_000, 97, 1), (4_097, 8_192, 2)] {
             let reply = Ok(Reply::Page(PageReply { read_bytes, ..PageReply::default() }));
             let cost = Cost::of(&page.clone().into_admitted_page(paid_bytes), &reply, true);

@@ -18,9 +18,9 @@ pub struct CheckCapacity;
 /// limit applies. The reply is the same as for the wrapped read.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AdmittedRead {
-    /// Continues a Query or Scan. Its earlier commands have already read `paid_bytes` and were charged for them. Bytes
-    /// are rounded up to capacity units once for the whole request, not per command, which matches its
-    /// `ConsumedCapacity`.
+    /// Continues a Scan or a SELECT. The earlier commands of a Scan have already read `paid_bytes` and were charged for
+    /// them. Its bytes are rounded up to capacity units once for the whole request, not per command, which matches its
+    /// `ConsumedCapacity`. A read of a key range is charged in full.
     Page {
         /// The read to run.
         page: Box<Page>,

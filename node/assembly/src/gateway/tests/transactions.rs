@@ -290,7 +290,7 @@ async fn execute_transaction_runs_partiql_reads_and_writes() {
         .collect();
     let inserts: Vec<&str> = inserts.iter().map(String::as_str).collect();
     let written = client.ok("ExecuteTransaction", statements(&inserts)).await;
-    assert_eq!(written["Responses"], json!([{}, {}, {}, {}, {}]));
+    assert_eq!(written["Responses"], json!([]));
     assert_eq!(written["ConsumedCapacity"][0]["WriteCapacityUnits"], 10.0);
     let reads = [
         "SELECT plays FROM music WHERE artist = 'artist 3' AND song = 'a'",

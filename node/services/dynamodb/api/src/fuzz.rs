@@ -4,8 +4,8 @@ use crate::ApiError;
 use crate::operation::streams::{DescribeStream, GetRecords, GetShardIterator, ListStreams};
 use crate::operation::{
     BatchCommand, BatchExecuteStatement, BatchGetItem, BatchWriteItem, DeleteItem, ExecuteStatement,
-    ExecuteTransaction, Execution, GetItem, ManyItems, OneItem, Operation, PutItem, Query, Scan, SearchVectors, Tables,
-    TransactGetItems, TransactWriteItems, Transaction, UpdateItem,
+    ExecuteTransaction, Execution, GetItem, ManyItems, OneItem, Operation, PutItem, Query, Scan, SearchVectors,
+    SelectReads, Tables, TransactGetItems, TransactWriteItems, Transaction, UpdateItem,
 };
 use stator_catalog::{
     Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, LocalIndex,
@@ -42,10 +42,7 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
         Operation::ExecuteStatement => {
             let input = ExecuteStatement::parse(body)?;
             let table = tables.get(&input.action().table.name).ok_or_else(ApiError::no_such_table)?;
-            Ok(vec![match input.execution(table)? {
-                Execution::Write(routed) => routed.command,
-                Execution::Read(mut pages) => pages.paging_mut().page(TokenRange::ALL),
-            }])
+            first_commands(input.execution(table)?)
         }
         Operation::BatchExecuteStatement => {
             let input = BatchExecuteStatement::parse(body)?;
@@ -76,6 +73,21 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
         Operation::GetShardIterator => GetShardIterator::parse(body).map(no_commands),
         Operation::GetRecords => GetRecords::parse(body).map(no_commands),
         _ => Err(ApiError::UnknownOperation),
+    }
+}
+
+/// Returns the commands that a statement sends before it has any reply.
+fn first_commands(execution: Execution<'_>) -> Result<Vec<Command>, ApiError> {
+    let mut pages = match execution {
+        Execution::Write(routed) => return Ok(vec![routed.command]),
+        Execution::Read(pages) => pages,
+    };
+    match pages.reads_mut() {
+        SelectReads::Scan(paging) => Ok(vec![paging.page(TokenRange::ALL)]),
+        SelectReads::Keys(reads) => {
+            let gets = batch(reads.gets(0));
+            Ok(if gets.is_empty() && !reads.is_complete() { vec![reads.page()?.command] } else { gets })
+        }
     }
 }
 

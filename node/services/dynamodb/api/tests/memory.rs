@@ -159,6 +159,19 @@ proptest! {
 }
 
 #[test]
+fn select_with_the_most_branches_allocates_no_more_than_its_memory_estimate() {
+    let (marks, tracks) = (["?"; 16].join(","), (0..16).map(|track| track.to_string()).collect::<Vec<_>>().join(","));
+    let statement = format!("SELECT * FROM music WHERE artist IN[{marks}]AND track IN[{tracks}]");
+    for length in [1, 2_048] {
+        let artists: Vec<Json> = ('a'..='p').map(|letter| json!({"S": letter.to_string().repeat(length)})).collect();
+        let body = json!({"Statement": statement, "Parameters": artists}).to_string();
+        let (commands, peak) = measured(|| parse_any("DynamoDB_20120810.ExecuteStatement", body.as_bytes()));
+        let charged = memory::of_json(body.as_bytes());
+        assert!(commands.is_ok() && peak <= charged, "allocated {peak} bytes, charged {charged}");
+    }
+}
+
+#[test]
 fn transaction_is_rejected_if_repeated_expression_values_exceed_the_size_limit() {
     let any_of = format!("a IN ({})", [":v"; 100].join(","));
     let (condition, list) = ([any_of.as_str(); 6].join(" OR "), vec![json!({"S": ""}); 3_000]);

@@ -2,12 +2,14 @@
 //!
 //! `cargo bench -p stator-partiql [-- NAME [TIMES]]`.
 
-use stator_item::{Number, Value};
-use stator_partiql::{KeyNames, Statement, extract_key};
+use stator_item::{KeyType, Number, Value};
+use stator_partiql::{KeyNames, KeySchema, Statement, extract_key};
 use std::hint::black_box;
 use std::time::Instant;
 
 const NAMES: KeyNames<'static> = KeyNames { hash: &["artist"], range: &["track"] };
+const SCHEMA: KeySchema<'static> =
+    KeySchema { hash: ("artist", KeyType::String), range: Some(("track", KeyType::Number)) };
 
 const STATEMENTS: [(&str, &str, usize); 4] = [
     (
@@ -60,7 +62,7 @@ fn main() {
 fn lower(text: &str, parameters: &[Value]) {
     match Statement::parse(text, parameters).expect("the statement should be valid") {
         Statement::Select(select) | Statement::Exists(select) => {
-            black_box(select.plan(&NAMES).expect("the statement should be valid"));
+            black_box(select.plan(&SCHEMA).expect("the statement should be valid"));
         }
         Statement::Insert(insert) => {
             black_box(insert);

@@ -83,6 +83,16 @@ pub enum PartiqlError {
     /// The WHERE clause in `EXISTS(...)` has nothing but the primary key.
     #[error("EXISTS() must contain a single item read with additional condition")]
     ExistsWithoutCondition,
+    /// Two branches of a WHERE clause have the same partition key, and sort key ranges that overlap but differ.
+    #[error("Overlapping conditions with range keys are not supported in where clause")]
+    OverlappingRanges,
+    /// A WHERE clause expands to more than [`BRANCHES_MAX`](crate::BRANCHES_MAX) keys and key ranges.
+    #[error(
+        "Too many decomposed read operations for a given query: the WHERE clause may combine at most {} keys and key \
+         ranges",
+        crate::BRANCHES_MAX
+    )]
+    TooManyBranches,
     /// The statement has ORDER BY but no WHERE clause.
     #[error("Must have WHERE clause in the statement when using ORDER BY clause.")]
     OrderWithoutWhere,

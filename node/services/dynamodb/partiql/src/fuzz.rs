@@ -1,9 +1,9 @@
 //! The fuzzing entry point, which parses and plans arbitrary text and parameters against fixed key schemas.
 
 use crate::error::PartiqlError;
-use crate::lower::{KeyNames, extract_key};
+use crate::lower::{KeyNames, KeySchema, extract_key};
 use crate::statement::Statement;
-use stator_item::{Item, Value};
+use stator_item::{Item, KeyType, Value};
 
 /// Parses and plans a statement. Returns the result as debug text, so that callers can check that it is deterministic.
 pub fn parse_any(text: &str, parameters: &[Value]) -> Result<String, PartiqlError> {
@@ -11,9 +11,10 @@ pub fn parse_any(text: &str, parameters: &[Value]) -> Result<String, PartiqlErro
     let several = KeyNames { hash: &["pk", "a"], range: &["sk", "b"] };
     match Statement::parse(text, parameters)? {
         Statement::Select(select) | Statement::Exists(select) => {
-            let plan = select.clone().plan(&several);
+            let schemas = [None, Some(("sk", KeyType::String)), Some(("sk", KeyType::Number))];
+            let plan = schemas.map(|range| select.plan(&KeySchema { hash: ("pk", KeyType::String), range }));
             let single = extract_key(select.condition.clone(), &names);
-            let shaped = select.clone().plan(&names).map(|plan| plan.shape(&Item::new()));
+            let shaped = select.result_columns().map(|columns| columns.shape(&Item::new()));
             Ok(format!("{plan:?} {single:?} {shaped:?}"))
         }
         Statement::Insert(insert) => Ok(format!("{insert:?}")),

@@ -1,12 +1,16 @@
-//! Converts a statement to a single-item access, a Query or a Scan, using only the names of the table's key attributes.
+//! Converts a statement to a single-item access, to reads of key ranges or to a Scan, using only the key attributes.
 
+mod branches;
+mod interval;
 mod select;
 
-pub use select::{Access, Column, SelectPlan};
+pub use branches::BRANCHES_MAX;
+pub use interval::Interval;
+pub use select::{Access, Columns, KeyRange, KeySchema, SelectPlan};
 
 use crate::error::PartiqlError;
 use stator_expression::{Comparator, Condition, ConditionStep, KeyTest, Operand, Test};
-use stator_item::{Item, Value};
+use stator_item::Item;
 
 /// The names of the key attributes of a table or index, in schema order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,31 +68,6 @@ fn key_test(condition: &Condition, name: &str) -> Option<KeyTest> {
         }
         _ => None,
     }
-}
-
-/// Returns the values that `condition` allows for the attribute `name`. Returns `None` unless it consists only of
-/// equalities and IN tests on that attribute, joined by OR.
-fn alternatives(condition: &Condition, name: &str) -> Option<Vec<Value>> {
-    let mut values = Vec::new();
-    for step in condition.steps() {
-        match step {
-            ConditionStep::Or => {}
-            ConditionStep::Test(Test::Compare(Comparator::Equal, operand, Operand::Value(value)))
-            | ConditionStep::Test(Test::Compare(Comparator::Equal, Operand::Value(value), operand))
-                if is_attribute(operand, name) =>
-            {
-                values.push(value.clone());
-            }
-            ConditionStep::Test(Test::In(operand, list)) if is_attribute(operand, name) => {
-                for value in list {
-                    let Operand::Value(value) = value else { return None };
-                    values.push(value.clone());
-                }
-            }
-            _ => return None,
-        }
-    }
-    Some(values)
 }
 
 /// Returns whether `operand` is the top-level attribute `name`, not a path into it.

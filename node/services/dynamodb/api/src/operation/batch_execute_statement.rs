@@ -2,15 +2,16 @@
 
 use super::execute_statement::STATEMENT;
 use super::model::{self, TableReference};
-use super::statement::{BoundStatement, PARAMETERS, SelectExecution};
+use super::select::ItemSelect;
+use super::statement::{BoundStatement, PARAMETERS};
 use super::{BatchCommand, ReadConsistency, TableAction, render_consumed, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use stator_aws::ErrorResponse;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_aws::render::{self, List, Object};
-use stator_catalog::{TableDescription, TokenRange};
-use stator_commands::{Refusal, Reply};
+use stator_catalog::TableDescription;
+use stator_commands::{Command, Refusal, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ pub struct BatchExecuteStatement {
 enum StatementPlan {
     /// A write, with the index of its command in the batch's list of commands.
     Write(usize),
-    Read(usize, Box<SelectExecution>),
+    Read(usize, Box<ItemSelect>),
     Refused(ApiError),
 }
 
@@ -178,15 +179,14 @@ impl BatchExecuteStatement {
 fn plan(
     (bound, consistency): &(BoundStatement, ReadConsistency),
     tables: &FoundTables,
-) -> Result<(BatchCommand, Option<SelectExecution>), ApiError> {
+) -> Result<(BatchCommand, Option<ItemSelect>), ApiError> {
     let table = tables.get(&bound.table.name).ok_or_else(ApiError::no_such_table)?.as_ref().map_err(Clone::clone)?;
     if let Some(routed) = bound.write(table)? {
         let (token, command, consistency) = (routed.token, routed.command, ReadConsistency::Strong);
         return Ok((BatchCommand { table: table.id, token, consistency, command }, None));
     }
-    let selecting = bound.select_one(table, *consistency)?.ok_or_else(ApiError::internal)?;
-    let token = selecting.paging.next_token().ok_or_else(ApiError::internal)?;
-    let command = selecting.paging.page(TokenRange::ALL);
+    let (get, selecting) = bound.batch_get(table)?;
+    let (token, command) = (get.key.token(), Command::Get(get));
     Ok((BatchCommand { table: table.id, token, consistency: *consistency, command }, Some(selecting)))
 }
 
@@ -210,14 +210,10 @@ fn answer(
         },
         (Ok((_, consistency)), StatementPlan::Read(position, selecting)) => match take(*position) {
             Err(refusal) => (Err(refusal.into()), None),
-            Ok(Reply::Page(page)) => {
-                let units = read_units(page.read_bytes, *consistency);
+            Ok(Reply::Get(got)) => {
+                let units = read_units(got.read_bytes, *consistency);
                 let consumed = ConsumedCapacity { table: units, ..ConsumedCapacity::default() };
-                let item = page
-                    .items
-                    .first()
-                    .map(|item| selecting.reshape_item(item).map(|shaped| shaped.unwrap_or_else(|| item.to_vec())));
-                (item.transpose(), Some(consumed))
+                (selecting.row(got.item.as_ref()), Some(consumed))
             }
             Ok(_) => (Err(unexpected_reply()), None),
         },

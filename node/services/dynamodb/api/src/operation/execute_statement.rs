@@ -1,8 +1,9 @@
 //! ExecuteStatement: runs one PartiQL statement. The results of a SELECT are paginated.
 
 use super::model;
-use super::statement::{BoundStatement, PARAMETERS, SelectExecution, SelectOptions, token_mismatch};
-use super::{Paging, ReadConsistency, RoutedCommand, TableAction};
+use super::select::{SelectExecution, SelectOptions, SelectReads, token_mismatch};
+use super::statement::{BoundStatement, PARAMETERS};
+use super::{ReadConsistency, RoutedCommand, TableAction};
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
 use base64::Engine as _;
@@ -14,7 +15,7 @@ use stator_catalog::TableDescription;
 use stator_commands::{Refusal, Reply};
 use stator_item::json::{Json, write_value_json};
 use stator_item::{Item, TableId};
-use stator_partiql::STATEMENT_BYTES_MAX;
+use stator_partiql::{STATEMENT_BYTES_MAX, Statement};
 
 pub(super) const STATEMENT: Member =
     Member::required("Statement", &Shape::String(StringRule::Length(1, STATEMENT_BYTES_MAX)));
@@ -27,55 +28,65 @@ static INPUT: Structure = Structure {
         model::CONSISTENT_READ,
         Member::optional("NextToken", &Shape::String(StringRule::Length(1, 32_768))),
         model::RETURN_CONSUMED_CAPACITY,
-        model::LIMIT,
+        // Unlike Query and Scan, DynamoDB accepts more than 32 bits here.
+        Member::optional("Limit", &Shape::Long { min: Some(1), max: None }),
         model::RETURN_VALUES_ON_FAILURE,
     ],
 };
 
 /// A validated ExecuteStatement request.
 #[derive(Clone, PartialEq, Debug)]
-pub struct ExecuteStatement {
+pub struct ExecuteStatement<'b> {
+    /// The request body. It is parsed again to issue a `NextToken`, so that other requests need not be hashed.
+    body: &'b [u8],
     bound: BoundStatement,
     reading: SelectOptions,
-    /// Hash of the statement and its parameters. A `NextToken` is valid only for a request with the same hash.
-    digest: [u8; DIGEST_BYTES],
-    /// The table or global index that the request's `NextToken` was issued for, if the token names one.
-    token_table: Option<TableId>,
+    /// The format of the request's `NextToken`, if it has one.
+    token: Option<TokenFormat>,
+}
+
+/// The version of a `NextToken`, with the table or global index that the token was issued for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum TokenFormat {
+    WithoutTable,
+    WithTable(TableId),
+    /// The token counts the branches of a WHERE clause. Nodes of cluster format 6 read such a clause in another order,
+    /// so each kind of node must reject the tokens of the other.
+    WithBranches(TableId),
 }
 
 /// The work needed to execute a PartiQL statement.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Execution {
+pub enum Execution<'s> {
     /// A single write command for an INSERT, UPDATE or DELETE.
     Write(Box<RoutedCommand>),
     /// A paginated read for a SELECT.
-    Read(Box<StatementPages>),
+    Read(Box<StatementPages<'s>>),
 }
 
 /// The paging state of a running SELECT.
 #[derive(Clone, PartialEq, Debug)]
-pub struct StatementPages {
-    selecting: SelectExecution,
-    /// The table or global index that the response's `NextToken` names.
-    token_table: Option<TableId>,
+pub struct StatementPages<'s> {
+    selecting: SelectExecution<'s>,
+    /// The format of the response's `NextToken`.
+    token: TokenFormat,
 }
 
-impl ExecuteStatement {
+impl<'b> ExecuteStatement<'b> {
     /// Parses the request body and runs all validation that does not need the table.
-    pub fn parse(body: &[u8]) -> Result<ExecuteStatement, ApiError> {
+    pub fn parse(body: &'b [u8]) -> Result<ExecuteStatement<'b>, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let bound = BoundStatement::read(members)?;
-        let digest = digest(members);
-        let resumed = members.text("NextToken").map(|token| decode_token(token, &digest)).transpose()?;
-        let (token_table, resumed) = resumed.unzip();
+        let resumed = members.text("NextToken").map(|token| decode_token(token, &digest(members))).transpose()?;
+        let (token, resumed) = resumed.unzip();
         let reading = SelectOptions {
             consistency: ReadConsistency::read(members),
             capacity: CapacityDetail::read(members),
             items_max: members.unsigned("Limit"),
             resumed,
         };
-        Ok(ExecuteStatement { bound, reading, digest, token_table: token_table.flatten() })
+        Ok(ExecuteStatement { body, bound, reading, token })
     }
 
     /// Returns the statement's action and table. The caller must check an ARN against the cluster's
@@ -90,17 +101,26 @@ impl ExecuteStatement {
     }
 
     /// Validates the statement against the table and plans its execution.
-    pub fn execution(&self, table: &TableDescription) -> Result<Execution, ApiError> {
-        if let Some(routed) = self.bound.write(table)? {
-            return Ok(Execution::Write(Box::new(routed)));
-        }
-        let selecting = self.bound.select(table, self.reading.clone())?.ok_or_else(ApiError::internal)?;
-        let read_table = selecting.paging.table_id(table);
-        if self.token_table.is_some_and(|issued_for| issued_for != read_table) {
+    pub fn execution<'s>(&'s self, table: &'s TableDescription) -> Result<Execution<'s>, ApiError> {
+        let Statement::Select(select) = &self.bound.statement else {
+            return Ok(Execution::Write(Box::new(self.bound.write(table)?.ok_or_else(ApiError::internal)?)));
+        };
+        let selecting = SelectExecution::begin((select, &self.bound.table), table, &self.reading)?;
+        let read_table = match &selecting.reads {
+            SelectReads::Scan(paging) => paging.table_id(table),
+            SelectReads::Keys(reads) => reads.table_id(),
+        };
+        if let Some(TokenFormat::WithTable(issued_for) | TokenFormat::WithBranches(issued_for)) = self.token
+            && issued_for != read_table
+        {
             let text = "Requested resource not found: the table or index of this NextToken was deleted";
             return Err(ApiError::ResourceNotFound(text.to_owned()));
         }
-        Ok(Execution::Read(Box::new(StatementPages { selecting, token_table: Some(read_table) })))
+        if self.token.is_some_and(|token| matches!(token, TokenFormat::WithBranches(_)) != selecting.has_branches) {
+            return Err(token_mismatch());
+        }
+        let format = if selecting.has_branches { TokenFormat::WithBranches } else { TokenFormat::WithTable };
+        Ok(Execution::Read(Box::new(StatementPages { selecting, token: format(read_table) })))
     }
 
     /// Writes the response body for a write statement.
@@ -131,56 +151,51 @@ impl ExecuteStatement {
     pub fn render_read(
         &self,
         table: &TableDescription,
-        pages: &StatementPages,
+        pages: &StatementPages<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let SelectExecution { paging, queries_done, .. } = &pages.selecting;
         let mut object = Object::begin(out);
         if self.reading.capacity != CapacityDetail::None {
             let out = object.member("ConsumedCapacity");
-            paging.consumed().write_json(&self.bound.table.given, table, self.reading.capacity, out);
+            pages.selecting.consumed().write_json(&self.bound.table.given, table, self.reading.capacity, out);
         }
         let mut list = List::begin(object.member("Items"));
-        for item in paging.items() {
-            let out = list.element();
-            match pages.selecting.reshape_item(item)? {
-                Some(shaped) => render::item(&shaped, out)?,
-                None => render::item(item, out)?,
-            }
+        for row in pages.selecting.rows() {
+            render::item(&row?, list.element())?;
         }
         list.end();
-        if let Some(key) = paging.last_key(table) {
-            let queries_done = queries_done + paging.ranges_done();
+        if let Some((range, key)) = pages.selecting.last_key(table) {
             object.member("LastEvaluatedKey").extend_from_slice(&key);
-            render::string(&self.token(pages.token_table, queries_done, &key), object.member("NextToken"));
+            render::string(&self.encode_token(pages.token, range, &key)?, object.member("NextToken"));
         }
         object.end();
         Ok(())
     }
 
-    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, how many of the SELECT's queries
-    /// are complete, and the last key as JSON.
-    fn token(&self, table: Option<TableId>, queries_done: usize, key: &[u8]) -> String {
-        let queries_done = u32::try_from(queries_done).unwrap_or(u32::MAX);
-        let head = match table {
-            Some(table) => [&[TOKEN_WITH_TABLE][..], &table.0.to_be_bytes()].concat(),
-            None => vec![TOKEN_WITHOUT_TABLE],
+    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, the index of the key range in which
+    /// the page ended, and the last key as JSON.
+    fn encode_token(&self, format: TokenFormat, range: usize, key: &[u8]) -> Result<String, ApiError> {
+        let head = match format {
+            TokenFormat::WithoutTable => vec![TOKEN_WITHOUT_TABLE],
+            TokenFormat::WithTable(table) => [&[TOKEN_WITH_TABLE][..], &table.0.to_be_bytes()].concat(),
+            TokenFormat::WithBranches(table) => [&[TOKEN_WITH_BRANCHES][..], &table.0.to_be_bytes()].concat(),
         };
-        let bytes = [&head[..], &self.digest, &queries_done.to_be_bytes(), key].concat();
-        STANDARD.encode(bytes)
+        let digest = digest(reader::read(self.body, &INPUT)?.members());
+        let range = u32::try_from(range).unwrap_or(u32::MAX);
+        Ok(STANDARD.encode([&head[..], &digest, &range.to_be_bytes(), key].concat()))
     }
 }
 
-impl StatementPages {
-    /// Returns the paging state, to which the caller passes each page that a partition returns.
-    pub fn paging_mut(&mut self) -> &mut Paging {
-        &mut self.selecting.paging
+impl<'s> StatementPages<'s> {
+    /// Returns the reads that the caller must run before it renders the page.
+    pub fn reads_mut(&mut self) -> &mut SelectReads<'s> {
+        &mut self.selecting.reads
     }
 
-    /// Selects a `NextToken` version that every node can read at this cluster format version.
+    /// Leaves the table id out of the `NextToken` if not every node can read it at this cluster format version.
     pub fn set_cluster_format(&mut self, format: u32) {
-        if format < TOKEN_WITH_TABLE_FORMAT {
-            self.token_table = None;
+        if format < TOKEN_WITH_TABLE_FORMAT && !self.selecting.has_branches {
+            self.token = TokenFormat::WithoutTable;
         }
     }
 }
@@ -188,11 +203,12 @@ impl StatementPages {
 /// Version byte of a `NextToken` that does not contain a table id.
 const TOKEN_WITHOUT_TABLE: u8 = 1;
 const TOKEN_WITH_TABLE: u8 = 2;
+const TOKEN_WITH_BRANCHES: u8 = 3;
 /// The first cluster format version in which all nodes can read [`TOKEN_WITH_TABLE`] tokens.
 const TOKEN_WITH_TABLE_FORMAT: u32 = 6;
 const DIGEST_BYTES: usize = 16;
 
-/// Hashes the statement text and its parameters.
+/// Hashes the statement text and its parameters. A `NextToken` is valid only for a request with the same hash.
 fn digest(members: Members<'_>) -> [u8; DIGEST_BYTES] {
     let mut hasher = Sha256::new();
     let statement = members.text("Statement").unwrap_or_default();
@@ -209,24 +225,23 @@ fn digest(members: Members<'_>) -> [u8; DIGEST_BYTES] {
     hasher.finalize().first_chunk().copied().unwrap_or_default()
 }
 
-/// Decodes a `NextToken` into its table id, number of completed queries and last key. Fails if it is malformed or was
+/// Decodes a `NextToken` into its format, the index of its key range and its last key. Fails if it is malformed or was
 /// issued for another statement.
-fn decode_token(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(Option<TableId>, (usize, Item)), ApiError> {
+fn decode_token(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(TokenFormat, (usize, Item)), ApiError> {
     let read = || {
         let bytes = STANDARD.decode(token).ok()?;
-        let (table, rest) = match bytes.split_first()? {
-            (&TOKEN_WITHOUT_TABLE, rest) => (None, rest),
-            (&TOKEN_WITH_TABLE, rest) => {
-                let (table, rest) = rest.split_first_chunk::<8>()?;
-                (Some(TableId(u64::from_be_bytes(*table))), rest)
-            }
+        let (version, rest) = bytes.split_first()?;
+        let table = rest.split_first_chunk::<8>().map(|(table, rest)| (TableId(u64::from_be_bytes(*table)), rest));
+        let (format, rest) = match (*version, table) {
+            (TOKEN_WITHOUT_TABLE, _) => (TokenFormat::WithoutTable, rest),
+            (TOKEN_WITH_TABLE, Some((table, rest))) => (TokenFormat::WithTable(table), rest),
+            (TOKEN_WITH_BRANCHES, Some((table, rest))) => (TokenFormat::WithBranches(table), rest),
             _ => return None,
         };
-        let rest = rest.strip_prefix(digest)?;
-        let (queries_done, key) = rest.split_first_chunk::<4>()?;
+        let (range, key) = rest.strip_prefix(digest)?.split_first_chunk::<4>()?;
         let json = Json::parse(key)?;
         let key = super::attributes::item(json.as_object()?).ok()?;
-        Some((table, (usize::try_from(u32::from_be_bytes(*queries_done)).ok()?, key)))
+        Some((format, (usize::try_from(u32::from_be_bytes(*range)).ok()?, key)))
     };
     read().ok_or_else(token_mismatch)
 }

@@ -3,21 +3,21 @@
 
 use super::execute_statement::STATEMENT;
 use super::model::{self, TableReference};
-use super::statement::{BoundStatement, PARAMETERS, SelectExecution, SelectOptions};
+use super::select::ItemSelect;
+use super::statement::{BoundStatement, PARAMETERS};
 use super::transact_get_items::reads_consumed;
 use super::transact_write_items::{ITEMS_MAX, Outcome};
 use super::transaction_items::{REPEATED_ITEM, check_size, render_responses};
-use super::{ReadConsistency, TableAction, Tables};
+use super::{TableAction, Tables};
 use crate::capacity::{CapacityDetail, TransactionMode};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
-use stator_aws::render::{List, Object};
+use stator_aws::render::Object;
 use stator_commands::{
     Refusal,
     items::GetReply,
     transactions::{CancellationReason, LocatedGet, LocatedWrite, RequestToken},
 };
-use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_partiql::Statement;
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ pub enum Transaction {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Reads {
     gets: Vec<LocatedGet>,
-    selecting: Vec<SelectExecution>,
+    selecting: Vec<ItemSelect>,
 }
 
 impl Reads {
@@ -110,9 +110,8 @@ impl ExecuteTransaction {
                     key
                 }
                 None => {
-                    let reading = SelectOptions { consistency: ReadConsistency::Strong, ..SelectOptions::default() };
-                    let get = bound.transaction_get(table).map_err(in_statement(index))?;
-                    reads.selecting.push(bound.select(table, reading)?.ok_or_else(ApiError::internal)?);
+                    let (get, selecting) = bound.transaction_get(table).map_err(in_statement(index))?;
+                    reads.selecting.push(selecting);
                     let key = get.get.key.clone();
                     reads.gets.push(get);
                     key
@@ -161,7 +160,7 @@ impl ExecuteTransaction {
         ApiError::TransactionCanceled(reasons)
     }
 
-    /// Writes the response body for a write transaction.
+    /// Writes the response body for a write transaction. `Responses` is empty, as in DynamoDB.
     pub fn render_written(&self, tables: &Tables, outcome: &Outcome, out: &mut Vec<u8>) {
         let mut object = Object::begin(out);
         if self.capacity != CapacityDetail::None {
@@ -169,11 +168,7 @@ impl ExecuteTransaction {
             let (mode, consumed) = outcome.consumed(&references);
             mode.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
         }
-        let mut list = List::begin(object.member("Responses"));
-        for _ in &self.statements {
-            list.element().extend_from_slice(b"{}");
-        }
-        list.end();
+        object.member("Responses").extend_from_slice(b"[]");
         object.end();
     }
 
@@ -191,7 +186,7 @@ impl ExecuteTransaction {
             let consumed = reads_consumed(&references, got);
             TransactionMode::Read.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
         }
-        let items = reads.selecting.iter().zip(got).map(|(selecting, got)| selected(selecting, got));
+        let items = reads.selecting.iter().zip(got).map(|(selecting, got)| selecting.row(got.item.as_ref()));
         render_responses(items, object.member("Responses"))?;
         object.end();
         Ok(())
@@ -206,16 +201,4 @@ fn in_statement(index: usize) -> impl Fn(ApiError) -> ApiError {
         }
         other => other,
     }
-}
-
-/// Returns the selected columns of the item, or `None` if the item is missing or fails the statement's non-key
-/// conditions.
-fn selected(selecting: &SelectExecution, got: &GetReply) -> Result<Option<Vec<u8>>, ApiError> {
-    let Some(encoded) = &got.item else { return Ok(None) };
-    let item = decode_item_shallow(encoded).map_err(|_| ApiError::internal())?;
-    if selecting.plan.filter.as_ref().is_some_and(|filter| !filter.evaluate(&item)) {
-        return Ok(None);
-    }
-    let projected = if selecting.plan.columns.is_some() { selecting.plan.shape(&item) } else { item };
-    Ok(Some(item_encoding(&projected)))
 }

@@ -10,17 +10,16 @@ use crate::error_table::ApiError;
 use stator_aws::reader::Members;
 use stator_catalog::{GlobalIndex, IndexProjection, KeyAttribute, LocalIndex, TableDescription};
 use stator_commands::items::{ItemsAs, Position};
-use stator_expression::{Condition, Kind, Placeholders, Projection};
+use stator_expression::{Condition, Kind, Path, Placeholders, Projection};
 use stator_item::{IndexNumber, Item};
-use stator_partiql::SelectPlan;
 use std::collections::BTreeSet;
 
 /// The operation whose request is being parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ScanOrQuery {
-    /// A Scan, or a PartiQL statement that runs as one.
+    /// A Scan.
     Scan,
-    /// A Query, or a PartiQL statement that runs as one.
+    /// A Query, or a PartiQL SELECT.
     Query,
 }
 
@@ -34,15 +33,13 @@ enum Select {
     Count,
 }
 
-/// The origin of a filter. It determines the filter's name in errors and whether it may refer to key attributes.
+/// The origin of a filter. It determines the filter's name in errors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FilterSource {
     /// The `FilterExpression` member.
     Expression,
     /// The legacy `QueryFilter` or `ScanFilter` member.
     Legacy,
-    /// The WHERE clause of a PartiQL statement.
-    Statement,
 }
 
 /// The validated request fields common to Query and Scan.
@@ -72,6 +69,7 @@ pub struct PageMembers {
 }
 
 /// The table or secondary index that a Query or Scan reads, with its key attributes.
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct IndexView<'t> {
     pub index: Option<&'t LocalIndex>,
     pub global: Option<&'t GlobalIndex>,
@@ -113,6 +111,24 @@ impl<'t> IndexView<'t> {
     /// Returns the sort key attributes. Only a global index can have more than one.
     pub(super) fn ranges(&self) -> &'t [KeyAttribute] {
         self.ranges
+    }
+
+    /// Returns the top-level attributes of `paths` that the index does not project. Empty for the table itself.
+    pub(super) fn unprojected<'p>(
+        &self,
+        paths: impl Iterator<Item = &'p Path>,
+        table: &TableDescription,
+    ) -> BTreeSet<&'p str> {
+        let projection = self.index.map(|index| &index.projection).or(self.global.map(|index| &index.projection));
+        let Some(projection) = projection.filter(|projection| **projection != IndexProjection::All) else {
+            return BTreeSet::new();
+        };
+        let is_projected = |name: &str| {
+            is_table_key(table, name)
+                || self.hash.iter().chain(self.ranges).any(|attribute| attribute.name == name)
+                || projection.included().iter().any(|included| included == name)
+        };
+        paths.map(Path::name).filter(|name| !is_projected(name)).collect()
     }
 }
 
@@ -159,23 +175,6 @@ impl PageMembers {
         })
     }
 
-    /// Builds the Query or Scan parameters for a PartiQL SELECT on a table or one of its indexes.
-    pub(super) fn from_statement(table: TableReference, index_name: Option<&str>, plan: &SelectPlan) -> PageMembers {
-        PageMembers {
-            table,
-            index_name: index_name.map(str::to_owned),
-            select: if plan.columns.is_some() { Select::Specific } else { Select::AllProjected },
-            projection: plan.projection(),
-            returns_whole_items: false,
-            filter: plan.filter.clone(),
-            filter_source: FilterSource::Statement,
-            items_max: None,
-            start_key: None,
-            consistency: ReadConsistency::Eventual,
-            capacity: CapacityDetail::None,
-        }
-    }
-
     pub(super) fn view<'t>(
         &self,
         table: &'t TableDescription,
@@ -192,13 +191,11 @@ impl PageMembers {
         after: Option<Position>,
         backward: bool,
     ) -> Result<Paging, ApiError> {
-        if self.filter_source != FilterSource::Statement {
-            let filtered = self.filter.iter().flat_map(Condition::paths);
-            let projected = self.projection.iter().flat_map(Projection::paths);
-            attributes::refuse_paths_into_keys(filtered.chain(projected), table)?;
-        }
+        attributes::refuse_paths_into_keys(self.paths(), table)?;
+        let unprojected = view.unprojected(self.paths(), table);
+        let needs_items = !unprojected.is_empty();
         if let Some(index) = view.global {
-            self.check_global(index, table)?;
+            self.check_global(index, unprojected)?;
         }
         let template = Template {
             global: view.global.map(|index| (index.id, index.hash.len())),
@@ -207,17 +204,12 @@ impl PageMembers {
             filter: self.filter.clone(),
             projection: self.projection.clone().filter(|_| !self.returns_whole_items),
             fetch_items: view.index.is_some_and(|index| {
-                let held = [&index.range];
-                self.select == Select::AllAttributes && index.projection != IndexProjection::All
-                    || !self.unprojected_attributes(&index.projection, held, table).is_empty()
+                self.select == Select::AllAttributes && index.projection != IndexProjection::All || needs_items
             }),
-            items_as: match self.filter_source {
-                _ if self.select == Select::Count => ItemsAs::Count,
+            items_as: match self.select {
+                Select::Count => ItemsAs::Count,
                 _ if self.returns_whole_items => ItemsAs::Encoded,
-                // For a PartiQL statement, request the items in the internal binary encoding, because the selected
-                // columns are extracted afterwards.
-                FilterSource::Statement => ItemsAs::Encoded,
-                FilterSource::Expression | FilterSource::Legacy => ItemsAs::Json,
+                _ => ItemsAs::Json,
             },
             given_table: self.table.given.clone(),
             consistency: self.consistency,
@@ -228,47 +220,39 @@ impl PageMembers {
 
     /// Rejects requests that a global index cannot serve: strongly consistent reads, and attributes that it does not
     /// project.
-    fn check_global(&self, index: &GlobalIndex, table: &TableDescription) -> Result<(), ApiError> {
-        if self.consistency == ReadConsistency::Strong {
-            return Err(ApiError::validation("Consistent reads are not supported on global secondary indexes"));
-        }
-        let refused =
-            |text: String| Err(ApiError::Validation(format!("One or more parameter values were invalid: {text}")));
+    fn check_global(&self, index: &GlobalIndex, unprojected: BTreeSet<&str>) -> Result<(), ApiError> {
+        check_global_consistency(self.consistency)?;
         if self.select == Select::AllAttributes && index.projection != IndexProjection::All {
-            return refused(format!(
-                "Select type ALL_ATTRIBUTES is not supported for global secondary index {} because its projection type \
-                 is not ALL",
+            return Err(ApiError::Validation(format!(
+                "One or more parameter values were invalid: Select type ALL_ATTRIBUTES is not supported for global \
+                 secondary index {} because its projection type is not ALL",
                 index.name
-            ));
+            )));
         }
-        let missing = self.unprojected_attributes(&index.projection, index.key(), table);
-        if !missing.is_empty() {
-            let missing: Vec<&str> = missing.into_iter().collect();
-            return refused(format!("Global secondary index {} does not project [{}]", index.name, missing.join(", ")));
-        }
-        Ok(())
+        if unprojected.is_empty() { Ok(()) } else { Err(unprojected_error(index, unprojected)) }
     }
 
-    /// Returns the attributes in the request's filter or projection that an index with this `projection` and `key` does
-    /// not contain.
-    fn unprojected_attributes<'k>(
-        &self,
-        projection: &IndexProjection,
-        key: impl IntoIterator<Item = &'k KeyAttribute>,
-        table: &TableDescription,
-    ) -> BTreeSet<&str> {
-        if *projection == IndexProjection::All {
-            return BTreeSet::new();
-        }
-        let included = projection.included();
-        let key: Vec<&str> = key.into_iter().map(|attribute| attribute.name.as_str()).collect();
-        let held = |name: &str| {
-            is_table_key(table, name) || key.contains(&name) || included.iter().any(|included| included == name)
-        };
-        let filtered = self.filter.as_ref().map(Condition::attribute_names).unwrap_or_default();
-        let projected = self.projection.as_ref().map(Projection::attribute_names).unwrap_or_default();
-        filtered.into_iter().chain(projected).filter(|name| !held(name)).collect()
+    /// Returns the document paths in the request's filter and projection.
+    fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.filter.iter().flat_map(Condition::paths).chain(self.projection.iter().flat_map(Projection::paths))
     }
+}
+
+/// Rejects a strongly consistent read of a global index.
+pub(super) fn check_global_consistency(consistency: ReadConsistency) -> Result<(), ApiError> {
+    if consistency == ReadConsistency::Strong {
+        return Err(ApiError::validation("Consistent reads are not supported on global secondary indexes"));
+    }
+    Ok(())
+}
+
+/// Returns the error for a read of attributes that a global index does not project.
+pub(super) fn unprojected_error(index: &GlobalIndex, names: BTreeSet<&str>) -> ApiError {
+    ApiError::Validation(format!(
+        "One or more parameter values were invalid: Global secondary index {} does not project [{}]",
+        index.name,
+        Vec::from_iter(names).join(", ")
+    ))
 }
 
 fn select(members: Members<'_>, operation: ScanOrQuery) -> Result<Select, ApiError> {

@@ -16,10 +16,9 @@ use stator_commands::{
 use stator_expression::{Condition, Projection, RangeCondition};
 use stator_item::json::write_value_json;
 use stator_item::{IndexNumber, KeyPart, TableId, Token, Value};
-use std::collections::VecDeque;
 
 /// Maximum total size of the items that one Query or Scan request evaluates.
-const PAGE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const PAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// The range of keys or partition key hashes (tokens) that a Query or Scan reads.
 #[derive(Clone, PartialEq, Debug)]
@@ -60,9 +59,6 @@ pub(super) struct Template {
 pub struct Paging {
     template: Template,
     read_range: ReadRange,
-    /// Further key ranges to read after the current one is exhausted.
-    rest: VecDeque<ReadRange>,
-    ranges_done: usize,
     /// The partition key hash at which reading continues, or `None` if the request is complete.
     next: Option<Token>,
     /// The key position after which reading resumes in the next partition to read.
@@ -123,21 +119,12 @@ impl Paging {
         Paging {
             template,
             read_range,
-            rest: VecDeque::new(),
-            ranges_done: 0,
             next,
             after,
             items_left: items_max,
             bytes_left: PAGE_BYTES_MAX,
             found: PageReply::default(),
         }
-    }
-
-    /// Appends the key range of `other`, to be read after this request's ranges and within the same item and byte
-    /// limits.
-    pub(super) fn then(mut self, other: Paging) -> Paging {
-        self.rest.push_back(other.read_range);
-        self
     }
 
     /// Returns a partition key hash (token) owned by the partition to read next, or `None` if the request is complete.
@@ -147,7 +134,7 @@ impl Paging {
 
     /// Returns the id of the table or global index that is being read.
     pub fn table_id(&self, table: &TableDescription) -> TableId {
-        self.template.global.map_or(table.id, |(index, _)| index)
+        self.template.table_id(table)
     }
 
     /// Builds the command that reads the next page from the partition that owns [`next_token`](Paging::next_token).
@@ -163,29 +150,15 @@ impl Paging {
                 PageRange::Compound { hash: hash.clone(), equal: equal.clone(), range: range.clone() }
             }
         };
-        let Template { index, backward, filter, projection, fetch_items, items_as, .. } = self.template.clone();
-        Command::Page(Page {
-            index,
-            range,
-            after: self.after.clone(),
-            backward,
-            items_max: self.items_left,
-            bytes_max: self.bytes_left,
-            filter,
-            projection,
-            fetch_items,
-            items_as,
-        })
+        Command::Page(self.template.page(range, self.after.clone(), self.items_left, self.bytes_left))
     }
 
-    /// Returns the ranges of partition key hashes that the request may still read, in reading order.
-    pub fn remaining_tokens(&self) -> Vec<TokenRange> {
-        let tokens_of = |read_range: &ReadRange| match read_range {
-            ReadRange::Tokens(tokens) => *tokens,
+    /// Returns the range of partition key hashes that the request may still read.
+    pub fn remaining_tokens(&self) -> TokenRange {
+        match &self.read_range {
+            ReadRange::Tokens(tokens) => self.rest(tokens),
             keyed => TokenRange { first: keyed.first(), last: keyed.first() },
-        };
-        let current = self.rest(&tokens_of(&self.read_range));
-        std::iter::once(current).chain(self.rest.iter().map(tokens_of)).collect()
+        }
     }
 
     /// Returns the size in bytes of the items or index entries evaluated so far.
@@ -220,14 +193,6 @@ impl Paging {
             // partition would have ended the page early.
             ReadRange::Tokens(_) => partition.last.0.checked_add(1).map(Token),
         };
-        if self.next.is_none()
-            && self.found.stopped.is_none()
-            && let Some(read_range) = self.rest.pop_front()
-        {
-            self.next = Some(read_range.first());
-            self.read_range = read_range;
-            self.ranges_done += 1;
-        }
     }
 
     /// Returns the items collected so far.
@@ -242,7 +207,7 @@ impl Paging {
 
     /// Returns whether the request reads a secondary index.
     pub fn reads_index(&self) -> bool {
-        self.template.global.is_some() || self.template.index != IndexNumber::ITEMS
+        self.template.reads_index()
     }
 
     /// Returns how much consumed capacity the response reports.
@@ -253,11 +218,6 @@ impl Paging {
     /// Returns whether the response contains items, and not only their count.
     pub fn returns_items(&self) -> bool {
         self.template.items_as != ItemsAs::Count
-    }
-
-    /// Returns how many of the ranges chained with [`then`](Paging::then) have been read to their end.
-    pub(super) fn ranges_done(&self) -> usize {
-        self.ranges_done
     }
 
     /// Returns `LastEvaluatedKey` as JSON, or `None` if nothing is left to read.
@@ -300,42 +260,73 @@ impl Paging {
 
     /// Returns the read capacity consumed by the pages collected so far.
     pub fn consumed(&self) -> ConsumedCapacity {
-        let consistency = self.template.consistency;
         let mut consumed = ConsumedCapacity::default();
-        let evaluated = read_units(self.found.read_bytes, consistency);
-        if let Some((index, _)) = self.template.global {
-            consumed.add_global_index(index, evaluated);
-        } else if self.template.index == IndexNumber::ITEMS {
-            consumed.table += evaluated;
-        } else {
-            consumed.add_index(self.template.index, evaluated);
-        }
-        for bytes in &self.found.fetched_bytes {
-            consumed.table += read_units(*bytes, consistency);
-        }
+        self.template.add_consumed(self.found.read_bytes, &self.found.fetched_bytes, &mut consumed);
         consumed
     }
 
     /// Returns the attributes of `LastEvaluatedKey`, or `None` if nothing is left to read.
     pub fn last_key_attributes<'t>(&self, table: &'t TableDescription) -> Option<Vec<(&'t str, Value)>> {
-        let position = self.found.stopped.as_ref()?;
+        Some(self.template.key_attributes(self.found.stopped.as_ref()?, table))
+    }
+}
+
+impl Template {
+    /// Returns the id of the table or global index that is being read.
+    pub(super) fn table_id(&self, table: &TableDescription) -> TableId {
+        self.global.map_or(table.id, |(index, _)| index)
+    }
+
+    pub(super) fn reads_index(&self) -> bool {
+        self.global.is_some() || self.index != IndexNumber::ITEMS
+    }
+
+    pub(super) fn page(
+        &self,
+        range: PageRange,
+        after: Option<Position>,
+        items_max: Option<u64>,
+        bytes_max: u64,
+    ) -> Page {
+        let Template { index, backward, fetch_items, items_as, .. } = *self;
+        let (filter, projection) = (self.filter.clone(), self.projection.clone());
+        Page { index, range, after, backward, items_max, bytes_max, filter, projection, fetch_items, items_as }
+    }
+
+    /// Adds the cost of one read that evaluated `read_bytes`, and fetched items of these sizes from the table.
+    pub(super) fn add_consumed(&self, read_bytes: u64, fetched_bytes: &[u64], consumed: &mut ConsumedCapacity) {
+        let evaluated = read_units(read_bytes, self.consistency);
+        if let Some((index, _)) = self.global {
+            consumed.add_global_index(index, evaluated);
+        } else if self.index == IndexNumber::ITEMS {
+            consumed.table += evaluated;
+        } else {
+            consumed.add_index(self.index, evaluated);
+        }
+        for bytes in fetched_bytes {
+            consumed.table += read_units(*bytes, self.consistency);
+        }
+    }
+
+    /// Returns the attributes of the `LastEvaluatedKey` of a page that ends at `position`.
+    pub(super) fn key_attributes<'t>(&self, position: &Position, table: &'t TableDescription) -> Vec<(&'t str, Value)> {
         let mut attributes = vec![(table.key.hash.name.as_str(), position.key.hash.to_value())];
         if let (Some(part), Some(attribute)) = (&position.key.range, &table.key.range) {
             attributes.push((&attribute.name, part.to_value()));
         }
-        if let (Some(part), Some(index)) = (&position.index_range, table.local_index_numbered(self.template.index)) {
+        if let (Some(part), Some(index)) = (&position.index_range, table.local_index_numbered(self.index)) {
             attributes.push((&index.range.name, part.to_value()));
         }
-        if let Some(index) = self.template.global.and_then(|(index, _)| table.global_index_by_id(index)) {
+        if let Some(index) = self.global.and_then(|(index, _)| table.global_index_by_id(index)) {
             let key = index.key().zip(&position.index_key);
             let index_only = key.filter(|(attribute, _)| !is_table_key(table, &attribute.name));
             attributes.extend(index_only.map(|(attribute, part)| (attribute.name.as_str(), part.to_value())));
         }
-        Some(attributes)
+        attributes
     }
 }
 
-fn write_position(attributes: &[(&str, Value)], out: &mut Vec<u8>) {
+pub(super) fn write_position(attributes: &[(&str, Value)], out: &mut Vec<u8>) {
     let mut object = Object::begin(out);
     for (name, value) in attributes {
         write_value_json(value, object.member(name));

@@ -100,12 +100,7 @@ impl Query {
         Ok(Query { page, key_condition, backward: members.flag("ScanIndexForward") == Some(false) })
     }
 
-    /// Builds a Query for a PartiQL SELECT.
-    pub(super) fn from_statement(page: PageMembers, key_condition: KeyCondition, backward: bool) -> Query {
-        Query { page, key_condition, backward }
-    }
-
-    pub(super) fn begin(&self, table: &TableDescription) -> Result<Paging, PagingError> {
+    fn begin(&self, table: &TableDescription) -> Result<Paging, PagingError> {
         check_serving(table)?;
         let view = self.page.view(table, ScanOrQuery::Query)?;
         let resolved =
@@ -130,7 +125,6 @@ impl Query {
         let parameter = match self.page.filter_source {
             FilterSource::Expression => "Filter Expression",
             FilterSource::Legacy => "QueryFilter",
-            FilterSource::Statement => return Ok(()),
         };
         let filtered: BTreeSet<&str> = filter.attribute_names();
         let key_names = view.hash().iter().chain(view.ranges()).map(|attribute| attribute.name.as_str());

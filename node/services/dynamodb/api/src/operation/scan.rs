@@ -94,12 +94,7 @@ impl Scan {
         Ok(Scan { page, segment: Segment::read(members)? })
     }
 
-    /// Builds a Scan for a PartiQL SELECT.
-    pub(super) fn from_statement(page: PageMembers) -> Scan {
-        Scan { page, segment: None }
-    }
-
-    pub(super) fn begin(&self, table: &TableDescription) -> Result<Paging, PagingError> {
+    fn begin(&self, table: &TableDescription) -> Result<Paging, PagingError> {
         check_serving(table)?;
         let view = self.page.view(table, ScanOrQuery::Scan)?;
         let tokens = self.segment.map_or(TokenRange::ALL, |segment| TokenRange::slice(segment.number, segment.count));

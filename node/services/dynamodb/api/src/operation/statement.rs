@@ -2,27 +2,22 @@
 
 use super::attributes;
 use super::model::TableReference;
-use super::page_members::{IndexView, PageMembers, ScanOrQuery};
-use super::paging::PagingError;
-use super::query::Query;
-use super::scan::Scan;
+use super::select::ItemSelect;
 use super::update_item::refuse_key_changes;
-use super::{Paging, ReadConsistency, RoutedCommand, TableAction, check_serving};
-use crate::capacity::CapacityDetail;
+use super::{RoutedCommand, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{Member, Members, Shape};
-use stator_catalog::{KeyAttribute, TableDescription};
+use stator_catalog::TableDescription;
 use stator_commands::{
     Command, Refusal, Reply,
     items::{self, Get, Put, Returns, UpdateItem, WriteOptions, WriteReply},
     transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, TransactionWrite},
 };
 use stator_expression::{Condition, Path, Test};
-use stator_item::row::{decode_item_shallow, item_encoding};
-use stator_item::{Item, Key};
+use stator_item::Key;
+use stator_item::row::item_encoding;
 use stator_partiql::{
-    Access, Delete, KeyNames, KeyedCondition, PartiqlError, Returning, Select, SelectPlan, Statement, Update,
-    extract_key,
+    Delete, KeyNames, KeyedCondition, PartiqlError, Returning, Select, Statement, Update, extract_key,
 };
 
 pub(super) const PARAMETERS: Member =
@@ -34,27 +29,6 @@ pub(super) struct BoundStatement {
     pub statement: Statement,
     pub table: TableReference,
     pub old_item_on_failure: bool,
-}
-
-/// Request options of a SELECT that are not part of the statement text.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct SelectOptions {
-    pub consistency: ReadConsistency,
-    pub capacity: CapacityDetail,
-    pub items_max: Option<u64>,
-    /// Where a SELECT that runs as a series of queries resumes, from `NextToken`: the number of completed queries, and
-    /// the start key of the next one.
-    pub resumed: Option<(usize, Item)>,
-}
-
-/// A SELECT statement in progress.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) struct SelectExecution {
-    pub paging: Paging,
-    pub plan: SelectPlan,
-    /// The number of this SELECT's queries that earlier pages have completed. A SELECT may run as a series of queries,
-    /// and `paging` runs the remaining ones.
-    pub queries_done: usize,
 }
 
 impl BoundStatement {
@@ -155,13 +129,13 @@ impl BoundStatement {
         Ok(Some(LocatedWrite { location, write }))
     }
 
-    /// Returns the read for a SELECT in a transaction. It fetches the whole item, because the rest of the WHERE clause
-    /// may refer to any attribute.
-    pub(super) fn transaction_get(&self, table: &TableDescription) -> Result<LocatedGet, ApiError> {
+    /// Plans a SELECT in a transaction. The read fetches the whole item, because the rest of the WHERE clause may refer
+    /// to any attribute.
+    pub(super) fn transaction_get(&self, table: &TableDescription) -> Result<(LocatedGet, ItemSelect), ApiError> {
         let Statement::Select(select) = &self.statement else { return Err(ApiError::internal()) };
-        let (key, _) = self.key_of_select(select, table)?;
+        let (key, rest) = self.key_of_select(select, table)?;
         let location = ItemLocation { table: table.id, token: key.token() };
-        Ok(LocatedGet { location, get: Get { key, projection: None } })
+        Ok((LocatedGet { location, get: Get { key, projection: None } }, ItemSelect::new(select, rest, table)?))
     }
 
     /// Splits the WHERE clause of a transactional SELECT into the item's primary key and the remaining condition.
@@ -199,88 +173,18 @@ impl BoundStatement {
         }
     }
 
-    /// Plans a SELECT as a scan or a series of queries. Returns `None` if the statement is not a SELECT.
-    pub(super) fn select(
-        &self,
-        table: &TableDescription,
-        reading: SelectOptions,
-    ) -> Result<Option<SelectExecution>, ApiError> {
-        let Statement::Select(select) = &self.statement else { return Ok(None) };
-        let index = select.source.index.as_deref();
-        let view = IndexView::of(table, index, ScanOrQuery::Query)?;
-        let names = |attributes: &'_ [KeyAttribute]| -> Vec<String> {
-            attributes.iter().map(|attribute| attribute.name.clone()).collect()
-        };
-        let (hash, range) = (names(view.hash()), names(view.ranges()));
-        let hash: Vec<&str> = hash.iter().map(String::as_str).collect();
-        let range: Vec<&str> = range.iter().map(String::as_str).collect();
-        let names = KeyNames { hash: &hash, range: &range };
-        let plan = select.clone().plan(&names)?;
-        let (queries_done, start_key) = reading.resumed.map_or((0, None), |(done, key)| (done, Some(key)));
-        let mut page = PageMembers::from_statement(self.table.clone(), index, &plan);
-        (page.items_max, page.start_key) = (reading.items_max, start_key);
-        (page.consistency, page.capacity) = (reading.consistency, reading.capacity);
-        let paging = match &plan.access {
-            Access::Scan => Scan::from_statement(page).begin(table).map_err(paging_error_to_api_error)?,
-            Access::Query(conditions) => {
-                let mut paging: Option<Paging> = None;
-                for condition in conditions.iter().skip(queries_done) {
-                    let query = Query::from_statement(page.clone(), condition.clone(), plan.backward);
-                    let query = query.begin(table).map_err(paging_error_to_api_error)?;
-                    // Of the SELECT's remaining queries, only the first resumes from the key at which the previous page
-                    // ended.
-                    page.start_key = None;
-                    paging = Some(match paging {
-                        None => query,
-                        Some(paging) => paging.then(query),
-                    });
-                }
-                paging.ok_or_else(token_mismatch)?
-            }
-        };
-        Ok(Some(SelectExecution { paging, plan, queries_done }))
-    }
-
     /// Plans a SELECT in BatchExecuteStatement, which must specify the primary key of a single item.
-    pub(super) fn select_one(
-        &self,
-        table: &TableDescription,
-        consistency: ReadConsistency,
-    ) -> Result<Option<SelectExecution>, ApiError> {
-        if let Statement::Select(select) = &self.statement {
-            let single = select.source.index.is_none() && key_of(select.condition.clone(), table).is_ok();
-            if !single {
-                return Err(ApiError::validation(
-                    "Select statements within BatchExecuteStatement must specify the primary key in the where clause.",
-                ));
-            }
-        }
-        self.select(table, SelectOptions { consistency, ..SelectOptions::default() })
-    }
-}
-
-impl SelectExecution {
-    /// Applies the SELECT's projection to an encoded item. Returns the new encoding, or `None` if the item needs no
-    /// change.
-    pub(super) fn reshape_item(&self, encoded: &[u8]) -> Result<Option<Vec<u8>>, ApiError> {
-        if !self.plan.reshapes() {
-            return Ok(None);
-        }
-        let item = decode_item_shallow(encoded).map_err(|_| ApiError::internal())?;
-        Ok(Some(item_encoding(&self.plan.shape(&item))))
-    }
-}
-
-/// Returns the error for a `NextToken` that belongs to another statement or that Stator did not issue.
-pub(super) fn token_mismatch() -> ApiError {
-    ApiError::validation("NextToken does not match request")
-}
-
-/// Converts a paging error. A start key that does not fit the statement can only come from an invalid `NextToken`.
-fn paging_error_to_api_error(error: PagingError) -> ApiError {
-    match error {
-        PagingError::StartKey(_) => token_mismatch(),
-        PagingError::Other(error) => error,
+    pub(super) fn batch_get(&self, table: &TableDescription) -> Result<(Get, ItemSelect), ApiError> {
+        let Statement::Select(select) = &self.statement else { return Err(ApiError::internal()) };
+        check_serving(table)?;
+        let keyed = key_of(select.condition.clone(), table).ok().filter(|_| select.source.index.is_none());
+        let KeyedCondition { key, rest } = keyed.ok_or_else(|| {
+            ApiError::validation(
+                "Select statements within BatchExecuteStatement must specify the primary key in the where clause.",
+            )
+        })?;
+        let key = attributes::parse_key(&key, &table.key)?;
+        Ok((Get { key, projection: None }, ItemSelect::new(select, rest, table)?))
     }
 }
 

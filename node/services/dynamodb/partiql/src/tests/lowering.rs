@@ -1,40 +1,51 @@
 //! Tests the plans of statements on a table with the partition key `pk` and the sort key `sk`.
 
 use super::{NAMES, item, json, parse, print, text};
-use crate::{Access, KeyNames, PartiqlError, SelectPlan, Statement, extract_key};
-use stator_expression::{KeyCondition, KeyTest};
-use stator_item::Value;
+use crate::{Access, KeyRange, KeySchema, PartiqlError, Select, Statement, extract_key};
+use stator_expression::RangeCondition;
+use stator_item::{KeyType, Value};
 
-fn plan(statement: &str) -> Result<SelectPlan, PartiqlError> {
-    match parse(statement)? {
-        Statement::Select(select) => select.plan(&NAMES),
-        other => panic!("expected a SELECT, got {other:?}"),
+fn select(statement: &str) -> Select {
+    match parse(statement) {
+        Ok(Statement::Select(select)) => select,
+        other => panic!("{statement}: expected a SELECT, got {other:?}"),
     }
 }
 
-/// Formats a plan as `scan` or its key conditions, followed by `| filter` if it has a filter and `back` if it reads
-/// backward.
-fn format_plan(plan: &SelectPlan) -> String {
-    let condition = |KeyCondition { tests }: &KeyCondition| {
-        let test = |(name, test): &(String, KeyTest)| match test {
-            KeyTest::Compare(comparator, value) => format!("{name}{}{}", comparator.symbol(), print::value(value)),
-            KeyTest::Between(lower, upper) => format!("{name} {}..{}", print::value(lower), print::value(upper)),
-            KeyTest::BeginsWith(start) => format!("{name}={}*", print::value(start)),
-        };
-        tests.iter().map(test).collect::<Vec<_>>().join(" ")
+fn format_range(KeyRange { hash, range }: &KeyRange<'_>) -> String {
+    let condition = match range.condition() {
+        None => String::new(),
+        Some(RangeCondition::Equal(value)) => format!(" sk={}", print::value(&value)),
+        Some(RangeCondition::Less(value)) => format!(" sk<{}", print::value(&value)),
+        Some(RangeCondition::LessOrEqual(value)) => format!(" sk<={}", print::value(&value)),
+        Some(RangeCondition::Greater(value)) => format!(" sk>{}", print::value(&value)),
+        Some(RangeCondition::GreaterOrEqual(value)) => format!(" sk>={}", print::value(&value)),
+        Some(RangeCondition::Between(lower, upper)) => {
+            format!(" sk {}..{}", print::value(&lower), print::value(&upper))
+        }
+        Some(RangeCondition::BeginsWith(start)) => format!(" sk={}*", print::value(&start)),
     };
+    let filter = range.filter("sk").map_or(String::new(), |filter| format!(" if {}", print::condition(&filter)));
+    format!("pk={}{condition}{filter}", print::value(hash))
+}
+
+/// Plans a SELECT with these clauses, for a string partition key and a sort key of `range_type`. Formats the plan as
+/// `scan` or its key ranges, followed by `| filter` if it has a filter and `back` if it reads backward.
+fn plan(clauses: &str, range_type: KeyType) -> Result<String, PartiqlError> {
+    let select = select(&format!("SELECT * FROM t {clauses}"));
+    let plan = select.plan(&KeySchema { hash: ("pk", KeyType::String), range: Some(("sk", range_type)) })?;
     let mut formatted = match &plan.access {
         Access::Scan => "scan".to_owned(),
-        Access::Query(conditions) => conditions.iter().map(condition).collect::<Vec<_>>().join("; "),
+        Access::Keys(ranges) => ranges.iter().map(format_range).collect::<Vec<_>>().join("; "),
     };
     if let Some(filter) = &plan.filter {
         formatted += &format!(" | {}", print::condition(filter));
     }
-    formatted + if plan.backward { " back" } else { "" }
+    Ok(formatted + if plan.backward { " back" } else { "" })
 }
 
 #[test]
-fn where_clause_is_planned_as_query_or_scan() {
+fn where_clause_is_planned_as_key_ranges_or_scan() {
     for (clause, expected) in [
         ("", "scan"),
         ("WHERE pk > 'a'", r#"scan | "pk" > 'a'"#),
@@ -47,56 +58,74 @@ fn where_clause_is_planned_as_query_or_scan() {
         ("WHERE pk = 'a'", "pk='a'"),
         ("WHERE 'a' = pk AND 5 > sk", "pk='a' sk<5"),
         ("WHERE pk = 'a' AND sk BETWEEN 1 AND 2", "pk='a' sk 1..2"),
-        ("WHERE begins_with(sk, 'b') AND pk = 'a'", "pk='a' sk='b'*"),
         ("WHERE pk = 'a' AND sk <> 1", r#"pk='a' | "sk" <> 1"#),
-        ("WHERE pk = 'a' AND sk > 1 AND sk < 5", r#"pk='a' sk>1 | "sk" < 5"#),
-        ("WHERE pk = 'a' AND (sk = 1 OR x = 2)", r#"pk='a' | (("sk" = 1) OR ("x" = 2))"#),
+        ("WHERE pk = 'a' AND sk >= 1 AND sk < 5", r#"pk='a' sk 1..5 if "sk" < 5"#),
+        ("WHERE pk = 'a' AND (x = 1 OR x = 2)", r#"pk='a' | (("x" = 1) OR ("x" = 2))"#),
         ("WHERE pk = 'a' AND x = 1 AND y IS MISSING", r#"pk='a' | (("x" = 1) AND ("y" IS MISSING))"#),
         ("WHERE (x = 1 AND pk = 'a') AND sk >= 2", r#"pk='a' sk>=2 | "x" = 1"#),
         ("WHERE pk IN ['b', 'a', 'b']", "pk='b'; pk='a'"),
         ("WHERE pk IN ('b', 'a') AND sk = 1", "pk='b' sk=1; pk='a' sk=1"),
         ("WHERE pk = 'b' OR pk = 'a' OR pk IN ('c')", "pk='b'; pk='a'; pk='c'"),
-        ("WHERE pk = 'a' AND pk = 'b'", r#"pk='a' | "pk" = 'b'"#),
+        ("WHERE pk = 'a' AND sk IN [10, 2, 10]", "pk='a' sk=2; pk='a' sk=10"),
+        ("WHERE pk = 'a' AND (sk > 5 OR sk = 5 OR sk < 2) AND sk > 3", "pk='a' sk=5; pk='a' sk>5"),
+        ("WHERE pk = 'b' AND sk = 2 OR pk = 'a' OR sk = 1 AND pk = 'b'", "pk='b' sk=1; pk='b' sk=2; pk='a'"),
+        (
+            "WHERE pk = 'a' AND (sk = 1 OR NOT sk = 2)",
+            r#"pk='a' | (("pk" = 'a') AND ((("sk" = 1) OR (NOT ("sk" = 2)))))"#,
+        ),
+        ("WHERE pk = 'a' AND pk = 'b'", ""),
+        ("WHERE pk = 1 AND sk > 1", ""),
+        ("WHERE pk = 'a' AND sk > 1 AND sk < 'z'", ""),
         ("WHERE pk = 'a' ORDER BY sk DESC", "pk='a' back"),
         ("WHERE pk = 'a' ORDER BY sk", "pk='a'"),
         ("WHERE pk IN ('b', 'a', 'c') ORDER BY pk", "pk='a'; pk='b'; pk='c'"),
-        ("WHERE pk IN ('b', 'a') ORDER BY pk DESC, sk DESC", "pk='b'; pk='a' back"),
+        ("WHERE pk IN ('a', 'b') ORDER BY pk DESC, sk DESC", "pk='b'; pk='a' back"),
+        ("WHERE pk = 'a' AND sk IN [1, 2] ORDER BY sk DESC", "pk='a' sk=2; pk='a' sk=1 back"),
     ] {
-        let statement = format!("SELECT * FROM t {clause}");
-        assert_eq!(format_plan(&plan(&statement).expect(clause)), expected, "{clause}");
+        assert_eq!(plan(clause, KeyType::Number).as_deref(), Ok(expected), "{clause}");
     }
 }
 
 #[test]
-fn select_is_planned_for_multi_attribute_keys() {
-    let names = KeyNames { hash: &["a", "b"], range: &["c", "d", "e"] };
-    for (clause, expected) in [
-        ("a = 1 AND c = 2", r#"scan | (("a" = 1) AND ("c" = 2))"#),
-        ("b = 2 AND a = 1", "a=1 b=2"),
-        ("a = 1 AND b IN (2, 3)", "a=1 b=2; a=1 b=3"),
-        ("a = 1 AND b = 2 AND c = 3 AND d > 4 AND e = 5", r#"a=1 b=2 c=3 d>4 | "e" = 5"#),
-        ("a = 1 AND b = 2 AND d = 4", r#"a=1 b=2 | "d" = 4"#),
+fn prefix_is_ordered_and_intersected_like_a_range() {
+    for (condition, expected) in [
+        ("sk = 'c' OR begins_with(sk, 'b') OR sk < 'b'", Ok("pk='a' sk<'b'; pk='a' sk='b'*; pk='a' sk='c'")),
+        ("begins_with(sk, 'b') AND begins_with(sk, 'bc')", Ok("pk='a' sk='bc'*")),
+        ("begins_with(sk, 'b') AND sk >= 'bc'", Ok(r#"pk='a' sk='b'* if "sk" >= 'bc'"#)),
+        ("begins_with(sk, 'b') AND sk <= 'bc'", Ok("pk='a' sk 'b'..'bc'")),
+        ("begins_with(sk, 'b') AND sk >= 'c'", Ok("")),
+        ("begins_with(sk, 'b') OR sk = 'bc'", Err(&PartiqlError::OverlappingRanges)),
     ] {
-        let Ok(Statement::Select(select)) = parse(&format!("SELECT * FROM t WHERE {clause}")) else {
-            panic!("{clause}")
-        };
-        assert_eq!(format_plan(&select.plan(&names).expect(clause)), expected, "{clause}");
+        let plan = plan(&format!("WHERE pk = 'a' AND ({condition})"), KeyType::String);
+        assert_eq!(plan.as_deref(), expected, "{condition}");
     }
 }
 
 #[test]
-fn select_with_an_invalid_order_by_or_more_than_50_keys_is_rejected() {
+fn select_with_an_invalid_order_by_or_overlapping_ranges_is_rejected() {
     for (clause, refusal) in [
         ("ORDER BY pk", PartiqlError::OrderWithoutWhere),
         ("WHERE sk = 1 ORDER BY sk", PartiqlError::OrderWithoutHash),
         ("WHERE pk = 'a' ORDER BY x", PartiqlError::OrderByNonKey("x".into())),
+        ("WHERE pk = 'a' AND x = 1 OR pk = 'a' AND sk = 2", PartiqlError::OverlappingRanges),
+        ("WHERE pk = 'a' AND (sk <= 1 OR sk >= 1)", PartiqlError::OverlappingRanges),
     ] {
-        assert_eq!(plan(&format!("SELECT * FROM t {clause}")), Err(refusal), "{clause}");
+        assert_eq!(plan(clause, KeyType::Number), Err(refusal), "{clause}");
     }
-    let many: Vec<String> = (0..51).map(|number| number.to_string()).collect();
-    let all = plan(&format!("SELECT * FROM t WHERE pk IN ({})", many.join(",")));
-    assert!(matches!(all, Err(PartiqlError::Plan(_))), "{all:?}");
-    assert!(plan(&format!("SELECT * FROM t WHERE pk IN ({})", many[1..].join(","))).is_ok());
+}
+
+#[test]
+fn only_key_conditions_count_toward_the_limits_on_branches() {
+    let plan = |condition: &str| plan(&format!("WHERE {condition}"), KeyType::String).map(drop);
+    let list = |count: usize| (0..count).map(|number| format!("'{number}'")).collect::<Vec<_>>().join(",");
+    assert!(matches!(plan(&format!("pk IN [{}]", list(51))), Err(PartiqlError::Plan(_))));
+    assert_eq!(plan(&format!("pk IN [{}] AND sk IN [{}]", list(50), list(5))), Ok(()));
+    let too_many = format!("pk IN [{}] AND sk IN [{}]", list(50), list(6));
+    assert_eq!(plan(&too_many), Err(PartiqlError::TooManyBranches));
+    assert_eq!(plan(&format!("{too_many} OR x = 1")), Ok(()), "a scan has no branches");
+    for factor in [" AND (x = 1 OR y = 2)", " AND (sk = 'a' OR sk = 'b')"] {
+        assert_eq!(plan(&format!("pk = 'a'{}", factor.repeat(250))), Ok(()), "{factor}");
+    }
 }
 
 #[test]
@@ -105,18 +134,18 @@ fn select_of_a_nested_path_names_the_result_after_the_last_attribute_in_the_path
         r#"{"pk": {"S": "x"}, "a": {"M": {"b": {"L": [{"N": "1"}, {"N": "2"}]}, "c d": {"S": "y"}}}, "l": "#,
         r#"{"L": [{"N": "7"}]}}"#,
     ));
-    for (columns, expected) in [
+    for (list, expected) in [
         ("pk", r#"{"pk":{"S":"x"}}"#),
         ("a.b[1], l[0]", r#"{"b[1]":{"N":"2"},"l[0]":{"N":"7"}}"#),
         ("a.\"c d\", a['b']", r#"{"b":{"L":[{"N":"1"},{"N":"2"}]},"c d":{"S":"y"}}"#),
         ("nothing, a.x", "{}"),
     ] {
-        let plan = plan(&format!("SELECT {columns} FROM t")).expect(columns);
-        let projected = plan.projection().expect("columns").project(&found);
-        assert_eq!(json(&plan.shape(&projected)), expected, "{columns}");
-        assert!(plan.reshapes() || projected == plan.shape(&projected));
+        let columns = select(&format!("SELECT {list} FROM t")).result_columns().expect(list);
+        let projected = columns.projection().project(&found);
+        assert_eq!(json(&columns.shape(&projected)), expected, "{list}");
+        assert!(columns.reshapes() || projected == columns.shape(&projected));
     }
-    assert_eq!(plan("SELECT * FROM t").expect("the statement should be valid").projection(), None);
+    assert_eq!(select("SELECT * FROM t").result_columns(), None);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Executes requests that need several partition commands: batches, Query and Scan pages, vector searches and item
-//! counts.
+//! Executes requests that need several partition commands: batches, pages of a Query, Scan or SELECT, vector searches
+//! and item counts.
 
 use bytes::Bytes;
 use futures::{
@@ -16,7 +16,7 @@ use stator_commands::{
 };
 use stator_dynamodb_api::{
     ApiError,
-    operation::{BatchCommand, Paging, ReadConsistency, VectorSearch},
+    operation::{BatchCommand, KeyReads, Paging, ReadConsistency, RoutedCommand, VectorSearch},
 };
 use stator_gateway::{PAGE_BYTES_MAX, ReplyMemory};
 use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
@@ -94,17 +94,13 @@ pub(crate) async fn pages(
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     let table_id = paging.table_id(table);
-    let mut admitted_by = admit_pages(client, table_id, paging, consistency(read), deadline).await?;
+    let starts = partition_starts(client, table_id, paging.remaining_tokens());
+    let mut admitted_by = admit_pages(client, table_id, starts, consistency(read), deadline).await?;
     while let Some(token) = paging.next_token() {
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
         let tokens = client.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
         let mut page = paging.page(tokens);
-        // Each node decides only once per request whether to throttle it. If the node that serves this partition has
-        // not decided yet, ask it to do so when it gets this command.
-        if let Some(nodes) = &mut admitted_by
-            && let Some(node) = client.admitting_node(table_id, token)
-            && !nodes.insert(node)
-        {
+        if is_admitted(client, (table_id, token), &mut admitted_by) {
             page = page.into_admitted_page(paging.read_bytes());
         }
         let outcome = client.submit(table_id, token, page, consistency(read), deadline).await;
@@ -113,22 +109,61 @@ pub(crate) async fn pages(
     Ok(())
 }
 
-/// Checks throughput capacity in advance on each node that a Query or Scan may reach. The first node is skipped,
-/// because it checks when it gets the first command. Returns the checked nodes, or `None` if each command needs its own
-/// capacity check.
+/// Reads the keys and key ranges of a SELECT until its page is complete.
+pub(crate) async fn key_reads(
+    client: &dyn PartitionClient,
+    reads: &mut KeyReads<'_>,
+    read: ReadConsistency,
+    memory: &ReplyMemory<'_>,
+    deadline: Deadline,
+) -> Result<(), ApiError> {
+    let (table_id, mut admitted_by) = (reads.table_id(), None);
+    if reads.remaining_count() > 1 {
+        admitted_by = admit_pages(client, table_id, reads.remaining_tokens(), consistency(read), deadline).await?;
+    }
+    while !reads.is_complete() {
+        // A `Get` is always throttled on its own. So a request that is admitted as a whole reads its keys as pages.
+        let gets = if admitted_by.is_none() { reads.gets(memory.expected_item_bytes(table_id)) } else { Vec::new() };
+        if !gets.is_empty() {
+            reads.absorb_gets(batch(client, gets, memory, deadline).await)?;
+            continue;
+        }
+        let RoutedCommand { token, mut command } = reads.page()?;
+        if is_admitted(client, (table_id, token), &mut admitted_by) {
+            command = command.into_admitted_page(0);
+        }
+        let outcome = client.submit(table_id, token, command, consistency(read), deadline).await;
+        reads.absorb_page(Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
+    }
+    Ok(())
+}
+
+/// Returns whether the node that serves `token` has already admitted the request. Otherwise that node decides when it
+/// gets the next command, and is added to `admitted_by`, because each node decides only once per request.
+fn is_admitted(
+    client: &dyn PartitionClient,
+    (table_id, token): (TableId, Token),
+    admitted_by: &mut Option<BTreeSet<NodeId>>,
+) -> bool {
+    admitted_by.as_mut().is_some_and(|nodes| client.admitting_node(table_id, token).is_some_and(|it| !nodes.insert(it)))
+}
+
+/// Checks throughput capacity in advance on each node that serves one of the partition key hashes (`tokens`) that a
+/// request may read. The node of the first hash is skipped, because it checks when it gets the first command. Returns
+/// the checked nodes, or `None` if each command needs its own capacity check.
 ///
 /// Fails only if a node throttles the request. Other errors are ignored, because the page may end before that node.
 async fn admit_pages(
     client: &dyn PartitionClient,
     table_id: TableId,
-    paging: &Paging,
+    mut tokens: impl Iterator<Item = Token>,
     read: Consistency,
     deadline: Deadline,
 ) -> Result<Option<BTreeSet<NodeId>>, Refusal> {
-    let first = paging.next_token().and_then(|token| client.admitting_node(table_id, token));
+    let first = tokens.next().and_then(|token| client.admitting_node(table_id, token));
     let Some(first) = first.filter(|_| !client.caches_pages(table_id, read)) else { return Ok(None) };
     let (mut nodes, mut checks) = (BTreeSet::new(), Vec::new());
-    for token in partition_starts(client, table_id, paging.remaining_tokens()) {
+    for token in tokens {
         if client.admitting_node(table_id, token).is_some_and(|node| node != first && nodes.insert(node)) {
             checks.push(client.submit(table_id, token, CheckCapacity.into(), Consistency::Eventual, deadline));
         }
@@ -141,16 +176,14 @@ async fn admit_pages(
     Ok(Some(nodes))
 }
 
-/// Splits the ranges of partition key hashes (tokens) at partition boundaries, and returns the first hash of each
+/// Splits a range of partition key hashes (tokens) at partition boundaries, and returns the first hash of each
 /// resulting range, up to [`ADMISSION_PARTITIONS_MAX`] hashes.
-fn partition_starts(client: &dyn PartitionClient, table_id: TableId, ranges: Vec<TokenRange>) -> Vec<Token> {
-    let of_range = |range: TokenRange| {
-        std::iter::successors(Some(range.first), move |token| {
-            let last = client.partition_tokens(table_id, *token)?.last;
-            (last < range.last).then(|| Token(last.0 + 1))
-        })
-    };
-    ranges.into_iter().flat_map(of_range).take(ADMISSION_PARTITIONS_MAX).collect()
+fn partition_starts(client: &dyn PartitionClient, table_id: TableId, range: TokenRange) -> impl Iterator<Item = Token> {
+    let starts = std::iter::successors(Some(range.first), move |token| {
+        let last = client.partition_tokens(table_id, *token)?.last;
+        (last < range.last).then(|| Token(last.0 + 1))
+    });
+    starts.take(ADMISSION_PARTITIONS_MAX)
 }
 
 /// Runs a vector search concurrently on all index partitions that may have results.

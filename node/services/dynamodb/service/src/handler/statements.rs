@@ -10,7 +10,7 @@ use stator_cluster::Consistency;
 use stator_commands::Refusal;
 use stator_dynamodb_api::{
     ApiError,
-    operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables},
+    operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads},
 };
 
 async fn find_tables(handler: &mut OperationHandler<'_>, input: &BatchExecuteStatement) -> FoundTables {
@@ -39,7 +39,7 @@ pub(super) async fn execute_statement(handler: &mut OperationHandler<'_>) -> Res
 
 async fn execute(
     handler: &mut OperationHandler<'_>,
-    input: &ExecuteStatement,
+    input: &ExecuteStatement<'_>,
     table: &TableDescription,
 ) -> Result<(), ApiError> {
     match input.execution(table)? {
@@ -56,9 +56,12 @@ async fn execute(
         }
         Execution::Read(mut pages) => {
             pages.set_cluster_format(handler.gateway.tables.catalog().format());
-            let (consistency, memory) = (input.consistency(), &handler.call.reply_memory);
-            fan_out::pages(handler.partition_client, table, pages.paging_mut(), consistency, memory, handler.deadline)
-                .await?;
+            let (client, memory, deadline) = (handler.partition_client, &handler.call.reply_memory, handler.deadline);
+            let read = input.consistency();
+            match pages.reads_mut() {
+                SelectReads::Scan(paging) => fan_out::pages(client, table, paging, read, memory, deadline).await?,
+                SelectReads::Keys(reads) => fan_out::key_reads(client, reads, read, memory, deadline).await?,
+            }
             input.render_read(table, &pages, &mut handler.out)
         }
     }

@@ -2,12 +2,12 @@
 
 use super::{accepted, assert_invalid, assert_rejected, format_error};
 use crate::fuzz::table;
-use crate::operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables};
+use crate::operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads};
 use bytes::Bytes;
 use stator_catalog::TokenRange;
 use stator_commands::{
     Command, Refusal, Reply,
-    items::{Page, PageRange, PageReply, Position, Returns, WriteReply},
+    items::{GetReply, Page, PageRange, PageReply, Position, Returns, WriteReply},
 };
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key, KeyPart, Number, Value};
@@ -48,6 +48,34 @@ fn partiql_select_is_executed_as_a_query_or_scan() {
     let index = page(r#"SELECT * FROM "music"."by_title" WHERE artist = 'x' AND title = 't'"#);
     assert!(index.index.0 == 1 && matches!(index.range, PageRange::Hash { range: Some(_), .. }));
     assert!(!index.fetch_items && page(r#"SELECT other FROM "music"."by_title" WHERE artist = 'x'"#).fetch_items);
+}
+
+#[test]
+fn select_of_primary_keys_sends_one_get_per_key_within_the_limit() {
+    let keys = "SELECT title FROM music WHERE artist IN ['x', 'y'] AND track IN [2, 1]";
+    for (rest, expected) in [("", 4), (r#","Limit":3"#, 3), (r#","Limit":4294967296"#, 4)] {
+        let commands = accepted("ExecuteStatement", &body(keys, rest));
+        assert!(commands.iter().all(|command| matches!(command, Command::Get(_))), "{commands:?}");
+        assert_eq!(commands.len(), expected, "{rest}");
+    }
+    let wrong_type = "SELECT * FROM music WHERE artist = 1 AND track > 1";
+    assert_eq!(accepted("ExecuteStatement", &body(wrong_type, "")), []);
+}
+
+#[test]
+fn page_of_primary_keys_ends_with_the_item_that_reaches_1_mb() {
+    let (request, table) = (body("SELECT * FROM music WHERE artist = 'x' AND track IN [1, 2, 3, 4]", ""), table());
+    let input = ExecuteStatement::parse(request.as_bytes()).expect("the request should be valid");
+    let Ok(Execution::Read(mut pages)) = input.execution(&table) else { panic!("expected a read") };
+    let SelectReads::Keys(reads) = pages.reads_mut() else { panic!("expected reads of keys") };
+    assert_eq!((reads.gets(0).len(), reads.gets(400_000).len()), (4, 3));
+    let found = |track| Ok(Reply::Get(GetReply { item: Some(encoded(&song(track))), read_bytes: 400_000 }));
+    let outcomes = vec![found(1), found(2), found(3), Err(Refusal::Overloaded)];
+    reads.absorb_gets(outcomes).expect("an error after the end of the page should be ignored");
+    let mut out = Vec::new();
+    input.render_read(&table, &pages, &mut out).expect("the response should render");
+    let out = String::from_utf8(out).expect("the response should be UTF-8");
+    assert!(out.contains(r#""LastEvaluatedKey":{"artist":{"S":"x"},"track":{"N":"3"}},"NextToken":"Aw"#), "{out}");
 }
 
 #[test]
@@ -120,19 +148,20 @@ fn invalid_statements_are_rejected() {
 /// Executes a SELECT, feeding it `replies` as the partitions' pages, and returns the response body.
 fn read(body: &str, replies: &[PageReply]) -> String {
     let input = ExecuteStatement::parse(body.as_bytes()).map_err(format_error).expect("the request should be valid");
+    let table = table();
     let Execution::Read(mut pages) =
-        input.execution(&table()).map_err(format_error).expect("the statement should be valid")
+        input.execution(&table).map_err(format_error).expect("the statement should be valid")
     else {
         panic!("expected a read: {body}");
     };
     let mut replies = replies.iter();
-    while pages.paging_mut().next_token().is_some() {
-        let reply = replies.next().expect("each requested page should have a prepared reply").clone();
-        pages.paging_mut().absorb(TokenRange::ALL, reply);
+    let SelectReads::Keys(reads) = pages.reads_mut() else { panic!("expected reads of keys: {body}") };
+    while !reads.is_complete() {
+        reads.absorb_page(replies.next().expect("each requested page should have a prepared reply").clone());
     }
     assert_eq!(replies.next(), None, "the statement must consume every prepared reply");
     let mut out = Vec::new();
-    input.render_read(&table(), &pages, &mut out).map_err(format_error).expect("the response should render");
+    input.render_read(&table, &pages, &mut out).map_err(format_error).expect("the response should render");
     String::from_utf8(out).expect("the response should be UTF-8")
 }
 
@@ -155,7 +184,7 @@ fn select_projects_items_and_resumes_from_next_token() {
     assert_eq!(
         all,
         concat!(
-            r#"{"ConsumedCapacity":{"CapacityUnits":0.5,"TableName":"music"},"Items":[{"name":{"S":"label 1"},"#,
+            r#"{"ConsumedCapacity":{"CapacityUnits":1.5,"TableName":"music"},"Items":[{"name":{"S":"label 1"},"#,
             r#""track":{"N":"1"}},{"name":{"S":"label 3"},"track":{"N":"3"}}]}"#,
         )
     );
@@ -176,18 +205,17 @@ fn select_projects_items_and_resumes_from_next_token() {
 
 #[test]
 fn next_token_from_before_a_table_was_recreated_is_rejected_since_cluster_format_6() {
-    let parse = |more: &str| {
-        ExecuteStatement::parse(body("SELECT * FROM music", more).as_bytes()).expect("the request should be valid")
-    };
-    let mut recreated = table();
+    let (original, mut recreated) = (table(), table());
     recreated.id.0 += 100;
     for (format, is_refused) in [(5, false), (6, true)] {
-        let input = parse(r#","Limit":1"#);
-        let Ok(Execution::Read(mut pages)) = input.execution(&table()) else { panic!("expected a read") };
+        let first = body("SELECT * FROM music", r#","Limit":1"#);
+        let input = ExecuteStatement::parse(first.as_bytes()).expect("the request should be valid");
+        let Ok(Execution::Read(mut pages)) = input.execution(&original) else { panic!("expected a read") };
         pages.set_cluster_format(format);
         let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
         let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
-        pages.paging_mut().absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
+        let SelectReads::Scan(paging) = pages.reads_mut() else { panic!("expected a scan") };
+        paging.absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
         let mut out = Vec::new();
         input.render_read(&table(), &pages, &mut out).expect("the response should render");
         let out = String::from_utf8(out).expect("the response should be UTF-8");
@@ -196,7 +224,8 @@ fn next_token_from_before_a_table_was_recreated_is_rejected_since_cluster_format
             .nth(1)
             .and_then(|rest| rest.split('"').next())
             .expect("the response should have a NextToken");
-        let next = parse(&format!(r#","NextToken":"{token}""#));
+        let next = body("SELECT * FROM music", &format!(r#","NextToken":"{token}""#));
+        let next = ExecuteStatement::parse(next.as_bytes()).expect("the request should be valid");
         assert!(next.execution(&table()).is_ok());
         assert_eq!(matches!(next.execution(&recreated), Err(crate::ApiError::ResourceNotFound(_))), is_refused);
     }
@@ -205,7 +234,8 @@ fn next_token_from_before_a_table_was_recreated_is_rejected_since_cluster_format
 #[test]
 fn partiql_write_responds_with_an_item_list_or_with_the_error_for_its_failed_condition() {
     let render = |statement: &str, outcome: Result<Reply, Refusal>| {
-        let input = ExecuteStatement::parse(body(statement, "").as_bytes()).expect("the request should be valid");
+        let body = body(statement, "");
+        let input = ExecuteStatement::parse(body.as_bytes()).expect("the request should be valid");
         let mut out = Vec::new();
         input.render_written(&table(), outcome, &mut out).map_err(format_error)?;
         Ok::<_, String>(String::from_utf8(out).expect("the response should be UTF-8"))
@@ -240,10 +270,9 @@ fn batch_execute_statement_returns_one_result_per_statement() {
         BatchExecuteStatement::parse(reads.as_bytes()).map_err(format_error).expect("the request should be valid");
     let (planned, commands) = input.commands(&tables);
     assert_eq!(commands.len(), 2);
-    let title = Item::from([("title".to_owned(), Value::String("t".into()))]);
-    let found = PageReply { items: vec![encoded(&title)], read_bytes: 50, ..PageReply::default() };
+    let found = GetReply { item: Some(encoded(&song(1))), read_bytes: 50 };
     let mut out = Vec::new();
-    let outcomes = vec![Ok(Reply::Page(found)), Err(Refusal::Overloaded)];
+    let outcomes = vec![Ok(Reply::Get(found)), Err(Refusal::Overloaded)];
     input.render(&tables, &planned, outcomes, &mut out).map_err(format_error).expect("the response should render");
     let response = String::from_utf8(out).expect("the response should be UTF-8");
     for expected in [
