@@ -36,7 +36,7 @@ def lambda_client(cluster, node=0, seconds_max=60):
     return boto3.client(
         "lambda",
         endpoint_url=cluster.nodes[node].endpoint,
-        region_name=REGION,
+        region_name=cluster.region,
         aws_access_key_id=cluster.access_key,
         aws_secret_access_key=cluster.secret_key,
         config=Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=seconds_max),

@@ -33,7 +33,7 @@ def logs_client(cluster, node=0):
     return boto3.client(
         "logs",
         endpoint_url=cluster.nodes[node].endpoint,
-        region_name=REGION,
+        region_name=cluster.region,
         aws_access_key_id=cluster.access_key,
         aws_secret_access_key=cluster.secret_key,
         config=Config(retries={"total_max_attempts": 3, "mode": "standard"}, connect_timeout=2, read_timeout=20),

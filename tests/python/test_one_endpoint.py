@@ -3,14 +3,18 @@
 import gzip
 import json
 import re
+import subprocess
 import time
+import urllib.error
 import urllib.request
 import zlib
 
+import boto3
 import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
 
 import cluster as clusters
 from cluster import ROOT_KEY, ROOT_SECRET, wait_until
@@ -100,15 +104,70 @@ def test_cdk_call_sequence_manages_replica_through_one_endpoint(clients, table_n
     wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {}), description="a table in one region")
 
 
-def test_item_requests_are_served_by_receiving_region(clients, table_name):
-    home, away = clients
+def service_client(region, service, signed_for):
+    """Returns a client of `region`'s endpoint."""
+    return boto3.client(service, **region.cluster._settings(0, 1, 20, {"region": signed_for}))
+
+
+def test_requests_that_are_not_forwarded_are_refused_and_change_nothing(linked, clients, table_name):
+    home, _ = clients
     home.create_table(TableName=table_name, **CONFIGURATION)
-    wait_active(home, table_name)
-    away.put_item(TableName=table_name, Item={"h": {"S": "one"}})
-    for client in clients:
-        assert "Item" in client.get_item(TableName=table_name, Key={"h": {"S": "one"}}, ConsistentRead=True)
-    with refused("ResourceNotFoundException"):
-        away.describe_table(TableName=table_name)
+    stream = wait_active(home, table_name)["LatestStreamArn"]
+    item = {"h": {"S": "one"}}
+    put = {"TableName": table_name, "Item": item}
+    function = {"Runtime": "python3.12", "Role": "arn:aws:iam::000000000000:role/r", "Code": {"ZipFile": b"zip"}}
+    for service, operation, arguments in [
+        ("dynamodb", "put_item", put),
+        ("dynamodb", "transact_write_items", {"TransactItems": [{"Put": put}]}),
+        ("dynamodb", "batch_write_item", {"RequestItems": {table_name: [{"PutRequest": {"Item": item}}]}}),
+        ("dynamodb", "execute_statement", {"Statement": f"INSERT INTO \"{table_name}\" VALUE {{'h': 'one'}}"}),
+        ("dynamodb", "get_item", {"TableName": table_name, "Key": item}),
+        ("dynamodb", "scan", {"TableName": table_name}),
+        ("dynamodbstreams", "list_streams", {}),
+        ("dynamodbstreams", "describe_stream", {"StreamArn": stream}),
+        ("lambda", "create_function", {"FunctionName": table_name, **function}),
+        ("lambda", "list_functions", {}),
+        ("logs", "create_log_group", {"logGroupName": table_name}),
+        ("logs", "describe_log_groups", {}),
+        ("dax", "create_parameter_group", {"ParameterGroupName": "meant-for-the-other"}),
+        ("dax", "describe_clusters", {}),
+    ]:
+        with pytest.raises(ClientError, match=f"signed for region {AWAY}.*Send it to the endpoint of {AWAY}") as error:
+            getattr(service_client(linked[0], service, AWAY), operation)(**arguments)
+        assert error.value.response["ResponseMetadata"]["HTTPStatusCode"] == 400, operation
+    assert home.scan(TableName=table_name, ConsistentRead=True)["Items"] == []
+    assert service_client(linked[0], "logs", HOME).describe_log_groups(logGroupNamePrefix=table_name)["logGroups"] == []
+
+
+def test_admin_call_signed_for_linked_region_is_refused_but_the_cli_reaches_every_region(linked):
+    home, away = linked
+    request = AWSRequest("POST", home.node.endpoint, {"X-Amz-Target": "StatorAdmin.ListNodes"}, b"")
+    SigV4Auth(Credentials(ROOT_KEY, ROOT_SECRET), "dynamodb", AWAY).add_auth(request)
+    with pytest.raises(urllib.error.HTTPError) as error:
+        urllib.request.urlopen(urllib.request.Request(request.url, b"", dict(request.headers)), timeout=10)
+    assert f"Send it to the endpoint of {AWAY}" in error.value.read().decode()
+    keys = {"AWS_ACCESS_KEY_ID": ROOT_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET, "AWS_REGION": HOME}
+    command = [away.node.binary, "status", "--json", "--endpoint", away.node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=20, env=keys)
+    assert json.loads(done.stdout)["region"] == AWAY, done.stderr
+
+
+def test_scalable_target_is_registered_in_the_region_that_it_is_signed_for(linked, clients, table_name):
+    home, away = linked
+    capacity = {"ReadCapacityUnits": 5, "WriteCapacityUnits": 5}
+    provisioned = CONFIGURATION | {"BillingMode": "PROVISIONED", "ProvisionedThroughput": capacity}
+    clients[0].create_table(TableName=table_name, **provisioned)
+    wait_active(clients[0], table_name)
+    clients[0].update_table(TableName=table_name, ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
+    wait_until(lambda: replicas(clients[0], table_name)[1] == {AWAY: "ACTIVE"}, description="an active replica")
+    target = {"ServiceNamespace": "dynamodb", "ScalableDimension": "dynamodb:table:ReadCapacityUnits"}
+    resource, service = f"table/{table_name}", "application-autoscaling"
+    for region, most in [(HOME, 1_000), (AWAY, 10)]:
+        scaling = service_client(home, service, region)
+        scaling.register_scalable_target(ResourceId=resource, MinCapacity=1, MaxCapacity=most, **target)
+    for endpoint, region, most in [(home, HOME, 1_000), (home, AWAY, 10), (away, AWAY, 10), (away, HOME, 1_000)]:
+        found = service_client(endpoint, service, region).describe_scalable_targets(ResourceIds=[resource], **target)
+        assert [one["MaxCapacity"] for one in found["ScalableTargets"]] == [most]
 
 
 def test_forwarding_preserves_compressed_requests_and_responses(linked, clients, table_name):
@@ -144,6 +203,10 @@ def test_request_signed_for_unlinked_region_is_served_locally(linked, clients, t
     unlinked = linked[0].cluster.client(region="ap-south-1")
     unlinked.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(clients[0], table_name)
+    item = {"h": {"S": "one"}}
+    unlinked.put_item(TableName=table_name, Item=item)
+    for client in (clients[0], unlinked):
+        assert client.get_item(TableName=table_name, Key=item, ConsistentRead=True)["Item"] == item
 
 
 def test_forwarded_request_needs_access_key_valid_in_both_regions(linked):

@@ -3,13 +3,17 @@
 use super::{
     args::BenchArgs,
     peer::{Api, Peer},
+    request::Identity,
     tables::request_json,
     worker::{Caller, Failure, RETRY_DELAY},
     workload::{Call, Presence, ReadConsistency, Table},
 };
 use crate::{Address, Endpoints, Error};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Time to wait for a replica to be created or deleted.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,7 +32,9 @@ impl Replica {
         let invalid = || Error::Arguments(format!("invalid --replica {text:?}: expected REGION=URL[,URL]"));
         let (region, urls) = text.split_once('=').filter(|(region, _)| !region.is_empty()).ok_or_else(invalid)?;
         let addresses = urls.split(',').map(Address::parse).collect::<Result<_, _>>()?;
-        let peer = Peer::new(region, Api::Dynamo, Endpoints::fixed(addresses)?, args);
+        let mut peer = Peer::new(region, Api::Dynamo, Endpoints::fixed(addresses)?, args);
+        // The remote region refuses item requests that are signed for the benchmarked region.
+        peer.identity = Arc::new(Identity { region: region.to_owned(), ..args.identity() });
         Ok(Replica { region: region.to_owned(), peer })
     }
 

@@ -1,9 +1,13 @@
 //! The list of AWS services that a node's gateway (its client-facing HTTP server) serves.
 
+mod forwarding;
 mod other_services;
 #[cfg(test)]
 mod tests;
 
+pub use forwarding::ForwardedRequests;
+
+use forwarding::LinkForwarder;
 use other_services::OtherServices;
 use stator_auto_scaling_service::handler::AutoScaling;
 use stator_backup_service::{Archive, handler::BackupOperations};
@@ -57,7 +61,7 @@ pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services
         coordinator: Coordinator::new(partition_client.clone(), deps.tables.clone(), deps.environment.clone()),
         partition_client,
         statement_partition_client,
-        links,
+        links: links.clone(),
         extensions: vec![Box::new(BackupOperations(archive)), Box::new(AutoScaling)],
     });
     let services = Services::new(dynamodb.clone())
@@ -65,7 +69,10 @@ pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services
         .with(Arc::new(AutoScaling))
         .with(Arc::new(LogsService(logs)))
         .with(Arc::new(Lambda(functions)));
-    let services = extend(services);
+    let services = match links {
+        Some(links) => extend(services).with_forwarder(Arc::new(LinkForwarder(links))),
+        None => extend(services),
+    };
     let others = Arc::new(OtherServices { served: services.signing_names().to_vec() });
     DynamoDbEndpoint { gateway: Gateway::new(deps, services.with(others)), service: dynamodb }
 }

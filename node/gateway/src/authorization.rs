@@ -174,8 +174,7 @@ impl Call<'_> {
             .denied(format!("User: {} is not authorized to perform: {action} because {reason}", caller.arn())))
     }
 
-    /// Declares that the request needs no authorization on this node, because it accesses no resource or because
-    /// another region authorizes it.
+    /// Declares that the request needs no authorization, because it accesses no resource.
     pub fn skip_authorization(&self) {
         self.is_decided.store(true, Ordering::Relaxed);
     }
@@ -195,7 +194,7 @@ impl Call<'_> {
     /// Returns the caller as an IAM principal, or `None` if authentication is disabled. The cluster's first access key
     /// is the account root, any other key is a user, and temporary credentials are a session of their role.
     pub fn principal(&self, catalog: &Catalog) -> Result<Option<Caller>, Error> {
-        let Some(sigv4::Caller { access_key }) = self.caller() else { return Ok(None) };
+        let Some(sigv4::Caller { access_key, .. }) = self.caller() else { return Ok(None) };
         let account = &catalog.identity().ok_or_else(Error::unavailable)?.account_id;
         if let Some(key) = catalog.access_keys().get(access_key) {
             return Ok(Some(if key.is_root { Caller::root(account) } else { Caller::user(account, access_key) }));

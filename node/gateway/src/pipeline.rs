@@ -6,6 +6,7 @@ use crate::{
     authorization::Peer,
     gateway::{CloseConnection, Gateway},
     receive::{AdmittedRequest, ReceivedRequest},
+    regions::{self, Forwarder},
     reply::{self, ReplyEncoding},
     reply_body::ReplyBody,
     reply_memory::{self, ReplyMemory},
@@ -18,6 +19,7 @@ use futures::FutureExt;
 use http::{HeaderValue, Response, Version, header, request};
 use hyper::body::Incoming;
 use stator_aws::{Error, sigv4::Caller};
+use stator_catalog::LinkedRegion;
 use stator_item::Uuid;
 use std::{
     borrow::Cow,
@@ -203,6 +205,7 @@ pub async fn execute<H: Handler>(
 
 async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<'_>) -> Result<H::Reply, H::Error> {
     if call.received.outcome.is_ok() {
+        regions::check_region::<H>(request, call)?;
         handler.authorize(request, call)?;
     }
     let reply = handler.answer(request, call).await?;
@@ -217,8 +220,23 @@ async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<
 
 async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_>) -> Response<ReplyBody> {
     let mut audit_guard = AuditGuard::start(service, &request, call);
-    let outcome = execute(service, &mut request, call, &mut audit_guard).await;
+    let outcome = match regions::destination::<S>(&request, call) {
+        Some((forwarder, region)) => forward(forwarder, region, call, &mut audit_guard).await,
+        None => execute(service, &mut request, call, &mut audit_guard).await,
+    };
     complete(&request, call, audit_guard, outcome)
+}
+
+/// Like [`execute`], for a request that a linked region authorizes and executes.
+async fn forward<S: Service>(
+    forwarder: &dyn Forwarder,
+    region: LinkedRegion,
+    call: &Call<'_>,
+    audit_guard: &mut AuditGuard<'_, S>,
+) -> Result<Response<ReplyBody>, S::Error> {
+    audit_guard.wait_for_log().await?;
+    let outcome = call.gateway.catch_panic(call.id, forwarder.forward(&region, call)).await;
+    Ok(outcome.unwrap_or_else(|| Err(Error::internal()))?)
 }
 
 /// Rejects a request that no service recognized, in the error format of the service `S`.

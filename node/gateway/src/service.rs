@@ -3,13 +3,16 @@
 use crate::{
     audit::Category,
     authentication::OpenSession,
+    authorization::Peer,
     body::BODY_BYTES_MAX,
     gateway::{CloseConnection, Gateway},
     pipeline::{self, Call},
+    regions::Forwarder,
     reply_body::ReplyBody,
     request_id::RequestId,
     unauthenticated::ClientConnection,
 };
+use bytes::Bytes;
 use http::{HeaderValue, Method, Response, header, request};
 use hyper::body::Incoming;
 use serde_json::{Map, Value};
@@ -42,6 +45,12 @@ pub trait Handler: Send + Sync + 'static {
     /// Returns the name of the resource that the operation acts on, once it is known, for the request's log line.
     fn resource(_request: &Self::Request) -> Option<&str> {
         None
+    }
+
+    /// Returns whether the operation acts on one region's resources. If so, the pipeline never executes a request that
+    /// is signed for a linked region. Return `false` for an operation that any region can answer.
+    fn is_regional(_request: &Self::Request) -> bool {
+        true
     }
 
     /// Passes the request's IAM actions and resources to [`Call::authorize`]. The pipeline calls this before
@@ -82,6 +91,12 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Builds the response for an error, in the service's format.
     fn refuse(request: &Self::Request, gateway: &Gateway, error: Self::Error) -> ErrorReply;
 
+    /// Returns whether a request that is signed for a linked region is forwarded there instead of being refused. Only
+    /// infrequent operations with small requests and replies should be, because few are forwarded at a time.
+    fn is_forwarded(_request: &Self::Request) -> bool {
+        false
+    }
+
     /// Returns the maximum size of the request body, both before and after decompression.
     fn body_bytes_max(_request: &Self::Request) -> usize {
         BODY_BYTES_MAX
@@ -121,6 +136,14 @@ pub(crate) trait Route: Send + Sync {
         client: &'a ClientConnection,
     ) -> Option<BoxFuture<'a, Served>>;
 
+    /// Like `serve`, for a request from a linked region. Also returns `None` if the operation is never forwarded.
+    fn serve_forwarded<'a>(
+        &'a self,
+        gateway: &'a Gateway,
+        request: (&'a request::Parts, &Bytes),
+        peer: Peer,
+    ) -> Option<BoxFuture<'a, Response<ReplyBody>>>;
+
     fn serve_download<'a>(
         &'a self,
         gateway: &'a Gateway,
@@ -138,6 +161,16 @@ impl<S: Service> Route for S {
     ) -> Option<BoxFuture<'a, Served>> {
         let request = self.claim(head)?;
         Some(Box::pin(gateway.serve_request(self, request, head, body, client)))
+    }
+
+    fn serve_forwarded<'a>(
+        &'a self,
+        gateway: &'a Gateway,
+        (head, body): (&'a request::Parts, &Bytes),
+        peer: Peer,
+    ) -> Option<BoxFuture<'a, Response<ReplyBody>>> {
+        let request = self.claim(head).filter(S::is_forwarded)?;
+        Some(Box::pin(gateway.serve_complete(self, request, (head, body.clone()), peer)))
     }
 
     fn serve_download<'a>(
@@ -159,6 +192,7 @@ pub struct Services {
     pub(crate) refuse: Refuse,
     pub(crate) metric_labels: Vec<&'static str>,
     pub(crate) sessions: Vec<OpenSession>,
+    pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
     signing_names: Vec<&'static str>,
 }
 
@@ -172,6 +206,7 @@ impl Services {
             refuse: pipeline::refuse::<S>,
             metric_labels: Vec::new(),
             sessions: Vec::new(),
+            forwarder: None,
             signing_names: Vec::new(),
         };
         services.with(default)
@@ -184,6 +219,11 @@ impl Services {
         self.sessions.extend(S::SESSIONS);
         self.signing_names.push(S::SIGNING_NAME);
         self
+    }
+
+    /// Sets the forwarder for requests that are signed for a linked region. Without one, they are all refused.
+    pub fn with_forwarder(self, forwarder: Arc<dyn Forwarder>) -> Services {
+        Services { forwarder: Some(forwarder), ..self }
     }
 
     /// Returns the service names that request signatures use, for the services added so far.

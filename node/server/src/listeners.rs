@@ -2,7 +2,7 @@
 
 use prometheus_client::registry::Registry;
 use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health};
-use stator_assembly::gateway::{Backends, build};
+use stator_assembly::gateway::{Backends, ForwardedRequests, build};
 use stator_cluster::NoMajority;
 use stator_dax_service::{
     RequestSource,
@@ -60,7 +60,7 @@ pub fn serve(
     let dynamodb = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(Some(administration.clone())))));
     let gateway = dynamodb.gateway.clone();
     serve_health(administration);
-    links.serve_clients(Arc::new(dynamodb.clone()));
+    links.serve_clients(Arc::new(ForwardedRequests(gateway.clone())));
     let shutdown = CancellationToken::new();
     if let Some(tls) = tls.clone() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.reload_periodically()));

@@ -102,6 +102,36 @@ pub trait Keyring {
 pub struct Caller {
     /// Id of the access key that signed the request.
     pub access_key: String,
+    /// The region in the signature's credential scope.
+    pub region: SigningRegion,
+}
+
+/// The name of the region that a request is signed for. It is stored inline to save an allocation per request.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SigningRegion {
+    bytes: [u8; REGION_BYTES_MAX],
+    length: u8,
+}
+
+impl SigningRegion {
+    /// Returns `None` if `name` is longer than [`REGION_BYTES_MAX`].
+    fn new(name: &str) -> Option<SigningRegion> {
+        let mut bytes = [0; REGION_BYTES_MAX];
+        bytes.get_mut(..name.len())?.copy_from_slice(name.as_bytes());
+        Some(SigningRegion { bytes, length: u8::try_from(name.len()).ok()? })
+    }
+
+    /// Returns the name as the client sent it.
+    pub fn as_str(&self) -> &str {
+        let name = self.bytes.get(..usize::from(self.length)).unwrap_or_default();
+        std::str::from_utf8(name).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for SigningRegion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
 }
 
 /// The server's current time and the allowed clock skew of signatures.
@@ -189,15 +219,20 @@ impl Claim<'_> {
         if is_new {
             keyring.cache_signing_key(&claims.credential, secret, key);
         }
-        Ok(Caller { access_key: scope.access_key.to_owned() })
+        let region = SigningRegion::new(scope.region).ok_or_else(|| invalid_region(scope.region))?;
+        Ok(Caller { access_key: scope.access_key.to_owned(), region })
     }
+}
+
+fn invalid_region(region: &str) -> Error {
+    Error::InvalidSignature(format!("Credential should be scoped to a valid region, not '{region}'. "))
 }
 
 fn check_scope(scope: &Scope<'_>, date_text: &str, expected: &str) -> Result<(), Error> {
     let invalid = |text: String| Err(Error::InvalidSignature(text));
     let Scope { date, region, service, terminator, .. } = *scope;
     if region.is_empty() || region.len() > REGION_BYTES_MAX {
-        return invalid(format!("Credential should be scoped to a valid region, not '{region}'. "));
+        return Err(invalid_region(region));
     }
     if service != expected {
         return invalid(format!("Credential should be scoped to correct service: '{expected}'. "));

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub struct ClusterIdentity {
     /// A random id. Nodes with different cluster ids never communicate.
     pub cluster_id: u128,
-    /// The region name used in ARNs. Requests may be signed for any region.
+    /// The region name used in ARNs. Requests may be signed for any region name except that of a linked region.
     pub region: String,
     /// The twelve-digit account id used in ARNs.
     pub account_id: String,

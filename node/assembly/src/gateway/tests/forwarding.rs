@@ -4,6 +4,7 @@ use super::{
     client::{request, set, sign},
     fixture::{ACCESS_KEY, Edge, SECRET, no_auth},
 };
+use crate::gateway::ForwardedRequests;
 use bytes::Bytes;
 use flate2::{Compression, read::GzEncoder};
 use http::Request;
@@ -38,6 +39,10 @@ fn signed(operation: &str, region: &str, secret: &str) -> Request<Full<Bytes>> {
     request
 }
 
+async fn answer(edge: &Edge, request: ClientRequest) -> Result<ClientReply, String> {
+    ForwardedRequests(edge.gateway.clone()).answer_client(request).await
+}
+
 fn text(reply: &ClientReply) -> String {
     String::from_utf8_lossy(&reply.body.0).into_owned()
 }
@@ -45,9 +50,7 @@ fn text(reply: &ClientReply) -> String {
 #[tokio::test]
 async fn forwarded_request_is_served_only_with_a_valid_signature() {
     let edge = Edge::start(Settings::default()).await;
-    let reply = edge
-        .dynamodb
-        .answer_client(forwarded(signed("ListTables", OWN_REGION, SECRET)).await)
+    let reply = answer(&edge, forwarded(signed("ListTables", OWN_REGION, SECRET)).await)
         .await
         .expect("the forwarded request should get a reply");
     assert_eq!((reply.status, text(&reply)), (200, r#"{"TableNames":[]}"#.to_owned()));
@@ -58,7 +61,7 @@ async fn forwarded_request_is_served_only_with_a_valid_signature() {
     changed.body.0 = Bytes::from_static(b"{ }");
     let wrong = forwarded(signed("ListTables", OWN_REGION, "other")).await;
     for (case, request) in [("tampered body", changed), ("wrong secret", wrong)] {
-        let reply = edge.dynamodb.answer_client(request).await.expect("the forwarded request should get a reply");
+        let reply = answer(&edge, request).await.expect("the forwarded request should get a reply");
         assert!(reply.status == 400 && text(&reply).contains("InvalidSignature"), "{case}: {}", text(&reply));
     }
 }
@@ -72,12 +75,10 @@ async fn request_from_another_region_is_rejected_if_wrongly_signed_or_an_item_op
         ("item operation", signed("GetItem", OWN_REGION, SECRET)),
         ("signed for a third region", signed("ListTables", "eu-west-1", SECRET)),
     ] {
-        assert!(edge.dynamodb.answer_client(forwarded(request).await).await.is_err(), "{case}");
+        assert!(answer(&edge, forwarded(request).await).await.is_err(), "{case}");
     }
     let no_auth_edge = Edge::start(no_auth()).await;
-    assert!(
-        no_auth_edge.dynamodb.answer_client(forwarded(signed("ListTables", OWN_REGION, SECRET)).await).await.is_err()
-    );
+    assert!(answer(&no_auth_edge, forwarded(signed("ListTables", OWN_REGION, SECRET)).await).await.is_err());
 }
 
 #[tokio::test]

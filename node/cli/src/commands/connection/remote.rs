@@ -26,8 +26,8 @@ use tokio_rustls::TlsConnector;
 use tonic::{Status, body::Body};
 use tower::{BoxError, ServiceExt, service_fn};
 
-/// The default signing region. SigV4 requires a region, and nodes accept any.
-pub(super) const REGION: &str = "us-east-1";
+/// The default signing region. No cluster can have this name, so a node never takes it for a linked region.
+pub(super) const REGION: &str = "any_region";
 
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 

@@ -127,7 +127,9 @@ fn vector(name: &str) -> TestRequest {
 #[test]
 fn botocore_requests_are_accepted_and_tampered_copies_are_rejected() {
     for (name, request) in vectors() {
-        assert_eq!(request.verify(), Ok(Caller { access_key: "AKIDEXAMPLE".into() }), "{name}");
+        let caller = request.verify().expect(&name);
+        assert_eq!(caller.access_key, "AKIDEXAMPLE", "{name}");
+        assert!(["us-east-1", "eu-central-1"].contains(&caller.region.as_str()), "{name}");
         let mismatch = |tampered: TestRequest, what: &str| match tampered.verify() {
             Err(Error::InvalidSignature(text)) => {
                 assert!(text.starts_with("The request signature we calculated"), "{name}, {what}: {text}")
@@ -215,6 +217,14 @@ fn signatures_match_the_aws_test_suite() {
         &["host", "my-header1", "my-header2", "x-amz-date"],
         "acc3ed3afb60bb290fc8d2dd0098b9911fcaa05412b367055dee359757a9c736",
     );
+}
+
+#[test]
+fn signing_region_holds_any_name_up_to_the_limit() {
+    for name in ["eu-west-1".to_owned(), "é".repeat(REGION_BYTES_MAX / 2)] {
+        assert_eq!(SigningRegion::new(&name).as_ref().map(SigningRegion::as_str), Some(name.as_str()));
+    }
+    assert_eq!(SigningRegion::new(&"x".repeat(REGION_BYTES_MAX + 1)), None);
 }
 
 #[test]
@@ -412,7 +422,7 @@ fn date_header_is_accepted_instead_of_x_amz_date() {
         "authorization",
         &format!("AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/{scope},SignedHeaders=date;host,Signature={signature}"),
     );
-    assert_eq!(request.verify(), Ok(Caller { access_key: "AKIDEXAMPLE".into() }));
+    assert_eq!(request.verify().map(|caller| caller.access_key), Ok("AKIDEXAMPLE".into()));
 }
 
 proptest! {

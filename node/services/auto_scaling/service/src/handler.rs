@@ -72,6 +72,11 @@ impl Service for AutoScaling {
         reply::json_error(error, JSON_1_1)
     }
 
+    /// Terraform configures the auto scaling of a replica through the endpoint of the table's first region.
+    fn is_forwarded(_: &Self::Request) -> bool {
+        true
+    }
+
     fn metric_labels() -> Vec<&'static str> {
         Operation::ALL.iter().map(|operation| operation.metric_name()).collect()
     }

@@ -4,7 +4,6 @@ mod audit;
 mod authorization;
 mod control;
 mod fan_out;
-mod forwarding;
 mod items;
 mod json;
 mod overdraft;
@@ -87,14 +86,16 @@ impl Handler for DynamoDb {
         request.table.as_ref().map(|table| table.name.as_str())
     }
 
+    /// DescribeEndpoints returns only the address that the client used, and an unknown operation fails in any region.
+    fn is_regional(request: &DynamoDbRequest) -> bool {
+        request.operation.is_some_and(|operation| operation != Operation::DescribeEndpoints)
+    }
+
     fn authorize(&self, request: &DynamoDbRequest, call: &Call<'_>) -> Result<(), Error> {
         request.operation.map_or(Ok(()), |operation| authorization::authorize_without_table(operation, call))
     }
 
     async fn answer(&self, request: &mut DynamoDbRequest, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
-        if let Some(region) = self.other_region(request.operation, call)? {
-            return self.forward(&region, call).await;
-        }
         let operation = request.operation.ok_or(ApiError::UnknownOperation)?;
         let body = &call.admitted()?.body.bytes;
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
@@ -134,6 +135,10 @@ impl Service for DynamoDb {
         }
         let owner = matches!(error, ApiError::ThroughputExceeded(_)).then(|| gateway.owner().ok()).flatten();
         reply::json_error(error.into_response(owner.as_ref()), JSON_1_0)
+    }
+
+    fn is_forwarded(request: &DynamoDbRequest) -> bool {
+        request.operation.is_some_and(Operation::is_control)
     }
 
     fn metric_labels() -> Vec<&'static str> {
