@@ -288,3 +288,15 @@ def test_fifth_switch_to_on_demand_in_a_day_is_refused(client):
     warm = client.describe_table(TableName=table)["Table"]["WarmThroughput"]
     assert (warm["ReadUnitsPerSecond"], warm["WriteUnitsPerSecond"]) == (12_000, 4_000)
     drop_table(client, table)
+
+
+WARM = {"ReadUnitsPerSecond": 15_000, "WriteUnitsPerSecond": 4_000}
+
+
+def test_requested_warm_throughput_stays_below_higher_capacity_in_update_and_create(client):
+    capacity = {"ReadCapacityUnits": 20_000, "WriteCapacityUnits": 1}
+    updated, created = create(client, WarmThroughput=WARM), create(client, read=20_000, WarmThroughput=WARM)
+    client.update_table(TableName=updated, ProvisionedThroughput=capacity)
+    for table in (updated, created):
+        assert client.describe_table(TableName=table)["Table"]["WarmThroughput"].items() >= WARM.items()
+        drop_table(client, table)

@@ -336,7 +336,7 @@ impl Throttle {
         kind: CapacityKind,
         now: Duration,
     ) -> Option<&mut Bucket> {
-        let warm = warm_throughput(table, self.resource_id)?;
+        let peak = peak_throughput(table, self.resource_id)?;
         let led = self.led.get_mut(&partition)?;
         let units = match kind {
             CapacityKind::Read => PARTITION_READ_UNITS,
@@ -344,7 +344,7 @@ impl Throttle {
         };
         // Add up the limits of all partitions that DynamoDB would use for the table. This partition gets a share in
         // proportion to its hash range.
-        let all = Rate::per_second(units.saturating_mul(partitions_needed(warm)), led.tokens_count);
+        let all = Rate::per_second(units.saturating_mul(partitions_needed(peak)), led.tokens_count);
         let rate = all.max(Rate::per_second(units, TOKENS_COUNT));
         let bucket = led.bucket(kind).get_or_insert_with(|| Bucket::new(rate, now));
         bucket.refill(rate, 1, now);
@@ -366,11 +366,11 @@ fn index_of(table: &TableDescription, resource_id: TableId, pool: Pool) -> Optio
     }
 }
 
-fn warm_throughput(table: &TableDescription, resource_id: TableId) -> Option<Throughput> {
+fn peak_throughput(table: &TableDescription, resource_id: TableId) -> Option<Throughput> {
     if resource_id == table.id {
-        return Some(table.warm_throughput);
+        return Some(table.billing.peak(table.warm_throughput));
     }
-    table.global_index_by_id(resource_id).map(|index| index.warm_throughput)
+    table.global_index_by_id(resource_id).map(|index| index.billing.peak(index.warm_throughput))
 }
 
 /// Returns a capacity pool's limit in units per second and the kind of limit, or `None` if the pool is unlimited.

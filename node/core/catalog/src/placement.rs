@@ -32,18 +32,18 @@ pub const PARTITION_READ_UNITS: u64 = 3_000;
 pub const PARTITION_WRITE_UNITS: u64 = 1_000;
 
 /// Returns the number of partitions that DynamoDB would use for the given throughput.
-pub fn partitions_needed(warm: Throughput) -> u64 {
-    let read = warm.read_units.div_ceil(PARTITION_READ_UNITS);
-    read.max(warm.write_units.div_ceil(PARTITION_WRITE_UNITS)).max(1)
+pub fn partitions_needed(peak: Throughput) -> u64 {
+    let read = peak.read_units.div_ceil(PARTITION_READ_UNITS);
+    read.max(peak.write_units.div_ceil(PARTITION_WRITE_UNITS)).max(1)
 }
 
 /// Returns the number of partitions for a new table or index. Unless `setting` overrides it, this is the number that
 /// DynamoDB would use. A single-node cluster uses 1, because more partitions would not be faster there.
-pub(crate) fn partitions_of_new_table(warm: Throughput, nodes_count: usize, setting: Option<u64>) -> u64 {
+pub(crate) fn partitions_of_new_table(peak: Throughput, nodes_count: usize, setting: Option<u64>) -> u64 {
     let needed = match setting {
         Some(count) => count,
         None if nodes_count <= 1 => 1,
-        None => partitions_needed(warm),
+        None => partitions_needed(peak),
     };
     needed.clamp(1, TABLE_PARTITIONS_MAX)
 }

@@ -4,7 +4,7 @@ mod stream;
 
 pub use stream::{STREAM_RETENTION_MS, StreamDescription, StreamLabel, StreamStatus, StreamView};
 
-use crate::OnDemandLimit;
+use crate::{ON_DEMAND_WARM, OnDemandLimit, STABLE_WARM_FORMAT};
 use serde::{Deserialize, Serialize};
 use stator_format::first_version;
 use stator_item::{IndexNumber, KeyType, TableId};
@@ -186,6 +186,20 @@ pub struct Throughput {
     pub write_units: u64,
 }
 
+impl Throughput {
+    /// Returns the lowest warm throughput of a table or index with this provisioned capacity, in cluster `format`.
+    ///
+    /// At AWS this is the capacity itself. Stator caps it at the lowest value that Terraform can configure, because
+    /// Terraform replaces a table or index whose warm throughput exceeds the configured value.
+    pub fn warm_min(self, format: u32) -> Throughput {
+        let cap = if format >= STABLE_WARM_FORMAT { ON_DEMAND_WARM } else { self };
+        Throughput {
+            read_units: self.read_units.min(cap.read_units),
+            write_units: self.write_units.min(cap.write_units),
+        }
+    }
+}
+
 /// Selects the read or the write capacity of a table or global index. The two are limited independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum CapacityKind {
@@ -248,6 +262,19 @@ pub enum Billing {
         /// Number of decreases on the UTC day of the last decrease (`NumberOfDecreasesToday`).
         decreases_today: u64,
     },
+}
+
+impl Billing {
+    /// Returns the throughput that the partitions must serve: `warm`, or the provisioned capacity where that is higher.
+    pub fn peak(&self, warm: Throughput) -> Throughput {
+        match self {
+            Billing::OnDemand { .. } => warm,
+            Billing::Provisioned { throughput, .. } => Throughput {
+                read_units: warm.read_units.max(throughput.read_units),
+                write_units: warm.write_units.max(throughput.write_units),
+            },
+        }
+    }
 }
 
 /// A table's class (`TableClass` in the DynamoDB API). It has no effect on how the table is stored.

@@ -217,6 +217,12 @@ fn global_index_partition_is_throttled_at_its_own_hard_limit() {
 }
 
 #[test]
+fn partition_limit_follows_provisioned_capacity_above_the_warm_throughput() {
+    let table = table(provisioned(1, 5_000), Throughput { read_units: 1, write_units: 4_000 });
+    assert_eq!(consume(&mut node(0..1, 1), &table, 0, 1, Duration::ZERO), 5_000);
+}
+
+#[test]
 fn partition_provisioned_with_5000_write_units_is_not_capped_at_1000() {
     let table = provisioned_table(1, 5_000);
     let mut alone = node(0..1, 1);

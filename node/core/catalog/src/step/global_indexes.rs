@@ -34,6 +34,7 @@ pub(super) fn add(
     id: TableId,
     spec: GlobalIndexSpec,
     quotas: Quotas<'_>,
+    format: u32,
 ) -> Result<(), CatalogRefusal> {
     let name = &spec.name;
     if table.global_indexes.iter().any(|other| other.name == *name) || table.local_index(name).is_some() {
@@ -54,7 +55,7 @@ pub(super) fn add(
             attribute.name
         ));
     }
-    let (billing, warm) = initial_billing(table, &spec, quotas)?;
+    let (billing, warm) = initial_billing(table, &spec, quotas, format)?;
     let GlobalIndexSpec { name, hash, range, vector, projection, .. } = spec;
     let status = IndexStatus::Creating;
     table.global_indexes.push(GlobalIndex {
@@ -96,6 +97,7 @@ pub(super) fn initial_billing(
     table: &TableDescription,
     spec: &GlobalIndexSpec,
     quotas: Quotas<'_>,
+    format: u32,
 ) -> Result<(Billing, Throughput), CatalogRefusal> {
     let name = &spec.name;
     let (mut billing, mut warm) = match (&table.billing, spec.capacity.throughput) {
@@ -105,7 +107,10 @@ pub(super) fn initial_billing(
                 "ProvisionedThroughput should not be specified for index: {name} when BillingMode is PAY_PER_REQUEST"
             ));
         }
-        (Billing::Provisioned { .. }, Some(throughput)) => (table_update::provisioned(throughput), throughput),
+        (Billing::Provisioned { .. }, Some(throughput)) => {
+            let warm = table_update::initial_warm(spec.capacity.warm_throughput(), throughput, format);
+            (table_update::provisioned(throughput), warm)
+        }
         (Billing::Provisioned { .. }, None) if table.status == TableStatus::Creating => {
             return invalid(format!("ProvisionedThroughput is not specified for index: {name}"));
         }
@@ -129,13 +134,13 @@ fn change_capacity(
 
 /// Applies the index changes of an UpdateTable request. Must run after the request's table-level changes.
 ///
-/// If the request creates an index, the index gets the id `next_id`, and its id and warm throughput are returned so
+/// If the request creates an index, the index gets the id `next_id`, and its id and peak throughput are returned so
 /// that the caller can create its partitions.
 pub(super) fn update(
     table: &mut TableDescription,
     update: &TableUpdate,
     next_id: TableId,
-    (quotas, at): (Quotas<'_>, &Stamp),
+    (quotas, format, at): (Quotas<'_>, u32, &Stamp),
 ) -> Result<Option<(TableId, Throughput)>, CatalogRefusal> {
     let is_online = |change: &&IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
     let online = update.indexes.iter().filter(is_online).count();
@@ -153,17 +158,18 @@ pub(super) fn update(
     if online > 1 || online == 1 && in_progress && !cancels_backfill {
         return limit_exceeded("Only 1 online index can be created or deleted simultaneously per table".to_owned());
     }
-    inherit_billing_mode(table, update)?;
+    inherit_billing_mode(table, update, format)?;
     let mut created = None;
     for change in &update.indexes {
         match change {
             IndexUpdate::Create(spec) => {
-                add(table, next_id, spec.clone(), quotas)?;
-                created = table.global_indexes.last().map(|index| (index.id, index.warm_throughput));
+                add(table, next_id, spec.clone(), quotas, format)?;
+                created =
+                    table.global_indexes.last().map(|index| (index.id, index.billing.peak(index.warm_throughput)));
             }
             IndexUpdate::Update { name, capacity } => {
                 quotas.check_update(Resource::Index(name), capacity)?;
-                update_capacity(index_named(table, name, false)?, capacity, at)?;
+                update_capacity(index_named(table, name, false)?, capacity, format, at)?;
             }
             IndexUpdate::Delete { name } => index_named(table, name, false)?.status = IndexStatus::Deleting,
             IndexUpdate::DeleteVector { name } => index_named(table, name, true)?.status = IndexStatus::Deleting,
@@ -184,14 +190,14 @@ fn index_named<'t>(
 }
 
 /// Switches all indexes to the billing mode of their table.
-fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
+fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate, format: u32) -> Result<(), CatalogRefusal> {
     let on_demand = matches!(table.billing, Billing::OnDemand { .. });
     let mut without_units: Vec<String> = Vec::new();
     for index in &mut table.global_indexes {
         match (&index.billing, on_demand) {
             (Billing::OnDemand { .. }, true) | (Billing::Provisioned { .. }, false) => {}
             (Billing::Provisioned { .. }, true) => {
-                set_billing_mode(index, None);
+                set_billing_mode(index, None, format);
             }
             (Billing::OnDemand { .. }, false) if index.vector.is_some() => return vector_indexes::needs_on_demand(),
             (Billing::OnDemand { .. }, false) => {
@@ -203,7 +209,7 @@ fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> R
                     without_units.push(index.name.clone());
                     continue;
                 };
-                set_billing_mode(index, Some(throughput));
+                set_billing_mode(index, Some(throughput), format);
             }
         }
     }
@@ -214,12 +220,18 @@ fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> R
 }
 
 /// Switches an index to provisioned mode with `throughput`, or to on-demand mode if `throughput` is `None`.
-pub(super) fn set_billing_mode(index: &mut GlobalIndex, throughput: Option<Throughput>) {
+pub(super) fn set_billing_mode(index: &mut GlobalIndex, throughput: Option<Throughput>, format: u32) {
     index.billing = throughput.map_or(Billing::OnDemand { throughput: None }, table_update::provisioned);
-    index.warm_throughput = max_throughput(index.warm_throughput, throughput.unwrap_or(ON_DEMAND_WARM));
+    index.warm_throughput =
+        max_throughput(index.warm_throughput, throughput.unwrap_or(ON_DEMAND_WARM).warm_min(format));
 }
 
-fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
+fn update_capacity(
+    index: &mut GlobalIndex,
+    capacity: &CapacityUpdate,
+    format: u32,
+    at: &Stamp,
+) -> Result<(), CatalogRefusal> {
     let is_empty_update = *capacity == CapacityUpdate::default();
     match (&index.billing, capacity.throughput) {
         (Billing::OnDemand { .. }, throughput) if throughput.is_some() || is_empty_update => {
@@ -232,7 +244,7 @@ fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stam
         (Billing::Provisioned { .. }, None) if is_empty_update => return invalid(missing_units_message(&index.name)),
         (_, None) => {}
         (_, Some(throughput)) => {
-            table_update::set_provisioned(&mut index.billing, &mut index.warm_throughput, throughput, at)?;
+            table_update::set_provisioned(&mut index.billing, &mut index.warm_throughput, throughput, format, at)?;
         }
     }
     change_capacity(&mut index.billing, &mut index.warm_throughput, capacity)?;

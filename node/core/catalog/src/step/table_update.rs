@@ -11,9 +11,22 @@ pub(super) fn max_throughput(one: Throughput, other: Throughput) -> Throughput {
     Throughput { read_units: one.read_units.max(other.read_units), write_units: one.write_units.max(other.write_units) }
 }
 
-pub(super) fn apply(table: &mut TableDescription, update: &TableUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
+/// Returns the warm throughput of a new table or index. A value that is 0 in `requested` defaults to `capacity`.
+pub(super) fn initial_warm(requested: Throughput, capacity: Throughput, format: u32) -> Throughput {
+    let or_default = |requested, default| if requested == 0 { default } else { requested };
+    let read_units = or_default(requested.read_units, capacity.read_units);
+    let write_units = or_default(requested.write_units, capacity.write_units);
+    max_throughput(Throughput { read_units, write_units }, capacity.warm_min(format))
+}
+
+pub(super) fn apply(
+    table: &mut TableDescription,
+    update: &TableUpdate,
+    format: u32,
+    at: &Stamp,
+) -> Result<(), CatalogRefusal> {
     check_exclusive_changes(table, update)?;
-    change_billing(table, update, at)?;
+    change_billing(table, update, format, at)?;
     set_on_demand_limits(&mut table.billing, update.on_demand_read, update.on_demand_write)?;
     raise_warm_throughput(&mut table.warm_throughput, update.warm_read_units, update.warm_write_units, "table")?;
     if let Some(class) = update.class
@@ -59,7 +72,12 @@ fn check_exclusive_changes(table: &TableDescription, update: &TableUpdate) -> Re
     }
 }
 
-fn change_billing(table: &mut TableDescription, update: &TableUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
+fn change_billing(
+    table: &mut TableDescription,
+    update: &TableUpdate,
+    format: u32,
+    at: &Stamp,
+) -> Result<(), CatalogRefusal> {
     let mode = match &table.billing {
         Billing::OnDemand { .. } => BillingMode::OnDemand,
         Billing::Provisioned { .. } => BillingMode::Provisioned,
@@ -84,7 +102,7 @@ fn change_billing(table: &mut TableDescription, update: &TableUpdate, at: &Stamp
             // always send it.
             let is_only_change =
                 TableUpdate { billing_mode: None, throughput: None, ..update.clone() } == TableUpdate::default();
-            let changed = set_provisioned(&mut table.billing, &mut table.warm_throughput, throughput, at)?;
+            let changed = set_provisioned(&mut table.billing, &mut table.warm_throughput, throughput, format, at)?;
             if !changed && is_only_change { Err(unchanged_throughput(throughput)) } else { Ok(()) }
         }
     }
@@ -100,9 +118,10 @@ pub(super) fn set_provisioned(
     billing: &mut Billing,
     warm: &mut Throughput,
     requested: Throughput,
+    format: u32,
     at: &Stamp,
 ) -> Result<bool, CatalogRefusal> {
-    let warmed = max_throughput(*warm, requested);
+    let warmed = max_throughput(*warm, requested.warm_min(format));
     let Billing::Provisioned { throughput: current, last_increase_ms, last_decrease_ms, decreases_today } = billing
     else {
         *warm = warmed;

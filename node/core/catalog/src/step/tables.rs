@@ -85,20 +85,20 @@ impl Catalog {
     ) -> Result<Arc<TableDescription>, CatalogRefusal> {
         let global_indexes = spec.global_indexes.clone();
         let stream = spec.stream;
-        let mut table = description(TableId(self.last_ids.table.0 + 1), spec, at);
+        let mut table = description(TableId(self.last_ids.table.0 + 1), spec, self.format, at);
         if let Some(view) = stream {
             self.enable_stream(&mut table, view, at)?;
         }
         for index in global_indexes {
             // The indexes get the ids directly after the table's id.
             let id = TableId(table.id.0 + 1 + table.global_indexes.len() as u64);
-            global_indexes::add(&mut table, id, index, self.quotas())?;
+            global_indexes::add(&mut table, id, index, self.quotas(), self.format)?;
         }
         self.last_ids.table = table.global_indexes.last().map_or(table.id, |index| index.id);
         let mut placer = placement::ReplicaPlacer::of(self, avoid);
-        self.place_partitions(table.id, table.warm_throughput, partitions, &mut placer);
+        self.place_partitions(table.id, table.billing.peak(table.warm_throughput), partitions, &mut placer);
         for index in &table.global_indexes {
-            self.place_partitions(index.id, index.warm_throughput, partitions, &mut placer);
+            self.place_partitions(index.id, index.billing.peak(index.warm_throughput), partitions, &mut placer);
         }
         Ok(self.put_table(table))
     }
@@ -186,7 +186,7 @@ impl Catalog {
         quotas.check_update(Resource::Table, &update.capacity())?;
         let was_provisioned = matches!(table.billing, Billing::Provisioned { .. });
         let mut table = TableDescription::clone(table);
-        table_update::apply(&mut table, update, at)?;
+        table_update::apply(&mut table, update, self.format, at)?;
         let is_switched = was_provisioned && matches!(table.billing, Billing::OnDemand { .. });
         if is_switched {
             let before = self.per_table.on_demand_switches.get(&table.id).map(Vec::as_slice).unwrap_or_default();
@@ -196,7 +196,7 @@ impl Catalog {
             self.update_stream(&mut table, stream, at)?;
         }
         let next = TableId(self.last_ids.table.0 + 1);
-        let new_index = global_indexes::update(&mut table, update, next, (quotas, at))?;
+        let new_index = global_indexes::update(&mut table, update, next, (quotas, self.format, at))?;
         if is_switched {
             self.record_on_demand_switch(table.id, at);
         }
@@ -331,8 +331,8 @@ impl Catalog {
     }
 }
 
-fn description(id: TableId, spec: TableSpec, at: &Stamp) -> TableDescription {
-    let min_warm = match spec.billing {
+fn description(id: TableId, spec: TableSpec, format: u32, at: &Stamp) -> TableDescription {
+    let capacity = match spec.billing {
         BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
         BillingSpec::Provisioned { throughput } => throughput,
     };
@@ -352,7 +352,7 @@ fn description(id: TableId, spec: TableSpec, at: &Stamp) -> TableDescription {
         local_indexes: spec.local_indexes.into_iter().enumerate().map(numbered).collect(),
         on_demand_since_ms: matches!(billing, Billing::OnDemand { .. }).then_some(at.now_ms),
         billing,
-        warm_throughput: table_update::max_throughput(min_warm, spec.warm_throughput),
+        warm_throughput: table_update::initial_warm(spec.warm_throughput, capacity, format),
         class: spec.class,
         class_changed_ms: None,
         deletion_protection: spec.deletion_protection,

@@ -21,6 +21,7 @@ mod streams;
 mod tables;
 mod time_to_live;
 mod vector_indexes;
+mod warm_throughput;
 
 pub(crate) use crate::testing::{
     self as samples, cluster, create, create_table, description_of_t, done, node, ready, refused, spec, step, update,

@@ -39,7 +39,7 @@ pub(crate) struct Step {
     adopted: SettingVersions,
     /// This region's overrides that have been applied to the table.
     overrides: ReplicaSettings,
-    /// The id and warm throughput of a new index whose partitions must be created.
+    /// The id and peak throughput of a new index whose partitions must be created.
     new_index: Option<(TableId, Throughput)>,
     /// Scalable targets to create or update (`Some`), or to remove (`None`).
     targets: Vec<(ScalableDimension, Option<SharedTarget>)>,
@@ -179,7 +179,9 @@ impl Step {
     ) -> Result<bool, CatalogRefusal> {
         let table = &mut self.table;
         match (name, value) {
-            (_, SettingValue::Billing { billing, warm }) => adopt_billing(table, *billing, *warm, at).map(|()| true),
+            (_, SettingValue::Billing { billing, warm }) => {
+                adopt_billing(table, *billing, *warm, catalog.format, at).map(|()| true)
+            }
             (_, SettingValue::Class(class)) => {
                 if table.class != *class {
                     (table.class, table.class_changed_ms) = (*class, Some(at.now_ms));
@@ -209,18 +211,18 @@ impl Step {
     }
 
     fn adopt_index(&mut self, catalog: &Catalog, spec: &GlobalIndexSpec) -> Result<bool, CatalogRefusal> {
-        let (mut table, spec) = (self.table.clone(), adapt_to_billing_mode(spec, &self.table));
+        let (mut table, spec) = (self.table.clone(), adapt_to_billing_mode(spec, &self.table, catalog.format));
         let Some(position) = table.global_indexes.iter().position(|index| index.name == spec.name) else {
             if !table.global_indexes.iter().all(GlobalIndex::is_queryable) {
                 return Ok(false);
             }
             let id = TableId(catalog.last_ids.table.0 + 1);
-            global_indexes::add(&mut table, id, spec, catalog.quotas())?;
-            self.new_index = table.global_indexes.last().map(|index| (id, index.warm_throughput));
+            global_indexes::add(&mut table, id, spec, catalog.quotas(), catalog.format)?;
+            self.new_index = table.global_indexes.last().map(|index| (id, index.billing.peak(index.warm_throughput)));
             self.table = table;
             return Ok(true);
         };
-        let (billing, warm) = global_indexes::initial_billing(&table, &spec, catalog.quotas())?;
+        let (billing, warm) = global_indexes::initial_billing(&table, &spec, catalog.quotas(), catalog.format)?;
         let index = &mut table.global_indexes[position];
         let is_same = (&index.hash, &index.range, &index.vector) == (&spec.hash, &spec.range, &spec.vector)
             && index.projection == spec.projection;
@@ -247,6 +249,7 @@ fn adopt_billing(
     table: &mut TableDescription,
     billing: BillingSpec,
     warm: Throughput,
+    format: u32,
     at: &Stamp,
 ) -> Result<(), CatalogRefusal> {
     if matches!(billing, BillingSpec::Provisioned { .. }) && table.vector_indexes().next().is_some() {
@@ -261,7 +264,7 @@ fn adopt_billing(
         BillingSpec::OnDemand { throughput } => {
             table.billing = Billing::OnDemand { throughput };
             for index in table.global_indexes.iter_mut().filter(|_| !was_on_demand) {
-                global_indexes::set_billing_mode(index, None);
+                global_indexes::set_billing_mode(index, None, format);
             }
             table.on_demand_since_ms = if was_on_demand { table.on_demand_since_ms } else { Some(at.now_ms) };
         }
@@ -270,7 +273,7 @@ fn adopt_billing(
             // Give the indexes the table's throughput for now. Each index gets its real throughput when its own
             // replicated setting is applied.
             for index in table.global_indexes.iter_mut().filter(|_| was_on_demand) {
-                global_indexes::set_billing_mode(index, Some(throughput));
+                global_indexes::set_billing_mode(index, Some(throughput), format);
             }
         }
     }
@@ -311,7 +314,7 @@ fn delete_index(table: &mut TableDescription, name: &str) -> bool {
 
 /// Adapts the capacity of another region's index to this table's billing mode. The two can differ if one region changed
 /// the billing mode while another changed the index.
-fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription) -> GlobalIndexSpec {
+fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription, format: u32) -> GlobalIndexSpec {
     let requested = &spec.capacity;
     let (minimum, capacity) = match &table.billing {
         Billing::OnDemand { .. } => (ON_DEMAND_WARM, CapacityUpdate { throughput: None, ..*requested }),
@@ -321,7 +324,7 @@ fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription) -> Gl
             (throughput, CapacityUpdate { throughput: Some(throughput), ..no_limits })
         }
     };
-    let warm = max_throughput(requested.warm_throughput(), minimum);
+    let warm = max_throughput(requested.warm_throughput(), minimum.warm_min(format));
     let warm =
         CapacityUpdate { warm_read_units: Some(warm.read_units), warm_write_units: Some(warm.write_units), ..capacity };
     GlobalIndexSpec { capacity: warm, ..spec.clone() }

@@ -77,6 +77,22 @@ fn create_and_delete_table_responses_omit_some_table_description_fields() {
 }
 
 #[test]
+fn create_table_accepts_high_warm_throughput_below_capacity_only_from_format_7() {
+    let create = |warm: u64| {
+        let changes = json!({
+            "BillingMode": "PROVISIONED",
+            "ProvisionedThroughput": {"ReadCapacityUnits": 20_000, "WriteCapacityUnits": 5},
+            "WarmThroughput": {"ReadUnitsPerSecond": warm},
+        });
+        CreateTable::parse(with(plain(), changes).as_bytes())
+    };
+    assert!(create(11_999).is_err());
+    let request = create(12_000).expect("the request should be valid");
+    assert_eq!(request.check_format(7), Ok(()));
+    assert_eq!(request.check_format(6), create(11_999).map(drop));
+}
+
+#[test]
 fn describe_table_reports_provisioned_throughput_after_update() {
     let throughput = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 6});
     let mut catalog =

@@ -30,6 +30,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = CreateTable::parse(handler.body)?;
+    input.check_format(handler.gateway.tables.catalog().format())?;
     handler.check_owner(&input.table)?;
     let arn = handler.authorize_new_table(&input.table.name)?;
     if let Some(policy) = &input.policy {
