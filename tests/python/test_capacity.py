@@ -5,7 +5,7 @@ Requests are expensive and capacities tiny, so a capacity deficit lasts for minu
 
 import cluster as clusters
 import pytest
-from conftest import NUMBERS, drop_table
+from conftest import NUMBERS, create_table, drop_table
 from refusals import refused
 
 # An item with this value costs 300 capacity units to write and 75 to read.
@@ -293,6 +293,18 @@ def test_fifth_switch_to_on_demand_in_a_day_is_refused(client):
 WARM = {"ReadUnitsPerSecond": 15_000, "WriteUnitsPerSecond": 4_000}
 
 
+def test_create_table_response_has_only_the_requested_warm_throughputs(client, table_name):
+    keys = [{"AttributeName": "h", "KeyType": "HASH"}]
+    index = {"KeySchema": keys, "Projection": {"ProjectionType": "ALL"}}
+    indexes = [index | {"IndexName": "warm", "WarmThroughput": WARM}, index | {"IndexName": "plain"}]
+    created = create_table(
+        client, table_name, WarmThroughput={"ReadUnitsPerSecond": 15_000}, GlobalSecondaryIndexes=indexes
+    )
+    described = [one.get("WarmThroughput") for one in [created, *created["GlobalSecondaryIndexes"]]]
+    assert described == [WARM | {"Status": "UPDATING"}] * 2 + [None]
+    drop_table(client, table_name)
+
+
 def test_requested_warm_throughput_stays_below_higher_capacity_in_update_and_create(client):
     capacity = {"ReadCapacityUnits": 20_000, "WriteCapacityUnits": 1}
     updated, created = create(client, WarmThroughput=WARM), create(client, read=20_000, WarmThroughput=WARM)
@@ -300,3 +312,15 @@ def test_requested_warm_throughput_stays_below_higher_capacity_in_update_and_cre
     for table in (updated, created):
         assert client.describe_table(TableName=table)["Table"]["WarmThroughput"].items() >= WARM.items()
         drop_table(client, table)
+
+
+def test_on_demand_limit_removed_with_minus_one_is_not_described(client, table_name):
+    def limits():
+        table = client.describe_table(TableName=table_name)["Table"]
+        return table["TableStatus"] == "ACTIVE" and [table.get("OnDemandThroughput")]
+
+    create_table(client, table_name, OnDemandThroughput={"MaxReadRequestUnits": 7, "MaxWriteRequestUnits": 8})
+    for removed, expected in [("MaxWriteRequestUnits", {"MaxReadRequestUnits": 7}), ("MaxReadRequestUnits", None)]:
+        client.update_table(TableName=table_name, OnDemandThroughput={removed: -1})
+        assert clusters.wait_until(limits, description="an active table") == [expected]
+    drop_table(client, table_name)

@@ -170,6 +170,22 @@ def test_scalable_target_is_registered_in_the_region_that_it_is_signed_for(linke
         assert [one["MaxCapacity"] for one in found["ScalableTargets"]] == [most]
 
 
+def test_deleting_replica_of_table_without_replicas_gives_the_error_that_terraform_ignores(clients, table_name):
+    home, _ = clients
+    home.create_table(TableName=table_name, **CONFIGURATION)
+    wait_active(home, table_name)
+    text = "Replica specified in the Replica Update or Replica Delete action of the request was not found."
+    delete = {"TableName": table_name, "ReplicaUpdates": [{"Delete": {"RegionName": AWAY}}]}
+    with refused("ValidationException", text):
+        home.update_table(**delete)
+    home.update_table(TableName=table_name, ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
+    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {AWAY: "ACTIVE"}), description="an active replica")
+    home.update_table(**delete)
+    wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {}), description="a table in one region")
+    with refused("ValidationException", text):
+        home.update_table(**delete)
+
+
 def test_forwarding_preserves_compressed_requests_and_responses(linked, clients, table_name):
     index = {
         "IndexName": "wide",

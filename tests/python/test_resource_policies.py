@@ -39,7 +39,7 @@ def allow_policy(table_arn):
 
 def test_policy_can_be_put_read_replaced_and_deleted(client, table):
     resource = arn(client, table)
-    with refused("PolicyNotFoundException"):
+    with refused("PolicyNotFoundException", f"not found for the provided ResourceArn: {resource}"):
         client.get_resource_policy(ResourceArn=resource)
     assert "RevisionId" not in client.delete_resource_policy(ResourceArn=resource)
 
@@ -50,7 +50,7 @@ def test_policy_can_be_put_read_replaced_and_deleted(client, table):
     assert client.put_resource_policy(ResourceArn=resource, Policy=first)["RevisionId"] == put
 
     second = first + "\n"
-    with refused("PolicyNotFoundException"):
+    with refused("PolicyNotFoundException", f"for table {table}, but a policy exists with revision id {put}."):
         client.put_resource_policy(ResourceArn=resource, Policy=second, ExpectedRevisionId="NO_POLICY")
     replaced = client.put_resource_policy(ResourceArn=resource, Policy=second, ExpectedRevisionId=put)["RevisionId"]
     assert replaced != put
@@ -58,7 +58,8 @@ def test_policy_can_be_put_read_replaced_and_deleted(client, table):
         lambda: client.put_resource_policy(ResourceArn=resource, Policy=first, ExpectedRevisionId=put),
         lambda: client.delete_resource_policy(ResourceArn=resource, ExpectedRevisionId=put),
     ]:
-        with refused("PolicyNotFoundException"):
+        text = f"revision id {put}, but the policy associated to target table {table} has revision id {replaced}."
+        with refused("PolicyNotFoundException", text):
             change()
     assert client.get_resource_policy(ResourceArn=resource)["Policy"] == second
     assert client.delete_resource_policy(ResourceArn=resource, ExpectedRevisionId=replaced)["RevisionId"] == replaced

@@ -294,3 +294,22 @@ def test_execute_transaction_with_token_is_idempotent(client, keys):
     for _ in range(2):
         client.execute_transaction(TransactStatements=update, ClientRequestToken=token)
     assert numbers(client, keys[:2]) == ["2", "2"]
+
+
+def test_empty_index_key_fails_validation_and_wrong_type_cancels(client, shared_table, key, stored):
+    def transactions(value):
+        update = {"Key": key, "UpdateExpression": "SET l = :v", "ExpressionAttributeValues": {":v": value}}
+        for action, members in [("Put", {"Item": key | {"l": value}}), ("Update", update)]:
+            yield [{action: {"TableName": shared_table, **members}}]
+
+    client.put_item(TableName=shared_table, Item=key)
+    for items in transactions({"S": ""}):
+        with refused("ValidationException", "cannot contain an empty string value"):
+            client.transact_write_items(TransactItems=items)
+    for items in transactions({"N": "1"}):
+        with refused("TransactionCanceledException", "[ValidationError]"):
+            client.transact_write_items(TransactItems=items)
+    statement = f'UPDATE "{shared_table}" SET l = ? WHERE h = ? AND r = 1'
+    with refused("ValidationException", "cannot contain an empty string value"):
+        client.execute_transaction(TransactStatements=[{"Statement": statement, "Parameters": [{"S": ""}, key["h"]]}])
+    assert stored() == {}

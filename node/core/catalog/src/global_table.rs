@@ -275,3 +275,11 @@ pub(crate) fn is_idle(catalog: &Catalog, table: TableId) -> bool {
     };
     catalog.table_by_id(table).is_some_and(is_idle)
 }
+
+/// Returns the text with which the catalog refuses to change or delete a replica that does not exist.
+pub fn no_replica_message(region: &str) -> String {
+    format!(
+        "Update global table operation failed because one or more replicas were not part of the global table. Please \
+         retry the request without these replicas: [{region}]."
+    )
+}

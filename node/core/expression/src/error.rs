@@ -66,20 +66,25 @@ pub enum ExpressionError {
     /// The key condition does not fit the key schema, for example because it has a range on the partition key.
     #[error("Query key condition not supported")]
     KeyConditionNotSupported,
-    /// An attribute of a multi-attribute partition key is not compared with `=`. The wording is Stator's own: DynamoDB
-    /// gives the same information in other words.
+    /// An attribute of a multi-attribute partition key is missing or not compared with `=`. The wording is Stator's
+    /// own: DynamoDB gives the same information in other words.
     #[error(
         "Query key condition not supported: every HASH key attribute must have an equality condition; HASH key \
          attribute: {0}"
     )]
     KeyHashNotEqual(String),
-    /// An attribute of a multi-attribute sort key has no `=` predicate, although a later attribute has a predicate. The
-    /// wording is Stator's own.
+    /// Attributes of a multi-attribute sort key have no `=` predicate, although a later attribute has a predicate.
     #[error(
-        "Query key condition not supported: every RANGE key attribute before the last one in the conditions must have \
-         an equality condition; RANGE key attribute: {0}"
+        "RANGE key attributes {} must have equality conditions specified in the query because a condition is present \
+         on key attribute {later}",
+        names.join(", ")
     )]
-    KeyRangeNotEqual(String),
+    KeyRangeNotEqual {
+        /// The attributes without an equality, in key order.
+        names: Vec<String>,
+        /// The first attribute after them that has a predicate.
+        later: String,
+    },
     /// The key condition has more predicates than the key has attributes.
     #[error(
         "The number of query conditions ({conditions_count}) exceeds the number of key attributes defined in the \

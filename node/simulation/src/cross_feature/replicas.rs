@@ -112,7 +112,8 @@ impl Replicas<'_> {
         let leaving = &self.0.regions.clusters[CHANGING];
         let is_accepted = |status, response: &Json| {
             let response = response.to_string();
-            (status == 200 || ["NotFound", "not part of"].iter().any(|gone| response.contains(gone))).then_some(())
+            (status == 200 || ["NotFound", "not part of", "was not found"].iter().any(|gone| response.contains(gone)))
+                .then_some(())
         };
         if self.0.random_below(2) == 0 {
             retry_until(leaving, (Operation::DeleteTable, json!({"TableName": TABLE})), is_accepted).await?;

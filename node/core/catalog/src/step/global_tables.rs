@@ -15,7 +15,7 @@ use crate::{
     TableUpdate,
     anti_entropy::check_replica_removal,
     global_table::{
-        is_disassociating, is_idle, is_leaving, needs_merge,
+        is_disassociating, is_idle, is_leaving, needs_merge, no_replica_message,
         settings::{ReplicaSettings, SettingName, SharedSettings},
         table_of,
     },
@@ -191,13 +191,6 @@ fn disassociated_replica(
         ),
         Some(replica) => Ok((own, replica.with_status(ReplicaStatus::Disassociating))),
     }
-}
-
-fn no_replica_message(region: &str) -> String {
-    format!(
-        "Update global table operation failed because one or more replicas were not part of the global table. Please \
-         retry the request without these replicas: [{region}]."
-    )
 }
 
 /// Rejects per-region setting overrides that name an unknown index or conflict with the table's billing mode.

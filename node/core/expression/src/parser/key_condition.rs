@@ -70,8 +70,9 @@ impl KeyCondition {
         let find = |key_name: &str| self.tests.iter().find(|(name, _)| name == key_name).map(|(_, test)| test);
         let mut hash = Vec::new();
         for name in hash_names {
-            match find(name).ok_or_else(|| ExpressionError::KeyMissing((*name).to_owned()))? {
-                KeyTest::Compare(Comparator::Equal, value) => hash.push(value.clone()),
+            match find(name) {
+                Some(KeyTest::Compare(Comparator::Equal, value)) => hash.push(value.clone()),
+                None if hash_names.len() == 1 => return Err(ExpressionError::KeyMissing((*name).to_owned())),
                 _ => return Err(ExpressionError::KeyHashNotEqual((*name).to_owned())),
             }
         }
@@ -90,13 +91,14 @@ impl KeyCondition {
         }
         // Some predicate was not matched to the key schema. It is either on a non-key attribute, or on a sort key
         // attribute that follows one without an equality condition.
-        let mut not_equal = range_names.iter().skip(equal.len());
-        Err(match not_equal.next() {
-            Some(name) if not_equal.any(|later| find(later).is_some()) => {
-                ExpressionError::KeyRangeNotEqual((*name).to_owned())
+        let mut names = Vec::new();
+        for name in range_names.iter().skip(equal.len()) {
+            if !names.is_empty() && find(name).is_some() {
+                return Err(ExpressionError::KeyRangeNotEqual { names, later: (*name).to_owned() });
             }
-            _ => ExpressionError::KeyConditionNotSupported,
-        })
+            names.push((*name).to_owned());
+        }
+        Err(ExpressionError::KeyConditionNotSupported)
     }
 }
 

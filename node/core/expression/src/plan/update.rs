@@ -61,6 +61,15 @@ impl Update {
         sets.chain(&self.removes).chain(operands)
     }
 
+    /// Returns the value that the update assigns to the top-level attribute `name`, if that value is a literal.
+    pub fn literal(&self, name: &str) -> Option<&Value> {
+        let assignment = self.sets.iter().find(|set| set.path.name() == name && set.path.steps().is_empty())?;
+        match assignment.value.as_slice() {
+            [ValueStep::Value(value)] => Some(value),
+            _ => None,
+        }
+    }
+
     /// Rejects paths that overlap, or that treat one value as both a list and a map. The parser already does this, so
     /// it is only useful for updates that are built directly.
     pub fn check_paths(&self) -> Result<(), Problem> {

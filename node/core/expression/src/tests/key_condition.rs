@@ -90,15 +90,18 @@ fn key_condition_is_resolved_against_a_multi_attribute_key() {
            h1 = :a AND h2 = :b AND r1 = :a AND r2 > :b => [String("a"), String("b")] [String("a")] \
                Some(Greater(String("b")))
            h1 = :a AND h2 = :b AND r1 < :a => [String("a"), String("b")] [] Some(Less(String("a")))
-           h1 = :a => Query condition missed key schema element: h2
+           h1 = :a => Query key condition not supported: every HASH key attribute must have an equality \
+             condition; HASH key attribute: h2
            h1 = :a AND h2 > :b => Query key condition not supported: every HASH key attribute must have an equality \
              condition; HASH key attribute: h2
-           h1 = :a AND h2 = :b AND r2 = :a => Query key condition not supported: every RANGE key attribute before the \
-               last one in the conditions must have an equality condition; RANGE key attribute: r1
-           h1 = :a AND h2 = :b AND r1 < :a AND r2 = :b => Query key condition not supported: every RANGE key attribute \
-             before the last one in the conditions must have an equality condition; RANGE key attribute: r1
-           h1 = :a AND h2 = :b AND r1 = :a AND r3 = :b => Query key condition not supported: every RANGE key attribute \
-             before the last one in the conditions must have an equality condition; RANGE key attribute: r2
+           h1 = :a AND h2 = :b AND r2 = :a => RANGE key attributes r1 must have equality \
+               conditions specified in the query because a condition is present on key attribute r2
+           h1 = :a AND h2 = :b AND r1 < :a AND r2 = :b => RANGE key attributes r1 must have equality \
+               conditions specified in the query because a condition is present on key attribute r2
+           h1 = :a AND h2 = :b AND r1 = :a AND r3 = :b => RANGE key attributes r2 must have equality \
+               conditions specified in the query because a condition is present on key attribute r3
+           h1 = :a AND h2 = :b AND r3 = :b => RANGE key attributes r1, r2 must have equality \
+               conditions specified in the query because a condition is present on key attribute r3
            h1 = :a AND h2 = :b AND r1 = :a AND r2 = :a AND r3 = :a AND x = :a => The number of query conditions (6) \
                exceeds the number of key attributes defined in the schema (5)
            h1 = :a AND h2 = :b AND elsewhere = :b => Query key condition not supported"#,

@@ -8,7 +8,7 @@ use crate::{
 };
 use stator_expression::{
     Assignment, Comparator, Condition, ConditionStep, ExpressionError, KeyCondition, Kind, Operand, PATH_DEPTH_MAX,
-    Path, Problem, Projection, REPEATED_BYTES_MAX, Step, Test, Update, ValueStep, ValueType,
+    Path, Problem, Projection, REPEATED_BYTES_MAX, Step, Test, Update, ValueStep,
 };
 use stator_item::{Value, size::heap_bytes};
 use std::cell::Cell;
@@ -189,9 +189,9 @@ impl<'b> TreeReader<'b> {
             (opcodes::EXISTS, 1) => Test::Exists(self.path_node()?),
             (opcodes::NOT_EXISTS, 1) => Test::NotExists(self.path_node()?),
             (opcodes::HAS_TYPE, 2) => {
-                let (path, value_type) = (self.path_node()?, ValueType::from_operand(&self.operand()?));
+                let (operand, expected_type) = (self.operand()?, self.operand()?);
                 let invalid = |problem| ExpressionError::Invalid { kind: self.kind, problem };
-                Test::HasType(path, value_type.map_err(invalid)?)
+                Test::attribute_type(operand, expected_type).map_err(invalid)?
             }
             (opcodes::BEGINS_WITH, 2) => Test::BeginsWith(self.operand()?, self.operand()?),
             (opcodes::CONTAINS, 2) => Test::Contains(self.operand()?, self.operand()?),
@@ -282,6 +282,7 @@ impl<'b> TreeReader<'b> {
 
     /// Reads the right-hand side of a SET action and appends it to `steps` in postfix order.
     fn right_side(&mut self, steps: &mut Vec<ValueStep>) -> Result<(), WireError> {
+        let steps_before = steps.len();
         let step = match self.node()? {
             (opcodes::VALUE, 1) => ValueStep::Value(self.value()?),
             (opcodes::PATH, elements) => ValueStep::Path(self.path(elements)?),
@@ -301,6 +302,12 @@ impl<'b> TreeReader<'b> {
             }
             _ => return Err(UNKNOWN_OPERATOR),
         };
+        // As in an UpdateExpression, only `if_not_exists` may be nested in another function.
+        let is_function = matches!(step, ValueStep::IfNotExists(_) | ValueStep::ListAppend);
+        if is_function && steps.iter().skip(steps_before).any(|step| matches!(step, ValueStep::ListAppend)) {
+            let problem = Problem::FunctionMisplaced("list_append");
+            return Err(ExpressionError::Invalid { kind: self.kind, problem }.into());
+        }
         steps.push(step);
         Ok(())
     }

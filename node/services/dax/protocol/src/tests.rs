@@ -162,6 +162,16 @@ fn decoding_a_syntax_tree_gives_the_same_result_as_parsing_the_expression_text()
 }
 
 #[test]
+fn syntax_tree_may_test_the_type_of_a_value_but_not_nest_list_append() {
+    let condition = read_condition(&bytes("8301 830d 821100 821101 82 01 614e"), Kind::Condition);
+    assert!(condition.expect("attribute_type(1, 'N') should be accepted").evaluate(&stator_item::Item::new()));
+    // SET a = list_append(list_append(b, c), d)
+    let nested = read_update(&bytes("8301 81 8313 82126161 831818 831818 82126162 82126163 82126164 80"));
+    let refusal = nested.expect_err("nested list_append should be rejected").to_string();
+    assert!(refusal.ends_with("used this way in an expression; function: list_append"), "{refusal}");
+}
+
+#[test]
 fn invalid_syntax_trees_and_values_are_rejected() {
     let too_deep: Vec<u8> = [&bytes("8301")[..], &bytes("8208").repeat(400), &bytes("820c8212616180")].concat();
     assert_eq!(read_condition(&too_deep, Kind::Condition), Err(WireError::TooDeep { max: 300 }));

@@ -75,9 +75,9 @@ pub enum ApiError {
     /// An exception defined by a crate that depends on this one, such as the backup API's exceptions.
     #[error("{}", .0.message.as_deref().unwrap_or_default())]
     Other(Box<ErrorResponse>),
-    /// The resource has no policy, or its policy does not have the expected revision.
-    #[error("no such resource-based policy")]
-    PolicyNotFound,
+    /// The resource has no policy, or its policy does not have the expected revision. Holds the details.
+    #[error("{POLICY_NOT_FOUND}: {0}")]
+    PolicyNotFound(String),
     /// `ResourceInUseException`, with its message.
     #[error("{0}")]
     ResourceInUse(String),
@@ -308,7 +308,7 @@ impl From<ApiError> for ErrorResponse {
             ApiError::ResourceNotFound(text) => bad_request(dynamodb!("ResourceNotFoundException"), text),
             ApiError::GlobalTableNotFound(text) => bad_request(dynamodb!("GlobalTableNotFoundException"), text),
             ApiError::Other(response) => *response,
-            ApiError::PolicyNotFound => bad_request(dynamodb!("PolicyNotFoundException"), POLICY_NOT_FOUND),
+            ApiError::PolicyNotFound(_) => bad_request(dynamodb!("PolicyNotFoundException"), error.to_string()),
             ApiError::ResourceInUse(text) => bad_request(dynamodb!("ResourceInUseException"), text),
             ApiError::LimitExceeded(text) => bad_request(dynamodb!("LimitExceededException"), text),
             ApiError::AccessDenied(text) => Error::AccessDenied(text).into(),
@@ -404,9 +404,9 @@ mod tests {
                 dynamodb("GlobalTableNotFoundException", r#""message":"why""#),
             ),
             (
-                ApiError::PolicyNotFound,
+                ApiError::PolicyNotFound(text()),
                 400,
-                dynamodb("PolicyNotFoundException", &format!(r#""message":"{POLICY_NOT_FOUND}""#)),
+                dynamodb("PolicyNotFoundException", &format!(r#""message":"{POLICY_NOT_FOUND}: why""#)),
             ),
             (ApiError::ResourceInUse(text()), 400, dynamodb("ResourceInUseException", r#""message":"why""#)),
             (ApiError::LimitExceeded(text()), 400, dynamodb("LimitExceededException", r#""message":"why""#)),

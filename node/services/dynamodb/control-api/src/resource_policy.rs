@@ -45,6 +45,32 @@ impl PolicyResource {
             None => Ok(PolicyResource::Table(TableReference::read_resource(members)?)),
         }
     }
+
+    /// Returns `PolicyNotFoundException` with DynamoDB's details. `current` is the resource's policy.
+    fn not_found(&self, expected: Option<&Expected>, current: Option<&ResourcePolicy>) -> ApiError {
+        let (arn, table) = match self {
+            PolicyResource::Table(table) => (&table.given, &table.name),
+            PolicyResource::Stream(stream) => (&stream.arn, &stream.table),
+        };
+        ApiError::PolicyNotFound(match expected.zip(current.map(|policy| policy.revision)) {
+            None => arn.clone(),
+            Some((Expected::Revision(given), current)) => format!(
+                "Requested update for policy with revision id {given}, but the policy associated to target table \
+                 {table} has revision id {current}."
+            ),
+            Some((Expected::Nothing, current)) => format!(
+                "Requested policy update expecting none to be present for table {table}, but a policy exists with \
+                 revision id {current}."
+            ),
+        })
+    }
+}
+
+/// The `ExpectedRevisionId` of a request. The id is kept as text, because error messages repeat it.
+#[derive(Clone, PartialEq, Debug)]
+enum Expected {
+    Nothing,
+    Revision(String),
 }
 
 /// A validated policy, with its original text.
@@ -72,7 +98,7 @@ pub struct PutResourcePolicy {
     pub document: PolicyDocument,
     /// Whether the caller accepts a policy that removes its own access (`ConfirmRemoveSelfResourceAccess`).
     pub is_confirmed: bool,
-    expected: Option<ExpectedPolicy>,
+    expected: Option<Expected>,
 }
 
 impl PutResourcePolicy {
@@ -81,8 +107,8 @@ impl PutResourcePolicy {
         let request = reader::read(body, &PUT_INPUT)?;
         let members = request.members();
         let expected = members.text("ExpectedRevisionId").map(|text| match text {
-            NO_POLICY => ExpectedPolicy::Nothing,
-            text => revision(text),
+            NO_POLICY => Expected::Nothing,
+            text => Expected::Revision(text.to_owned()),
         });
         Ok(PutResourcePolicy {
             resource: PolicyResource::read(members)?,
@@ -94,7 +120,12 @@ impl PutResourcePolicy {
 
     /// Returns the catalog change that sets the policy of the resolved table or stream.
     pub fn change(&self, table: &str, stream: Option<StreamLabel>) -> Change {
-        change(table, stream, self.expected, Some(self.document.text.clone()))
+        change(table, stream, self.expected.as_ref(), Some(self.document.text.clone()))
+    }
+
+    /// Returns the error for a change that the catalog refused because the policy was not the expected one.
+    pub fn mismatch(&self, current: Option<&ResourcePolicy>) -> ApiError {
+        self.resource.not_found(self.expected.as_ref(), current)
     }
 }
 
@@ -103,7 +134,7 @@ impl PutResourcePolicy {
 pub struct DeleteResourcePolicy {
     /// The resource whose policy to delete (`ResourceArn`).
     pub resource: PolicyResource,
-    expected: Option<ExpectedPolicy>,
+    expected: Option<Expected>,
 }
 
 impl DeleteResourcePolicy {
@@ -111,13 +142,18 @@ impl DeleteResourcePolicy {
     pub fn parse(body: &[u8]) -> Result<DeleteResourcePolicy, ApiError> {
         let request = reader::read(body, &DELETE_INPUT)?;
         let members = request.members();
-        let expected = members.text("ExpectedRevisionId").map(revision);
+        let expected = members.text("ExpectedRevisionId").map(|text| Expected::Revision(text.to_owned()));
         Ok(DeleteResourcePolicy { resource: PolicyResource::read(members)?, expected })
     }
 
     /// Returns the catalog change that deletes the policy of the resolved table or stream.
     pub fn change(&self, table: &str, stream: Option<StreamLabel>) -> Change {
-        change(table, stream, self.expected, None)
+        change(table, stream, self.expected.as_ref(), None)
+    }
+
+    /// Returns the error for a change that the catalog refused because the policy was not the expected one.
+    pub fn mismatch(&self, current: Option<&ResourcePolicy>) -> ApiError {
+        self.resource.not_found(self.expected.as_ref(), current)
     }
 }
 
@@ -146,8 +182,8 @@ impl GetResourcePolicy {
     }
 
     /// Writes the response body. Fails with `PolicyNotFoundException` if `policy` is `None`.
-    pub fn render(policy: Option<&ResourcePolicy>, out: &mut Vec<u8>) -> Result<(), ApiError> {
-        let policy = policy.ok_or(ApiError::PolicyNotFound)?;
+    pub fn render(&self, policy: Option<&ResourcePolicy>, out: &mut Vec<u8>) -> Result<(), ApiError> {
+        let policy = policy.ok_or_else(|| self.resource.not_found(None, None))?;
         let mut body = Object::begin(out);
         render::string(&policy.document, body.member("Policy"));
         render::string(&policy.revision.to_string(), body.member("RevisionId"));
@@ -162,12 +198,11 @@ fn revision(text: &str) -> ExpectedPolicy {
     ExpectedPolicy::Revision(number.unwrap_or_default())
 }
 
-fn change(
-    table: &str,
-    stream: Option<StreamLabel>,
-    expected: Option<ExpectedPolicy>,
-    document: Option<Arc<str>>,
-) -> Change {
+fn change(table: &str, stream: Option<StreamLabel>, expected: Option<&Expected>, document: Option<Arc<str>>) -> Change {
+    let expected = expected.map(|expected| match expected {
+        Expected::Nothing => ExpectedPolicy::Nothing,
+        Expected::Revision(text) => revision(text),
+    });
     let table = table.to_owned();
     Change::ResourcePolicy(Box::new(ResourcePolicyChange { table, stream, expected, document }))
 }

@@ -5,7 +5,7 @@ use stator_aws::arn::Owner;
 use stator_aws::render::{self, List, Object, seconds};
 use stator_catalog::{
     Billing, DistanceFunction, GlobalIndex, GlobalTable, IndexProjection, IndexStatus, KeyAttribute, LocalIndex,
-    TableClass, TableDescription, TableStatus, Throughput, VectorSchema,
+    TableClass, TableDescription, TableSpec, TableStatus, Throughput, VectorSchema,
     archive::{Restore, RestoreSource},
 };
 use stator_commands::items::IndexCount;
@@ -24,6 +24,8 @@ pub struct TableView<'a> {
     /// Overrides the table's own status. CreateTable always reports CREATING and DeleteTable always DELETING,
     /// regardless of progress. Both also omit the fields that DynamoDB omits in those responses.
     pub status: Option<TableStatus>,
+    /// The request, in the response of CreateTable. That response has only the warm throughputs that were requested.
+    pub requested: Option<&'a TableSpec>,
     /// Item and byte counts of the table and its local indexes, summed over the partitions. Missing counts are reported
     /// as 0.
     pub counts: &'a [IndexCount],
@@ -202,14 +204,16 @@ impl TableView<'_> {
             }
             summary.end();
         }
-        let status =
-            self.warm_throughput_status(matches!(self.status(), TableStatus::Creating | TableStatus::Updating));
+        let is_changing = matches!(self.status(), TableStatus::Creating | TableStatus::Updating);
+        let status = self.warm_throughput_status(is_changing, self.requested.map(|spec| spec.warm_throughput));
         write_on_demand_and_warm_throughput(&self.table.billing, self.table.warm_throughput, status, object);
     }
 
-    /// Returns the `Status` of `WarmThroughput`, or `None` for CreateTable and DeleteTable responses, which omit it.
-    fn warm_throughput_status(&self, is_changing: bool) -> Option<&'static str> {
-        let is_omitted = matches!(self.status, Some(TableStatus::Creating | TableStatus::Deleting));
+    /// Returns the `Status` of `WarmThroughput`, or `None` if the response omits the member. Responses that create or
+    /// delete a table omit it, unless the request has set it.
+    fn warm_throughput_status(&self, is_changing: bool, requested: Option<Throughput>) -> Option<&'static str> {
+        let is_omitted = matches!(self.status, Some(TableStatus::Creating | TableStatus::Deleting))
+            && requested.is_none_or(|requested| requested == Throughput::default());
         (!is_omitted).then_some(if is_changing { "UPDATING" } else { "ACTIVE" })
     }
 
@@ -231,7 +235,9 @@ impl TableView<'_> {
         let status = self.index_status(index, &mut object);
         self.throughput(&index.billing, object.member("ProvisionedThroughput"));
         self.index_size(&index.name, self.global_counts.get(&index.id).copied().unwrap_or_default(), &mut object);
-        let warm_status = self.warm_throughput_status(status != "ACTIVE" && status != "DELETING");
+        let spec = self.requested.and_then(|table| table.global_indexes.iter().find(|spec| spec.name == index.name));
+        let requested = spec.map(|spec| spec.capacity.warm_throughput());
+        let warm_status = self.warm_throughput_status(status != "ACTIVE" && status != "DELETING", requested);
         write_on_demand_and_warm_throughput(&index.billing, index.warm_throughput, warm_status, &mut object);
         object.end();
     }
@@ -372,16 +378,16 @@ fn write_on_demand_and_warm_throughput(
     }
 }
 
-/// Writes the `OnDemandThroughput` member, if the table or index has on-demand limits.
+/// Writes the `OnDemandThroughput` member, if the table or index has on-demand limits. As at AWS, a limit that was
+/// removed with -1 is omitted.
 pub fn write_on_demand_throughput(billing: &Billing, object: &mut Object<'_>) {
     if let Billing::OnDemand { throughput: Some(throughput) } = billing {
         let mut caps = Object::begin(object.member("OnDemandThroughput"));
         for (name, cap) in
             [("MaxReadRequestUnits", throughput.read_units_max), ("MaxWriteRequestUnits", throughput.write_units_max)]
         {
-            match cap {
-                Some(units) => render::integer(units, caps.member(name)),
-                None => caps.member(name).extend_from_slice(b"-1"),
+            if let Some(units) = cap {
+                render::integer(units, caps.member(name));
             }
         }
         caps.end();

@@ -378,6 +378,7 @@ fn rendered_global_table(
     TableView {
         table,
         status,
+        requested: None,
         counts,
         global_counts: &BTreeMap::new(),
         owner: &owner,

@@ -168,16 +168,7 @@ fn function_test(function: &'static str, operands: Vec<Operand>) -> ParseResult<
         }
         "attribute_type" => {
             let [operand, expected_type] = exactly(function, operands)?;
-            match operand {
-                // `attribute_type` on a literal needs no item: compare the name of the literal's type with the
-                // requested type name.
-                Operand::Value(value) => {
-                    ValueType::from_operand(&expected_type)?;
-                    let given = Operand::Value(Value::String(value.type_name().to_owned()));
-                    Test::Compare(Comparator::Equal, given, expected_type)
-                }
-                operand => Test::HasType(document_path(function, operand)?, ValueType::from_operand(&expected_type)?),
-            }
+            Test::attribute_type(operand, expected_type)?
         }
         "begins_with" => {
             let [text, start] = exactly(function, operands)?;
@@ -200,5 +191,22 @@ fn document_path(function: &'static str, operand: Operand) -> ParseResult<Path> 
     match operand {
         Operand::Path(path) => Ok(path),
         Operand::Value(_) | Operand::Size(_) => Err(Problem::PathRequired(function)),
+    }
+}
+
+impl Test {
+    /// Builds `attribute_type(operand, expected_type)`. The operand may be a path or a literal.
+    pub fn attribute_type(operand: Operand, expected_type: Operand) -> Result<Test, Problem> {
+        Ok(match operand {
+            // A literal needs no item: compare the name of its type with the requested type name.
+            Operand::Value(value) => {
+                ValueType::from_operand(&expected_type)?;
+                let given = Operand::Value(Value::String(value.type_name().to_owned()));
+                Test::Compare(Comparator::Equal, given, expected_type)
+            }
+            operand => {
+                Test::HasType(document_path("attribute_type", operand)?, ValueType::from_operand(&expected_type)?)
+            }
+        })
     }
 }

@@ -161,6 +161,7 @@ fn render_restore(
     let view = TableView {
         table: &table,
         status: Some(TableStatus::Creating),
+        requested: None,
         counts: &[],
         global_counts: &BTreeMap::new(),
         owner: &handler.gateway.owner()?,

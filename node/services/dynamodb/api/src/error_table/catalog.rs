@@ -14,7 +14,7 @@ impl From<CatalogRefusal> for ApiError {
                 "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection \
                  first.",
             ),
-            CatalogRefusal::NoSuchResourcePolicy => ApiError::PolicyNotFound,
+            CatalogRefusal::NoSuchResourcePolicy => ApiError::PolicyNotFound("The revision id does not match.".into()),
             CatalogRefusal::ReplicasBusy => {
                 ApiError::ResourceInUse("The resource which you are attempting to change is in use.".to_owned())
             }

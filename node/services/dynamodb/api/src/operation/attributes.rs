@@ -2,9 +2,10 @@
 
 use crate::error_table::ApiError;
 use stator_catalog::{KeyAttribute, KeySchema, TableDescription};
+use stator_commands::items::{WriteKind, check_keys};
 use stator_expression::Path;
 use stator_item::json::{Entries, ErrorKind, Json, ValueError, encoded_value_from_json};
-use stator_item::size::{HASH_KEY_BYTES_MAX, ITEM_BYTES_MAX, RANGE_KEY_BYTES_MAX, item_size};
+use stator_item::size::{HASH_KEY_BYTES_MAX, ITEM_BYTES_MAX, RANGE_KEY_BYTES_MAX, item_size, value_size};
 use stator_item::value::check_name;
 use stator_item::{Item, Key, KeyPart, NameError, Value};
 use std::collections::BTreeSet;
@@ -56,9 +57,7 @@ pub fn refuse_paths_into_keys<'p>(
         return Ok(());
     }
     let of_table = std::iter::once(&table.key.hash).chain(&table.key.range);
-    let of_local = table.local_indexes.iter().map(|index| &index.range);
-    let of_global = table.global_indexes.iter().filter(|index| index.is_maintained()).flat_map(|index| index.key());
-    let of_indexes = of_local.chain(of_global).map(|attribute| ("IndexKey", attribute));
+    let of_indexes = index_keys(table).map(|attribute| ("IndexKey", attribute));
     let mut keys = of_table.map(|attribute| ("Key", attribute)).chain(of_indexes);
     match keys.find(|(_, attribute)| entered.contains(attribute.name.as_str())) {
         Some((kind, KeyAttribute { name, .. })) => Err(ApiError::Validation(format!(
@@ -66,6 +65,34 @@ pub fn refuse_paths_into_keys<'p>(
         ))),
         None => Ok(()),
     }
+}
+
+/// Returns the key attributes of the table's indexes, possibly with duplicates.
+fn index_keys(table: &TableDescription) -> impl Iterator<Item = &KeyAttribute> {
+    let of_global = table.global_indexes.iter().filter(|index| index.is_maintained()).flat_map(|index| index.key());
+    table.local_indexes.iter().map(|index| &index.range).chain(of_global)
+}
+
+/// Rejects a write that sets an index key to an empty or oversized value. `written` returns an attribute's new value,
+/// if the request has it. Values of the wrong type pass, because DynamoDB reports those only when it runs the write.
+pub(super) fn check_index_key_sizes<'v>(
+    written: impl Fn(&str) -> Option<&'v Value>,
+    table: &TableDescription,
+    write_kind: WriteKind,
+) -> Result<(), ApiError> {
+    let keys = || {
+        index_keys(table).filter_map(|attribute| {
+            let value = written(&attribute.name).filter(|value| value.type_name() == attribute.key_type.name())?;
+            Some((&attribute.name, value))
+        })
+    };
+    // Fast path without allocations: no value is empty, and all of them together fit the smaller of the two limits.
+    let sizes = || keys().map(|(_, value)| value_size(value));
+    if sizes().all(|size| size > 0) && sizes().sum::<usize>() <= RANGE_KEY_BYTES_MAX {
+        return Ok(());
+    }
+    let item = Item::from_iter(keys().map(|(name, value)| (name.clone(), value.clone())));
+    Ok(check_keys(table, &item, write_kind)?)
 }
 
 /// Rejects an item that exceeds the maximum item size.

@@ -108,6 +108,7 @@ impl SearchVectors {
                 schema.dimensions
             )));
         }
+        attributes::refuse_paths_into_keys(self.projection.iter().flat_map(Projection::paths), table)?;
         let search_schema = SearchSchema {
             hash: index.hash.first().map(|hash| (hash.name.as_str(), hash.key_type)),
             filters: schema.filters.iter().map(|filter| (filter.name.as_str(), filter.key_type)).collect(),

@@ -34,8 +34,10 @@ const STREAM: Member = Member::required("StreamArn", &STREAM_ARN);
 /// A stream, identified by the ARN in a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamReference {
-    arn: String,
-    table: String,
+    /// The ARN exactly as in the request.
+    pub arn: String,
+    /// The name of the stream's table.
+    pub table: String,
     label: StreamLabel,
 }
 

@@ -2,6 +2,7 @@
 
 mod bodies;
 mod global_indexes;
+mod index_keys;
 mod legacy;
 mod names;
 mod order;

@@ -14,7 +14,7 @@ use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_aws::render::Object;
 use stator_catalog::TableDescription;
 use stator_commands::{
-    items::{Delete, GetReply, Put, UpdateItem, WriteOptions, WriteReply},
+    items::{Delete, GetReply, Put, UpdateItem, WriteKind, WriteOptions, WriteReply},
     transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, RequestToken, TransactionWrite},
 };
 use stator_expression::{Condition, Kind, Update};
@@ -233,6 +233,7 @@ impl TransactWriteItems {
             let table = tables.get(&write.table.name).ok_or_else(ApiError::no_such_table)?;
             check_serving(table)?;
             writes.push(table, write.key(table), |key| write.routed_write(key, table, self.collection_size))?;
+            write.check_index_key_sizes(table)?;
         }
         let writes = writes.finish()?;
         check_size(&writes)?;
@@ -341,6 +342,18 @@ impl ItemWrite {
         match &self.action {
             Action::Put => attributes::typed_key_of_item(&self.item, &table.key),
             Action::Check | Action::Delete | Action::Update(_) => attributes::parse_typed_key(&self.item, &table.key),
+        }
+    }
+
+    /// Rejects an empty or oversized index key. Like such a primary key, it fails the whole request instead of
+    /// cancelling the transaction.
+    fn check_index_key_sizes(&self, table: &TableDescription) -> Result<(), ApiError> {
+        match &self.action {
+            Action::Put => attributes::check_index_key_sizes(|name| self.item.get(name), table, WriteKind::Put),
+            Action::Update(update) => {
+                attributes::check_index_key_sizes(|name| update.literal(name), table, WriteKind::Update)
+            }
+            Action::Check | Action::Delete => Ok(()),
         }
     }
 

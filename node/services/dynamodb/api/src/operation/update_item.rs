@@ -9,7 +9,10 @@ use super::{OneItem, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_catalog::TableDescription;
-use stator_commands::{Command, Refusal, Reply, items::UpdateItem as UpdateCommand};
+use stator_commands::{
+    Command, Refusal, Reply,
+    items::{UpdateItem as UpdateCommand, WriteKind},
+};
 use stator_expression::{Condition, Update, UpdateError};
 use stator_item::Item;
 
@@ -115,7 +118,8 @@ impl UpdateItem {
     }
 }
 
-/// Rejects an update that changes a primary key attribute, or that uses a nested path into an index key attribute.
+/// Rejects an update that changes a primary key attribute, uses a nested path into an index key attribute, or sets an
+/// index key to an empty or oversized literal.
 pub(super) fn refuse_key_changes(update: &Update, table: &TableDescription) -> Result<(), ApiError> {
     let schema = &table.key;
     let touched = update.touched_names();
@@ -125,6 +129,9 @@ pub(super) fn refuse_key_changes(update: &Update, table: &TableDescription) -> R
             "One or more parameter values were invalid: Cannot update attribute {name}. This attribute is part of the \
              key"
         ))),
-        None => attributes::refuse_paths_into_keys(update.touched_paths(), table),
+        None => {
+            attributes::refuse_paths_into_keys(update.touched_paths(), table)?;
+            attributes::check_index_key_sizes(|name| update.literal(name), table, WriteKind::Update)
+        }
     }
 }

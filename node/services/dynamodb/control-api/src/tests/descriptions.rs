@@ -31,7 +31,7 @@ fn describe_table_renders_all_response_fields() {
         "TableArn": arn,
         "TableId": "id",
         "BillingModeSummary": {"BillingMode": "PAY_PER_REQUEST", "LastUpdateToPayPerRequestDateTime": 1.5},
-        "OnDemandThroughput": {"MaxReadRequestUnits": 9, "MaxWriteRequestUnits": -1},
+        "OnDemandThroughput": {"MaxReadRequestUnits": 9},
         "WarmThroughput": {"ReadUnitsPerSecond": 12_000, "WriteUnitsPerSecond": 4_000, "Status": "ACTIVE"},
         "LocalSecondaryIndexes": [{
             "IndexName": "idx",
@@ -126,6 +126,7 @@ fn recreated_table_has_a_new_table_id() {
         TableView {
             table: &table,
             status: None,
+            requested: None,
             counts: &[],
             global_counts: &BTreeMap::new(),
             owner: &owner,

@@ -132,6 +132,7 @@ fn describe_table_reports_global_index_with_its_size() {
     TableView {
         table,
         status: None,
+        requested: None,
         counts: &[],
         global_counts: &global_counts,
         owner: &owner,

@@ -15,36 +15,45 @@ fn change(catalog: &mut Catalog, change: Change) -> Result<Option<u64>, ApiError
 
 fn put(catalog: &mut Catalog, more: Json) -> Result<Option<u64>, ApiError> {
     let body = with(json!({"ResourceArn": TABLE, "Policy": POLICY}), more);
-    change(catalog, PutResourcePolicy::parse(body.as_bytes())?.change("music", None))
+    let input = PutResourcePolicy::parse(body.as_bytes())?;
+    change(catalog, input.change("music", None)).map_err(|_| input.mismatch(policy(catalog)))
 }
 
 fn delete(catalog: &mut Catalog, more: Json) -> Result<Option<u64>, ApiError> {
     let body = with(json!({"ResourceArn": TABLE}), more);
-    change(catalog, DeleteResourcePolicy::parse(body.as_bytes())?.change("music", None))
+    let input = DeleteResourcePolicy::parse(body.as_bytes())?;
+    change(catalog, input.change("music", None)).map_err(|_| input.mismatch(policy(catalog)))
+}
+
+fn policy(catalog: &Catalog) -> Option<&stator_catalog::ResourcePolicy> {
+    catalog.resource_policies().get(catalog.table("music").expect("the table should exist").id, None)
 }
 
 fn get(catalog: &Catalog) -> Result<Json, ApiError> {
-    let table = catalog.table("music").expect("the table should exist");
     let mut out = Vec::new();
-    GetResourcePolicy::render(catalog.resource_policies().get(table.id, None), &mut out)?;
+    GetResourcePolicy::parse(json!({"ResourceArn": TABLE}).to_string().as_bytes())?
+        .render(policy(catalog), &mut out)?;
     Ok(serde_json::from_slice(&out).expect("the response should be valid JSON"))
 }
 
 #[test]
 fn resource_policy_put_get_and_delete_check_the_expected_revision() {
     let mut catalog = catalog(&[with(plain(), json!({}))]);
-    assert_eq!(get(&catalog), Err(ApiError::PolicyNotFound));
-    assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "2500"})), Err(ApiError::PolicyNotFound));
+    assert_eq!(get(&catalog), Err(ApiError::PolicyNotFound(TABLE.into())));
+    assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "2500"})), Err(ApiError::PolicyNotFound(TABLE.into())));
     assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "NO_POLICY"})), Ok(Some(2_500)));
     assert_eq!(get(&catalog), Ok(json!({"Policy": POLICY, "RevisionId": "2500"})));
     // Revision ids are compared as strings, so "02500" does not match "2500".
     for other in ["NO_POLICY", "02500", "+2500", "another"] {
-        assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": other})), Err(ApiError::PolicyNotFound), "{other}");
-        assert_eq!(
-            delete(&mut catalog, json!({"ExpectedRevisionId": other})),
-            Err(ApiError::PolicyNotFound),
-            "{other}"
+        let wrong = format!(
+            "Requested update for policy with revision id {other}, but the policy associated to target table music has \
+             revision id 2500."
         );
+        let present = "Requested policy update expecting none to be present for table music, but a policy exists with \
+                       revision id 2500.";
+        let of_put = if other == "NO_POLICY" { present.to_owned() } else { wrong.clone() };
+        assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": other})), Err(ApiError::PolicyNotFound(of_put)));
+        assert_eq!(delete(&mut catalog, json!({"ExpectedRevisionId": other})), Err(ApiError::PolicyNotFound(wrong)));
     }
     let longer = format!("{POLICY} ");
     assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "2500", "Policy": longer})), Ok(Some(2_501)));

@@ -7,7 +7,9 @@ use super::{
 };
 use http::header;
 use stator_catalog::{
-    Catalog, Change, Outcome, TableDescription, TableStatus, global_table::is_backfilling, loading::is_loading,
+    Catalog, Change, Outcome, ReplicaAction, ReplicaUpdate, TableDescription, TableSpec, TableStatus,
+    global_table::{is_backfilling, no_replica_message},
+    loading::is_loading,
 };
 use stator_cluster::CatalogPredicate;
 use stator_dynamodb_api::{
@@ -36,9 +38,17 @@ pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(
     if let Some(policy) = &input.policy {
         handler.check_lockout(policy, &arn)?;
     }
+    let requested = input.spec.clone();
     let table = change_table(handler, input.change(None, Vec::new())).await?;
     handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Creating)).await;
-    render_table(handler, &table, Some(TableStatus::Creating), &Counts::default(), Reply::TableDescription)
+    render_table(
+        handler,
+        &table,
+        Some(TableStatus::Creating),
+        Some(&requested),
+        &Counts::default(),
+        Reply::TableDescription,
+    )
 }
 
 pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -47,10 +57,29 @@ pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(
         replica_policies::authorize(handler, &table, update).await?;
     }
     let group = handler.gateway.environment.random.next_u128();
-    let table = change_table(handler, input.change(group)).await?;
+    let replica = input.replica.clone();
+    let table = match (change_table(handler, input.change(group)).await, replica) {
+        (Err(error), Some(update)) => return Err(replica_error(handler, &update, error).await),
+        (outcome, _) => outcome?,
+    };
     handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Updating)).await;
     let counts = count_items(handler, &table).await;
-    render_table(handler, &table, None, &counts, Reply::TableDescription)
+    render_table(handler, &table, None, None, &counts, Reply::TableDescription)
+}
+
+/// Gives the error for a missing replica the text that DynamoDB uses for a table without any replicas. Terraform's
+/// `destroy` ignores only this text. The catalog does not choose it, because its refusals must be the same in every
+/// release.
+async fn replica_error(handler: &OperationHandler<'_>, update: &ReplicaUpdate, error: ApiError) -> ApiError {
+    let is_missing = matches!(update.action, ReplicaAction::Update(_) | ReplicaAction::Delete)
+        && error == ApiError::Validation(no_replica_message(&update.region));
+    let Some(table) = handler.table.as_ref().filter(|_| is_missing) else { return error };
+    if handler.newest_catalog().await.regions().table(table.id).is_some() {
+        return error;
+    }
+    ApiError::validation(
+        "Replica specified in the Replica Update or Replica Delete action of the request was not found.",
+    )
 }
 
 pub(super) async fn delete_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -58,7 +87,7 @@ pub(super) async fn delete_table(handler: &mut OperationHandler<'_>) -> Result<(
     handler.find_table(&input.table).await?;
     let table = change_table(handler, input.change()).await?;
     handler.wait_until(&|catalog| status(catalog, table.id).is_none()).await;
-    render_table(handler, &table, Some(TableStatus::Deleting), &Counts::default(), Reply::TableDescription)
+    render_table(handler, &table, Some(TableStatus::Deleting), None, &Counts::default(), Reply::TableDescription)
 }
 
 pub(super) async fn describe_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -68,7 +97,7 @@ pub(super) async fn describe_table(handler: &mut OperationHandler<'_>) -> Result
         TableStatus::Active | TableStatus::Updating => count_items(handler, &table).await,
         TableStatus::Creating | TableStatus::Deleting => Counts::default(),
     };
-    render_table(handler, &table, None, &counts, Reply::Table)
+    render_table(handler, &table, None, None, &counts, Reply::Table)
 }
 
 pub(super) async fn list_tables(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -160,6 +189,7 @@ fn render_table(
     handler: &mut OperationHandler<'_>,
     table: &TableDescription,
     status: Option<TableStatus>,
+    requested: Option<&TableSpec>,
     counts: &Counts,
     reply: Reply,
 ) -> Result<(), ApiError> {
@@ -170,8 +200,18 @@ fn render_table(
     let global = catalog.regions().table(table.id).map(|global| &**global);
     let may_disassociate = catalog.regions().may_disassociate(table.id);
     let restore = catalog.archive.restore(table.id).map(|restore| &**restore);
-    let view =
-        TableView { table, status, counts, global_counts, owner: &owner, global, may_disassociate, restore, now_ms };
+    let view = TableView {
+        table,
+        status,
+        requested,
+        counts,
+        global_counts,
+        owner: &owner,
+        global,
+        may_disassociate,
+        restore,
+        now_ms,
+    };
     view.render(reply, &mut handler.out);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Handles PutResourcePolicy, GetResourcePolicy and DeleteResourcePolicy. This module does not evaluate policies.
 
 use super::{OperationHandler, streams::find_stream};
-use stator_catalog::{Change, Outcome, StreamLabel, TableDescription};
+use stator_catalog::{Change, Outcome, ResourcePolicy, StreamLabel, TableDescription};
 use stator_dynamodb_api::{ApiError, operation::streams::label_text};
 use stator_dynamodb_control_api::{
     DeleteResourcePolicy, GetResourcePolicy, PolicyResource, PutResourcePolicy, resource_policy::render_revision,
@@ -22,13 +22,15 @@ pub(super) async fn put_resource_policy(handler: &mut OperationHandler<'_>) -> R
         };
         handler.check_lockout(&input.document.policy, &resource)?;
     }
-    change_policy(handler, input.change(&table.name, stream)).await
+    let change = input.change(&table.name, stream);
+    change_policy(handler, change, (table, stream), |current| input.mismatch(current)).await
 }
 
 pub(super) async fn delete_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = DeleteResourcePolicy::parse(handler.body)?;
     let (table, stream) = policy_holder(handler, &input.resource).await?;
-    change_policy(handler, input.change(&table.name, stream)).await
+    let change = input.change(&table.name, stream);
+    change_policy(handler, change, (table, stream), |current| input.mismatch(current)).await
 }
 
 pub(super) async fn get_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -36,7 +38,7 @@ pub(super) async fn get_resource_policy(handler: &mut OperationHandler<'_>) -> R
     // The local catalog copy may lack a policy that was just stored through another node.
     let catalog = handler.newest_catalog().await;
     let (table, stream) = policy_holder(handler, &input.resource).await?;
-    GetResourcePolicy::render(catalog.resource_policies().get(table.id, stream), &mut handler.out)
+    input.render(catalog.resource_policies().get(table.id, stream), &mut handler.out)
 }
 
 async fn policy_holder(
@@ -52,11 +54,21 @@ async fn policy_holder(
     })
 }
 
-async fn change_policy(handler: &mut OperationHandler<'_>, change: Change) -> Result<(), ApiError> {
-    let revision = match handler.change(change).await? {
-        Outcome::ResourcePolicy { revision } => Some(revision),
+/// Applies `change`. If the policy is not the expected one, `mismatch` builds the error from the current policy.
+async fn change_policy(
+    handler: &mut OperationHandler<'_>,
+    change: Change,
+    (table, stream): PolicyHolder,
+    mismatch: impl FnOnce(Option<&ResourcePolicy>) -> ApiError,
+) -> Result<(), ApiError> {
+    let revision = match handler.change(change).await {
+        Ok(Outcome::ResourcePolicy { revision }) => Some(revision),
         // There was no policy to delete.
-        _ => None,
+        Ok(_) => None,
+        Err(ApiError::PolicyNotFound(_)) => {
+            return Err(mismatch(handler.newest_catalog().await.resource_policies().get(table.id, stream)));
+        }
+        Err(error) => return Err(error),
     };
     render_revision(revision, &mut handler.out);
     Ok(())

@@ -116,11 +116,15 @@ fn unsupported_global_index_queries_are_rejected() {
         assert_eq!(query(index, "label = :s", json!({})).map(|_| ()), Err(expected.to_owned()));
     }
     for (condition, expected) in [
-        ("city = :s", "Query condition missed key schema element: era"),
+        (
+            "city = :s",
+            "Query key condition not supported: every HASH key attribute must have an equality condition; HASH key \
+             attribute: era",
+        ),
         (
             "city = :s AND era = :n AND track = :m",
-            "Query key condition not supported: every RANGE key attribute before the last one in the conditions must \
-             have an equality condition; RANGE key attribute: grade",
+            "RANGE key attributes grade must have equality conditions specified in the query because a condition is \
+             present on key attribute track",
         ),
         (
             "city = :s AND era > :n",

@@ -54,6 +54,10 @@ fn invalid_searches_are_rejected_with_aws_error_messages() {
         &body("near", json!({"TopK": 101})),
         "Provided TopK value '101' is out of valid range. The value must be between 1 and 100 inclusive",
     );
+    searched(
+        &body("near", json!({"ProjectionExpression": "artist.x"})),
+        "Key attributes must be scalars; list random access '[]' and map lookup '.' are not allowed: Key: artist",
+    );
     searched(&body("far", json!({})), "The table does not have the specified index: far");
     searched(&body("by_title", json!({})), "The table does not have the specified index: by_title");
     searched(
