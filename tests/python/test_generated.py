@@ -62,3 +62,20 @@ def test_regex_that_cannot_be_translated_is_rejected(pattern):
 def test_code_generator_rejects_settings_that_do_not_match_the_api_model(settings, words):
     with pytest.raises(generate.ModelError, match=words):
         generate.Api(settings)
+
+
+@pytest.mark.parametrize(
+    ("model", "operation", "expected"),
+    [
+        ("iam", "CreateUser", 'Field::new("Tags", &Layout::List { element: Some("member"), of: &TAG_LAYOUT })'),
+        ("iam", "CreateUser", 'Field::new("CreateDate", &Layout::Timestamp)'),
+        ("iam", "CreateUser", 'name: "EntityAlreadyExists"'),
+        ("iam", "GetAccountSummary", 'Map { entry: Some("entry"), key: "key", value: "value", of: &Layout::Integer }'),
+        ("sns", "Publish", 'key: "Name", value: "Value", of: &MESSAGE_ATTRIBUTE_VALUE_LAYOUT'),
+        ("sdb", "ListDomains", 'renamed("DomainNames", "DomainName", &Layout::List { element: None, of: &Layout::Text'),
+    ],
+)
+def test_query_protocol_gets_the_wire_names_of_the_model(model, operation, expected):
+    api = generate.Api({"model": model, "operations": [operation]})
+    files = [generate.module_file(api), generate.types_file(api), generate.errors_file(api)]
+    assert any(expected in line for _, lines in files for line in lines)

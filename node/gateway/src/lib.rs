@@ -50,7 +50,7 @@ pub use reply_memory::{PAGE_BYTES_MAX, PendingReply, ReplyMemory, wait_for_end_o
 pub use request_id::RequestId;
 pub use request_memory::RequestMemory;
 pub use serve::Port;
-pub use service::{ErrorReply, Handler, Service, Services, is_json, target};
+pub use service::{ErrorReply, Handler, Service, Services, is_form, is_json, is_query, signed_service, target};
 pub use settings::{Authentication, Settings};
 pub use tls::{Tls, TlsSettings, provider};
 

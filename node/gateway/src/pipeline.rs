@@ -219,6 +219,7 @@ async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<
 }
 
 async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_>) -> Response<ReplyBody> {
+    S::identify(&mut request, call);
     let mut audit_guard = AuditGuard::start(service, &request, call);
     let outcome = match regions::destination::<S>(&request, call) {
         Some((forwarder, region)) => forward(forwarder, region, call, &mut audit_guard).await,

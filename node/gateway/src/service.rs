@@ -16,9 +16,12 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, header, request};
 use hyper::body::Incoming;
 use serde_json::{Map, Value};
-use stator_aws::Error;
+use stator_aws::{Error, rest};
 use stator_environment::BoxFuture;
 use std::{borrow::Cow, sync::Arc};
+
+/// Maximum length of the service name in a signature's scope.
+const SERVICE_BYTES_MAX: usize = 64;
 
 /// The part of a service that does not depend on the transport. The pipeline authorizes, executes and audits requests
 /// through it. A service on the HTTP port also implements [`Service`].
@@ -87,6 +90,10 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Recognizes a request from its HTTP method, path and headers. Returns `None` if the request is for another
     /// service.
     fn claim(&self, head: &request::Parts) -> Option<Self::Request>;
+
+    /// Completes the request's state once its body has been received or rejected, before anything is authorized or
+    /// audited. The query protocol needs this, because it names the operation in the body.
+    fn identify(_request: &mut Self::Request, _call: &Call<'_>) {}
 
     /// Builds the response for an error, in the service's format.
     fn refuse(request: &Self::Request, gateway: &Gateway, error: Self::Error) -> ErrorReply;
@@ -241,8 +248,50 @@ pub fn target(head: &request::Parts) -> Option<&str> {
 
 /// Returns whether the request uses one of AWS's JSON protocols. Like AWS, this goes by the content type.
 pub fn is_json(head: &request::Parts) -> bool {
-    let content_type = head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    let essence = content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
     let known: [&[u8]; 3] = [b"application/x-amz-json-1.0", b"application/x-amz-json-1.1", b"application/json"];
-    known.iter().any(|known| essence.eq_ignore_ascii_case(known))
+    let media_type = media_type(head);
+    known.iter().any(|known| media_type.eq_ignore_ascii_case(known))
+}
+
+/// Returns whether the request's body is a URL-encoded form, as in AWS's query protocol.
+pub fn is_form(head: &request::Parts) -> bool {
+    media_type(head).eq_ignore_ascii_case(b"application/x-www-form-urlencoded")
+}
+
+/// Returns the content type without its parameters.
+fn media_type(head: &request::Parts) -> &[u8] {
+    let content_type = head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
+}
+
+/// Returns whether the request uses AWS's query protocol, and is signed for the service `signing_name` or for none. The
+/// signature decides, because the API version is in the body, which has not been read yet.
+pub fn is_query(head: &request::Parts, signing_name: &str) -> bool {
+    let is_get_or_post = matches!(head.method, Method::GET | Method::POST);
+    if head.headers.contains_key("x-amz-target") || head.uri.path() != "/" || !is_get_or_post {
+        return false;
+    }
+    if let Some(name) = signed_service(head) {
+        return name == signing_name;
+    }
+    let parameters = rest::query(head.uri.query().unwrap_or_default());
+    let find = |name: &str| parameters.iter().find(|(other, _)| other == name);
+    match find("X-Amz-Credential") {
+        Some((_, credential)) => service_of(credential) == Some(signing_name),
+        None => find("Action").is_some() || (head.method == Method::POST && is_form(head)),
+    }
+}
+
+/// Returns the service name in the `Authorization` header: lowercase letters, digits and `-`. The signature is not
+/// verified.
+pub fn signed_service(head: &request::Parts) -> Option<&str> {
+    let authorization = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    service_of(authorization.split_once("Credential=")?.1.split([',', ' ']).next()?)
+}
+
+/// Returns the service name in a signature's scope, `access key/date/region/service/aws4_request`.
+fn service_of(credential: &str) -> Option<&str> {
+    let name = credential.strip_suffix("/aws4_request")?.rsplit('/').next()?;
+    let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    ((1..=SERVICE_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_name)).then_some(name)
 }

@@ -1,19 +1,18 @@
 //! Rejects requests for AWS services that Stator does not implement. AWS tools send them here when `AWS_ENDPOINT_URL`
 //! is set, and could not parse an error in DynamoDB's format.
 
-use http::{HeaderValue, Response, header, request};
+use http::{HeaderValue, Response, request};
 use serde_json::json;
 use stator_aws::Error;
 use stator_gateway::{
-    Call, ErrorReply, Gateway, Handler, ReplyBody, Service,
+    Call, ErrorReply, Gateway, Handler, ReplyBody, Service, is_form,
     reply::{self, JSON_1_1},
-    target,
+    signed_service, target,
 };
 use std::borrow::Cow;
 
 const ERROR: &str = "UnknownOperationException";
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
-const SERVICE_BYTES_MAX: usize = 64;
 
 /// Handles the requests that are signed for an AWS service that is not listed in `served`.
 pub(super) struct OtherServices {
@@ -69,10 +68,9 @@ impl Service for OtherServices {
         if self.served.contains(&name) {
             return None;
         }
-        let content_type = head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let protocol = match name {
             "s3" => Protocol::S3,
-            _ if content_type.starts_with(b"application/x-www-form-urlencoded") => Protocol::Query,
+            _ if is_form(head) => Protocol::Query,
             _ => Protocol::Json,
         };
         Some(OtherRequest { name: name.to_owned(), protocol })
@@ -92,14 +90,4 @@ impl Service for OtherServices {
         };
         (ERROR.into(), response)
     }
-}
-
-/// Returns the service name from the signature's scope, `access key/date/region/service/aws4_request`. The signature is
-/// not verified.
-fn signed_service(head: &request::Parts) -> Option<&str> {
-    let authorization = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let credential = authorization.split_once("Credential=")?.1.split([',', ' ']).next()?;
-    let name = credential.strip_suffix("/aws4_request")?.rsplit('/').next()?;
-    let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    ((1..=SERVICE_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_name)).then_some(name)
 }

@@ -249,7 +249,7 @@ def structure_type(api, name):
             rust = "Vec<u8>"
         elif key not in shape.get("required", []):
             rust = f"Option<{rust}>"
-        if "locationName" in member and "location" not in member and member["locationName"] != key:
+        if api.protocol != "query" and "location" not in member and member.get("locationName", key) != key:
             raise ModelError(f"{name}.{key} has another name in JSON, which is not supported")
         is_json = name in api.inputs or not ("location" in member or key == shape.get("payload"))
         line = f'{field(key)}: {rust} = "{key}",' if is_json else f"{field(key)}: {rust},"
@@ -337,7 +337,65 @@ class RestJson:
         return [block("fn into_response(self, status: u16) -> Response {", [*lines, "response"], "}", "    ").lstrip()]
 
 
-PROTOCOLS = {"json": Json(), "rest-json": RestJson()}
+class Query:
+    """The query protocol: the operation and its members are URL-encoded parameters, and responses are XML."""
+
+    SCALARS = {"string": "Text", "blob": "Text", "long": "Integer", "float": "Double"}
+
+    def content_type(self, api):
+        return "text/xml"
+
+    def routes(self, api):
+        for name, operation in api.operations.items():
+            if "output" in operation and operation["output"].get("resultWrapper") != f"{name}Result":
+                raise ModelError(f"the output of {name} is not wrapped in {name}Result, which is not supported")
+        head = f'query "{api.metadata["apiVersion"]}" "{api.metadata["xmlNamespace"]}";'
+        return [head, *(f"{name}," for name in api.operations)]
+
+    def input_items(self, api, name):
+        return []
+
+    def output_impls(self, api):
+        lines = ["", "use stator_aws::query::{Field, HasLayout, Layout};", ""]
+        for name in sorted(api.read | api.written):
+            if api.shapes[name]["type"] == "structure":
+                fields = [self.field(api, name, key, member) for key, member in api.members(name).items()]
+                lines.append(block(f"static {constant(name)}_LAYOUT: Layout = Layout::Structure(&[", fields, "]);"))
+        for name in sorted({*api.inputs, *api.outputs}):
+            layout = f"const LAYOUT: &'static Layout = &{constant(name)}_LAYOUT;"
+            lines.append(block(f"impl HasLayout for {name} {{", [layout], "}"))
+        return lines
+
+    def field(self, api, structure, key, member):
+        shape, name = api.shapes[member["shape"]], member.get("locationName", key)
+        # The elements of a flattened list keep their own name, if they have one.
+        if shape["type"] == "list" and (member.get("flattened") or shape.get("flattened")):
+            name = shape["member"].get("locationName", name)
+        layout = "&Layout::Unsupported" if key in api.unsupported.get(structure, []) else self.layout(api, member)
+        return f'Field::new("{key}", {layout}),' if name == key else f'Field::renamed("{key}", "{name}", {layout}),'
+
+    def layout(self, api, member):
+        shape = api.shapes[member["shape"]]
+
+        def name(part):
+            return f'"{shape.get(part, {}).get("locationName", part)}"'
+
+        def wrapper(part):
+            return "None" if member.get("flattened") or shape.get("flattened") else f"Some({name(part)})"
+
+        match shape["type"]:
+            case "structure":
+                return f"&{constant(member['shape'])}_LAYOUT"
+            case "list":
+                return f"&Layout::List {{ element: {wrapper('member')}, of: {self.layout(api, shape['member'])} }}"
+            case "map":
+                names = f"entry: {wrapper('entry')}, key: {name('key')}, value: {name('value')}"
+                return f"&Layout::Map {{ {names}, of: {self.layout(api, shape['value'])} }}"
+            case scalar:
+                return f"&Layout::{self.SCALARS.get(scalar, scalar.title())}"
+
+
+PROTOCOLS = {"json": Json(), "query": Query(), "rest-json": RestJson()}
 
 
 def errors_file(api):
@@ -347,7 +405,8 @@ def errors_file(api):
         status = shape.get("error", {}).get("httpStatusCode", 500 if shape.get("fault") else 400)
         spelling = "Upper" if "Message" in shape["members"] else "Lower"
         has_type = str("Type" in shape["members"]).lower()
-        fields = [f'name: "{name}",', f"status: {status}, spelling: Spelling::{spelling}, has_type: {has_type},"]
+        code = shape.get("error", {}).get("code", name) if api.protocol == "query" else name
+        fields = [f'name: "{code}",', f"status: {status}, spelling: Spelling::{spelling}, has_type: {has_type},"]
         short = constant(name).removesuffix("_EXCEPTION").removesuffix("_FAULT")
         lines += [f"/// `{name}`.", block(f"pub const {short}: Exception = Exception {{", fields, "};")]
     return "The exceptions of the API.", lines
@@ -358,7 +417,7 @@ def module_file(api):
     lines = ["pub mod errors;", "mod shapes;", "mod types;", "", "pub use types::*;", ""]
     lines += ["/// The service's name in the credential scope of a signature."]
     lines += [f'pub const SIGNING_NAME: &str = "{api.metadata.get("signingName", api.metadata["endpointPrefix"])}";']
-    lines += ["/// The content type of requests and responses."]
+    lines += [f"/// The content type of {'responses' if api.protocol == 'query' else 'requests and responses'}."]
     lines += [f'pub const CONTENT_TYPE: &str = "{protocol.content_type(api)}";', ""]
     lines += ["stator_aws::operations! {", *(f"    {line}" for line in protocol.routes(api)), "}"]
     return f"The operations, structures and exceptions of the {api.metadata['serviceId']} API.", lines

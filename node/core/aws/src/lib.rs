@@ -13,6 +13,7 @@ mod error;
 pub mod memory;
 pub mod model;
 pub mod pagination;
+pub mod query;
 pub mod reader;
 pub mod render;
 pub mod rest;

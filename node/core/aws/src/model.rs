@@ -252,7 +252,7 @@ macro_rules! structures {
     };
 }
 
-/// Declares a service's `Operation` enum, with routing for the protocol `json` or `rest_json`.
+/// Declares a service's `Operation` enum, with routing for the protocol `json`, `query` or `rest_json`.
 #[macro_export]
 macro_rules! operations {
     (@declare $($name:ident)*) => {
@@ -283,6 +283,26 @@ macro_rules! operations {
             pub fn from_target(target: &str) -> Option<Operation> {
                 let name = target.strip_prefix($prefix)?;
                 Operation::ALL.into_iter().find(|operation| operation.name() == name)
+            }
+        }
+    };
+    (query $version:literal $namespace:literal; $($name:ident,)*) => {
+        $crate::operations!(@declare $($name)*);
+
+        impl Operation {
+            /// The `Version` parameter of every request to this API.
+            pub const VERSION: &str = $version;
+            /// The XML namespace of responses and errors.
+            pub const XML_NAMESPACE: &str = $namespace;
+
+            /// Returns the supported operation that an `Action` parameter names.
+            pub fn from_action(action: &str) -> Option<Operation> {
+                Operation::ALL.into_iter().find(|operation| operation.name() == action)
+            }
+
+            /// Returns the envelope that writes the operation's response.
+            pub fn envelope(self, request_id: &str) -> $crate::query::Envelope<'_> {
+                $crate::query::Envelope { action: self.name(), namespace: Operation::XML_NAMESPACE, request_id }
             }
         }
     };

@@ -64,7 +64,11 @@ pub fn read_located<'b>(
         },
     };
     root.set_all(located);
-    let json = Json::Object(root);
+    validate(Json::Object(root), input)
+}
+
+/// Like [`read`], for a request that has already been converted to a JSON tree.
+pub(crate) fn validate<'b>(json: Json<'b>, input: &'static Structure) -> Result<Request<'b>, Error> {
     types::check_structure(&json, input)?;
     let Json::Object(root) = json else {
         return Err(Error::Serialization(None));

@@ -50,12 +50,13 @@ fn decode(text: &str) -> Option<String> {
 
 /// Parses a query string into percent-decoded pairs. Drops any pair that is malformed or not UTF-8.
 pub fn query(text: &str) -> Vec<(String, String)> {
-    let pairs = text.split('&').filter(|pair| !pair.is_empty());
-    let read = pairs.map(|pair| {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Some((decode(name)?, decode(&value.replace('+', " "))?))
-    });
-    read.flatten().collect()
+    text.split('&').filter(|pair| !pair.is_empty()).filter_map(decode_pair).collect()
+}
+
+/// Decodes one `name=value` of a query string or form. Returns `None` if it is malformed or not UTF-8.
+pub(crate) fn decode_pair(pair: &str) -> Option<(String, String)> {
+    let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+    Some((decode(name)?, decode(&value.replace('+', " "))?))
 }
 
 /// The part of an HTTP request (path, query or header) that carries a field of the operation's input.

@@ -1,0 +1,116 @@
+//! Writes the XML of responses.
+
+use super::{Field, HasLayout, Layout};
+use crate::{Error, date_time, model::ToJson};
+use stator_item::json::Json;
+
+/// The parts of a successful response that surround the operation's output.
+#[derive(Clone, Copy, Debug)]
+pub struct Envelope<'a> {
+    /// The operation's name.
+    pub action: &'a str,
+    /// The XML namespace of the service.
+    pub namespace: &'a str,
+    /// The id that is also sent in the `x-amzn-RequestId` header.
+    pub request_id: &'a str,
+}
+
+impl Envelope<'_> {
+    /// Returns the response body of an operation that has an output. Fails with an internal error if the output nests
+    /// deeper than the JSON tree allows.
+    pub fn with_output<T: ToJson + HasLayout>(self, output: &T) -> Result<Vec<u8>, Error> {
+        let json = output.to_json();
+        Ok(self.with_json(&Json::parse(&json).ok_or_else(Error::internal)?, T::LAYOUT))
+    }
+
+    /// Like [`Envelope::with_output`], for an output that is given as a JSON tree.
+    pub fn with_json(self, output: &Json<'_>, layout: &Layout) -> Vec<u8> {
+        self.around(|out| value(&format!("{}Result", self.action), output, layout, out))
+    }
+
+    /// Returns the response body of an operation that has no output.
+    pub fn without_output(self) -> Vec<u8> {
+        self.around(|_| {})
+    }
+
+    fn around(self, result: impl FnOnce(&mut String)) -> Vec<u8> {
+        document(&format!("{}Response", self.action), self.namespace, |out| {
+            result(out);
+            element("ResponseMetadata", out, |out| text("RequestId", self.request_id, out));
+        })
+    }
+}
+
+pub(super) fn document(root: &str, namespace: &str, content: impl FnOnce(&mut String)) -> Vec<u8> {
+    let mut out = format!("<{root} xmlns=\"{namespace}\">");
+    content(&mut out);
+    out.extend(["</", root, ">\n"]);
+    out.into_bytes()
+}
+
+pub(super) fn element(name: &str, out: &mut String, content: impl FnOnce(&mut String)) {
+    out.extend(["<", name, ">"]);
+    content(out);
+    out.extend(["</", name, ">"]);
+}
+
+/// Writes an element with text. Characters that XML 1.0 cannot represent become U+FFFD, because clients could not
+/// parse the response otherwise.
+pub(super) fn text(name: &str, text: &str, out: &mut String) {
+    element(name, out, |out| {
+        for character in text.chars() {
+            match character {
+                '&' => out.push_str("&amp;"),
+                '<' => out.push_str("&lt;"),
+                '>' => out.push_str("&gt;"),
+                // A parser would turn a literal carriage return into a line feed.
+                '\r' => out.push_str("&#xD;"),
+                '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'.. => out.push(character),
+                _ => out.push(char::REPLACEMENT_CHARACTER),
+            }
+        }
+    });
+}
+
+/// Writes `json` as the element `name`, or as several such elements if it is a flattened list or map.
+fn value(name: &str, json: &Json<'_>, layout: &Layout, out: &mut String) {
+    match (layout, json) {
+        (Layout::Structure(fields), Json::Object(members)) => element(name, out, |out| {
+            for Field { member, name, layout } in *fields {
+                if let Some(json) = members.get(member) {
+                    value(name, json, layout, out);
+                }
+            }
+        }),
+        (Layout::List { element: inner, of }, Json::Array(elements)) => repeated(name, *inner, out, |name, out| {
+            elements.iter().for_each(|json| value(name, json, of, out));
+        }),
+        (Layout::Map { entry, key: key_name, value: value_name, of }, Json::Object(entries)) => {
+            repeated(name, *entry, out, |name, out| {
+                for (key, json) in entries.iter() {
+                    element(name, out, |out| {
+                        text(key_name, key, out);
+                        value(value_name, json, of, out);
+                    });
+                }
+            });
+        }
+        (Layout::Timestamp, Json::Number(seconds)) => {
+            let ms = (seconds.as_f64().unwrap_or_default() * 1_000.0).round() as u64;
+            let time = if ms.is_multiple_of(1_000) { date_time::seconds(ms) } else { date_time::milliseconds(ms) };
+            text(name, &format!("{time}Z"), out);
+        }
+        (_, Json::String(string)) => text(name, string, out),
+        (_, Json::Number(number)) => text(name, &number.to_string(), out),
+        (_, Json::Bool(flag)) => text(name, &flag.to_string(), out),
+        (_, Json::Null | Json::Array(_) | Json::Object(_)) => {}
+    }
+}
+
+/// Calls `write` with the name of each element of a list or map, inside the element `name` unless it is flattened.
+fn repeated(name: &str, inner: Option<&str>, out: &mut String, write: impl FnOnce(&str, &mut String)) {
+    match inner {
+        Some(inner) => element(name, out, |out| write(inner, out)),
+        None => write(name, out),
+    }
+}
