@@ -7,6 +7,7 @@
 mod client;
 mod disk;
 mod peer;
+mod query;
 
 /// A fuzz target.
 pub struct Target {
@@ -15,7 +16,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 22] = [
+pub const TARGETS: [Target; 24] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -25,6 +26,8 @@ pub const TARGETS: [Target; 22] = [
     Target { name: "item", run: client::item },
     Target { name: "filter", run: client::filter },
     Target { name: "logs", run: client::logs },
+    Target { name: "query", run: query::query },
+    Target { name: "kms", run: query::kms },
     Target { name: "pattern", run: client::pattern },
     Target { name: "policy", run: client::policy },
     Target { name: "dax", run: client::dax },

@@ -139,6 +139,12 @@ def test_requests_that_are_not_forwarded_are_refused_and_change_nothing(linked, 
     assert service_client(linked[0], "logs", HOME).describe_log_groups(logGroupNamePrefix=table_name)["logGroups"] == []
 
 
+def test_operations_without_regional_resources_are_answered_while_signed_for_linked_region(linked, clients):
+    assert clients[1].describe_endpoints()["Endpoints"][0]["Address"] in linked[0].node.endpoint
+    assert service_client(linked[0], "sts", AWAY).get_caller_identity()["Account"] == "000000000000"
+    assert service_client(linked[0], "kms", AWAY).describe_key(KeyId="alias/aws/dynamodb")["KeyMetadata"]["Arn"]
+
+
 def test_admin_call_signed_for_linked_region_is_refused_but_the_cli_reaches_every_region(linked):
     home, away = linked
     request = AWSRequest("POST", home.node.endpoint, {"X-Amz-Target": "StatorAdmin.ListNodes"}, b"")

@@ -16,8 +16,10 @@ use stator_dax_service::handler::DaxControl;
 use stator_dynamodb_service::handler::{DynamoDb, DynamoDbEndpoint};
 use stator_gateway::{Gateway, GatewayDeps, Services};
 use stator_global_tables_service::Links;
+use stator_kms_service::handler::Kms;
 use stator_lambda_service::{Functions, handler::Lambda};
 use stator_logs_service::{Logs, handler::LogsService};
+use stator_sts_service::handler::Sts;
 use stator_transactions::Coordinator;
 use std::sync::Arc;
 
@@ -68,7 +70,9 @@ pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services
         .with(Arc::new(DaxControl(accelerators)))
         .with(Arc::new(AutoScaling))
         .with(Arc::new(LogsService(logs)))
-        .with(Arc::new(Lambda(functions)));
+        .with(Arc::new(Lambda(functions)))
+        .with(Arc::new(Kms))
+        .with(Arc::new(Sts));
     let services = match links {
         Some(links) => extend(services).with_forwarder(Arc::new(LinkForwarder(links))),
         None => extend(services),

@@ -47,6 +47,12 @@ impl Caller {
         &self.arn
     }
 
+    /// Returns the caller's unique id, which is also the `principalId` of its audit events: the account id for the
+    /// root, the name for a user, and `role:session` for a role session.
+    pub fn principal_id(&self) -> String {
+        self.arn.split_once('/').map_or_else(|| self.account.clone(), |(_, names)| names.replace('/', ":"))
+    }
+
     /// The role's ARN and the session's name, as given to [`Caller::session`]. `None` for the root and for users.
     pub fn role_session(&self) -> Option<(&str, &str)> {
         let (_, session) = self.arn.rsplit_once('/').filter(|_| self.kind == "AssumedRole")?;

@@ -33,6 +33,7 @@ fn principal_element_matches_wildcard_account_user_and_role() {
     let callers = [Caller::root(ACCOUNT), Caller::user(ACCOUNT, "ada"), Caller::session(ACCOUNT, ROLE, "orders")];
     assert_eq!(callers.each_ref().map(Caller::is_root), [true, false, false]);
     assert_eq!(callers[2].arn(), "arn:aws:sts::000000000000:assumed-role/reader/orders");
+    assert_eq!([callers[0].principal_id(), callers[2].principal_id()], ["000000000000", "reader:orders"]);
     for (principal, denied) in [
         (r#""Principal": "*""#, [true, true, true]),
         (r#""Principal": {"AWS": "*"}"#, [true, true, true]),
