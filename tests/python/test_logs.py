@@ -385,6 +385,6 @@ def test_compatibility_page_lists_every_parameter_of_supported_logs_operations()
         cells = [cell.strip() for cell in line.split("|")]
         if len(cells) == 5 and cells[1].startswith("`"):
             documented.setdefault(cells[1].strip("`"), set()).add(cells[2].strip("`"))
-    assert len(documented) == 9
+    assert len(documented) == 16
     for operation, parameters in documented.items():
         assert parameters == set(service.operation_model(operation).input_shape.members), operation

@@ -25,6 +25,12 @@ pub enum LogsError {
     /// A `LimitExceededException` with this message.
     #[error("{0}")]
     LimitExceeded(String),
+    /// A `TooManyTagsException` with this message.
+    #[error("{0}")]
+    TooManyTags(String),
+    /// A `ValidationException` with this message. Violations of the model's constraints have another type.
+    #[error("{0}")]
+    Validation(String),
     /// An `UnknownOperationException`: the request names no supported operation.
     #[error("no such operation")]
     UnknownOperation,
@@ -49,6 +55,12 @@ impl LogsError {
     /// Returns the error for creating a log group that already exists.
     pub fn group_exists() -> LogsError {
         LogsError::ResourceAlreadyExists("The specified log group already exists".to_owned())
+    }
+
+    /// Returns the error for deleting a log group that has deletion protection, or one of its streams.
+    pub fn group_is_protected() -> LogsError {
+        let text = "Cannot delete log group with deletion protection enabled. Disable deletion protection first.";
+        LogsError::Validation(text.to_owned())
     }
 
     pub(crate) fn bad_token() -> LogsError {
@@ -109,6 +121,8 @@ impl From<LogsError> for ErrorResponse {
             LogsError::ResourceNotFound(text) => errors::RESOURCE_NOT_FOUND.response(text),
             LogsError::ResourceAlreadyExists(text) => errors::RESOURCE_ALREADY_EXISTS.response(text),
             LogsError::LimitExceeded(text) => errors::LIMIT_EXCEEDED.response(text),
+            LogsError::TooManyTags(text) => errors::TOO_MANY_TAGS.response(text),
+            LogsError::Validation(text) => errors::VALIDATION.response(text),
             LogsError::UnknownOperation => ErrorResponse::without_message(400, "UnknownOperationException"),
         }
     }

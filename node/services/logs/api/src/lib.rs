@@ -23,7 +23,7 @@ pub use batch::{BatchError, decode_batch, encode_batch};
 pub use cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken};
 pub use error_table::LogsError;
 pub use generated::Operation;
-pub use names::group_name_of;
+pub use names::{group_name_of, own_group};
 pub use operation::operation_of;
 pub use pattern::{FilterPattern, PatternError};
 
@@ -38,9 +38,16 @@ pub struct Group {
     pub created_ms: u64,
     /// The number of days for which events are kept (`retentionInDays`), or `None` if they never expire.
     pub retention_days: Option<u32>,
+    /// Whether the group and its streams cannot be deleted (`deletionProtectionEnabled`).
+    pub is_protected: bool,
 }
 
 impl Group {
+    /// Fails if deletion protection forbids deleting the group or one of its streams.
+    pub fn check_deletable(&self) -> Result<(), LogsError> {
+        if self.is_protected { Err(LogsError::group_is_protected()) } else { Ok(()) }
+    }
+
     /// Returns the retention cutoff in milliseconds since the Unix epoch. Earlier events have expired and are not
     /// returned.
     pub fn retention_cutoff_ms(&self, now_ms: u64) -> u64 {

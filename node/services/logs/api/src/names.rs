@@ -25,6 +25,17 @@ pub fn group_name_of(identifier: &str) -> &str {
     name.map_or(identifier, |name| name.strip_suffix(":*").unwrap_or(name))
 }
 
+/// Like [`group_name_of`], but reports the ARN of another region or account as not found, so that a request that is
+/// meant for that region never changes the group of the same name here.
+pub fn own_group<'a>(identifier: &'a str, owner: &Owner) -> Result<&'a str, LogsError> {
+    let is_foreign = |arn: Arn<'_>| arn.region != owner.region || arn.account_id != owner.account_id;
+    let name = group_name_of(identifier);
+    if name.is_empty() || Arn::parse(identifier).is_some_and(is_foreign) {
+        return Err(LogsError::no_such_group());
+    }
+    Ok(name)
+}
+
 /// Returns the ARN of a log group, without the `:*` suffix that stands for its streams.
 pub(crate) fn group_arn(name: &str, owner: &Owner) -> String {
     owner.arn("logs", format_args!("log-group:{name}"))

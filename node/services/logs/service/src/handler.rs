@@ -12,8 +12,10 @@ use stator_gateway::{
 use stator_logs_api::{LogsError, Operation, group_name_of, operation_of};
 use std::{borrow::Cow, sync::Arc};
 
-const AUDITED_FIELDS: Allowlist =
-    Allowlist { strings: "logGroupName logGroupIdentifier logStreamName", others: "retentionInDays" };
+const AUDITED_FIELDS: Allowlist = Allowlist {
+    strings: "logGroupName logGroupIdentifier logStreamName resourceArn",
+    others: "retentionInDays deletionProtectionEnabled tags tagKeys",
+};
 /// The request fields that name a log group, by its name or its ARN.
 const GROUP_FIELDS: [&str; 3] = ["logGroupName", "logGroupIdentifier", "resourceArn"];
 

@@ -1,14 +1,16 @@
 //! Implements the operations of the CloudWatch Logs API.
 
-use crate::{Logs, store::GROUPS_MAX};
-use stator_aws::model::{Input, ToJson};
+use crate::Logs;
+use stator_aws::{
+    model::{Input, ToJson},
+    tags::TagChange,
+};
 use stator_cluster::Deadline;
 use stator_logs_api::{
     Event, Group, LogsError, Stream,
     generated::*,
-    operation::{
-        DescribeLogGroups, DescribeLogStreams, FilterLogEvents, GetLogEvents, check_new_group, retention_days,
-    },
+    operation::{DescribeLogGroups, DescribeLogStreams, FilterLogEvents, GetLogEvents, retention_days, tagged_group},
+    own_group,
 };
 use std::time::Duration;
 
@@ -37,51 +39,85 @@ impl Logs {
     /// Executes a Logs API operation and returns the response body.
     pub async fn answer(&self, operation: Operation, body: &[u8]) -> Result<Vec<u8>, LogsError> {
         let deadline = self.deadline(OPERATION_TIMEOUT);
-        let reply = match operation {
+        match operation {
             Operation::DescribeLogGroups => {
                 let input = DescribeLogGroups::parse(body)?;
-                Some(input.reply(&self.store.groups(deadline).await?, &self.owner()?).to_json())
+                Ok(input.reply(&self.store.groups(deadline).await?, &self.owner()?).to_json())
             }
             Operation::DescribeLogStreams => {
                 let input = DescribeLogStreams::parse(body)?;
                 let group = self.require_group(&input.group, deadline).await?;
                 let streams = self.store.streams(&group.id, input.prefix.as_deref(), deadline).await?;
-                Some(input.reply(streams, &self.owner()?).to_json())
+                Ok(input.reply(streams, &self.owner()?).to_json())
             }
-            Operation::GetLogEvents => Some(self.get_log_events(&GetLogEvents::parse(body)?, deadline).await?),
-            Operation::FilterLogEvents => Some(self.filter_log_events(&FilterLogEvents::parse(body)?, deadline).await?),
-            Operation::CreateLogGroup => {
-                self.create_group(CreateLogGroupRequest::parse(body)?, deadline).await?;
-                None
+            Operation::GetLogEvents => self.get_log_events(&GetLogEvents::parse(body)?, deadline).await,
+            Operation::FilterLogEvents => self.filter_log_events(&FilterLogEvents::parse(body)?, deadline).await,
+            Operation::ListTagsForResource => {
+                let input = ListTagsForResourceRequest::parse(body)?;
+                let name = tagged_group(&input.resource_arn, &self.owner()?)?;
+                Ok(ListTagsForResourceResponse { tags: Some(self.tags(name, deadline).await?) }.to_json())
             }
+            Operation::ListTagsLogGroup => {
+                let name = ListTagsLogGroupRequest::parse(body)?.log_group_name;
+                Ok(ListTagsLogGroupResponse { tags: Some(self.tags(&name, deadline).await?) }.to_json())
+            }
+            _ => self.change(operation, body, deadline).await.map(|()| Vec::new()),
+        }
+    }
+
+    /// Executes an operation that changes a log group. Their responses have no body.
+    async fn change(&self, operation: Operation, body: &[u8], deadline: Deadline) -> Result<(), LogsError> {
+        match operation {
+            Operation::CreateLogGroup => self.create_group(CreateLogGroupRequest::parse(body)?, deadline).await,
             Operation::DeleteLogGroup => {
-                let input = DeleteLogGroupRequest::parse(body)?;
-                let group = self.require_group(&input.log_group_name, deadline).await?;
-                let now_ms = self.environment.clock.wall_ms();
-                let deleted = self.store.delete_group(&group, now_ms, deadline).await?;
-                deleted.then_some(()).ok_or_else(LogsError::no_such_group)?;
-                None
+                self.delete_group(&DeleteLogGroupRequest::parse(body)?.log_group_name, deadline).await
             }
             Operation::DeleteLogStream => {
                 let input = DeleteLogStreamRequest::parse(body)?;
                 let group = self.require_group(&input.log_group_name, deadline).await?;
+                group.check_deletable()?;
                 let stream = self.require_stream(&group, &input.log_stream_name, deadline).await?;
                 let now_ms = self.environment.clock.wall_ms();
                 let deleted = self.store.delete_stream(&group.id, &stream, now_ms, deadline).await?;
-                deleted.then_some(()).ok_or_else(LogsError::no_such_stream)?;
-                None
+                deleted.then_some(()).ok_or_else(LogsError::no_such_stream)
             }
             Operation::PutRetentionPolicy => {
                 let input = PutRetentionPolicyRequest::parse(body)?;
-                self.set_retention(&input.log_group_name, Some(retention_days(&input)?), deadline).await?;
-                None
+                self.set_retention(&input.log_group_name, Some(retention_days(&input)?), deadline).await
             }
             Operation::DeleteRetentionPolicy => {
-                self.set_retention(&DeleteRetentionPolicyRequest::parse(body)?.log_group_name, None, deadline).await?;
-                None
+                self.set_retention(&DeleteRetentionPolicyRequest::parse(body)?.log_group_name, None, deadline).await
             }
-        };
-        Ok(reply.unwrap_or_default())
+            Operation::PutLogGroupDeletionProtection => {
+                let input = PutLogGroupDeletionProtectionRequest::parse(body)?;
+                let name = own_group(&input.log_group_identifier, &self.owner()?)?;
+                self.set_protection(name, input.deletion_protection_enabled, deadline).await
+            }
+            Operation::TagResource => {
+                let input = TagResourceRequest::parse(body)?;
+                let name = tagged_group(&input.resource_arn, &self.owner()?)?;
+                self.change_tags(name, TagChange::tag(input.tags), operation, deadline).await
+            }
+            Operation::UntagResource => {
+                let input = UntagResourceRequest::parse(body)?;
+                let name = tagged_group(&input.resource_arn, &self.owner()?)?;
+                self.change_tags(name, TagChange::untag(input.tag_keys), operation, deadline).await
+            }
+            Operation::TagLogGroup => {
+                let input = TagLogGroupRequest::parse(body)?;
+                self.change_tags(&input.log_group_name, TagChange::tag(input.tags), operation, deadline).await
+            }
+            Operation::UntagLogGroup => {
+                let input = UntagLogGroupRequest::parse(body)?;
+                self.change_tags(&input.log_group_name, TagChange::untag(input.tags), operation, deadline).await
+            }
+            Operation::DescribeLogGroups
+            | Operation::DescribeLogStreams
+            | Operation::FilterLogEvents
+            | Operation::GetLogEvents
+            | Operation::ListTagsForResource
+            | Operation::ListTagsLogGroup => Err(LogsError::UnknownOperation),
+        }
     }
 
     /// Searches a log group for events that match `pattern`, starting at `start_ms` or at a continuation token.
@@ -108,33 +144,12 @@ impl Logs {
         Ok(EventPage { events: search.into_events().into_iter().map(to_found_event).collect(), next_token })
     }
 
-    async fn require_group(&self, name: &str, deadline: Deadline) -> Result<Group, LogsError> {
+    pub(crate) async fn require_group(&self, name: &str, deadline: Deadline) -> Result<Group, LogsError> {
         self.store.group(name, deadline).await?.ok_or_else(LogsError::no_such_group)
     }
 
     async fn require_stream(&self, group: &Group, name: &str, deadline: Deadline) -> Result<Stream, LogsError> {
         self.store.stream(&group.id, name, deadline).await?.ok_or_else(LogsError::no_such_stream)
-    }
-
-    async fn create_group(&self, input: CreateLogGroupRequest, deadline: Deadline) -> Result<(), LogsError> {
-        check_new_group(&input)?;
-        if self.store.groups(deadline).await?.len() >= GROUPS_MAX {
-            return Err(LogsError::LimitExceeded("Resource limit exceeded.".to_owned()));
-        }
-        // As in AWS, a log group created by a client keeps its events forever unless a retention period is set.
-        let group = Group {
-            name: input.log_group_name,
-            id: self.new_id(),
-            created_ms: self.environment.clock.wall_ms(),
-            retention_days: None,
-        };
-        self.store.add_group(&group, deadline).await?.then_some(()).ok_or_else(LogsError::group_exists)
-    }
-
-    async fn set_retention(&self, name: &str, days: Option<u32>, deadline: Deadline) -> Result<(), LogsError> {
-        let group = self.require_group(name, deadline).await?;
-        let group = Group { retention_days: days, ..group };
-        self.store.change_group(&group, deadline).await?.then_some(()).ok_or_else(LogsError::no_such_group)
     }
 
     async fn get_log_events(&self, input: &GetLogEvents, deadline: Deadline) -> Result<Vec<u8>, LogsError> {

@@ -9,6 +9,7 @@ use crate::{
     lines::{Batch, StreamName},
 };
 use parking_lot::Mutex;
+use stator_aws::tags::Tags;
 use stator_cluster::Deadline;
 use stator_logs_api::{Cursor, Group, LogsError, Stream, encode_batch};
 use std::{
@@ -225,8 +226,9 @@ impl Logs {
                     id: self.new_id(),
                     created_ms: self.environment.clock.wall_ms(),
                     retention_days: self.settings.retention_days,
+                    is_protected: false,
                 };
-                if !self.store.add_group(&group, deadline).await? {
+                if !self.store.add_group(&group, &Tags::new(), deadline).await? {
                     // Another node has just created the group. The next attempt finds it.
                     return Err(LogsError::internal());
                 }

@@ -2,7 +2,7 @@
 //!
 //! | hash key | range key | item |
 //! |---|---|---|
-//! | `groups` | group name | id, creation time, retention |
+//! | `groups` | group name | id, creation time, retention, deletion protection, tags, revision |
 //! | `streams/GROUP ID` | stream name | id, timestamps |
 //! | `events/STREAM ID` | time and number of the first event | a batch of events |
 //! | `deleted` | ids of a deleted group or stream | deletion time |
@@ -12,6 +12,7 @@
 //! *before* a later batch is stored. A search can therefore skip streams that ended before its start time without
 //! missing any event.
 
+use stator_aws::tags::Tags;
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline};
 use stator_commands::Refusal;
@@ -24,8 +25,20 @@ use stator_system_tables::{PageOptions, SystemItems, number, text};
 pub(crate) const GROUPS_MAX: usize = 20_000;
 const GROUPS: &str = "groups";
 pub(crate) const DELETED: &str = "deleted";
+/// Attributes of a group's item. Each is absent while it has its default value.
+const TAGS: &str = "tags";
+const PROTECTED: &str = "protected";
+const REVISION: &str = "revision";
 /// Number of items read per page when listing.
 const LIST_PAGE: usize = 5_000;
+
+/// A log group with its tags. They are not part of [`Group`], because groups are listed and cached by the thousand.
+pub(crate) struct StoredGroup {
+    pub group: Group,
+    pub tags: Tags,
+    /// The number of changes since the group was created, which detects concurrent changes.
+    pub revision: u64,
+}
 
 /// A batch of log events, decoded from one stored item.
 pub(crate) struct StoredBatch {
@@ -83,9 +96,14 @@ impl LogStore {
     }
 
     pub async fn group(&self, name: &str, deadline: Deadline) -> Result<Option<Group>, Refusal> {
+        Ok(self.stored_group(name, deadline).await?.map(|stored| stored.group))
+    }
+
+    pub async fn stored_group(&self, name: &str, deadline: Deadline) -> Result<Option<StoredGroup>, Refusal> {
         let Some(table) = self.table() else { return Ok(None) };
-        let item = self.items.get(table, (GROUPS, name), deadline).await?;
-        Ok(item.and_then(|item| read_group(&item)))
+        let Some(item) = self.items.get(table, (GROUPS, name), deadline).await? else { return Ok(None) };
+        let revision = number(&item, REVISION).unwrap_or_default();
+        Ok(read_group(&item).map(|group| StoredGroup { group, tags: read_tags(&item), revision }))
     }
 
     /// Returns all log groups, ordered by name.
@@ -95,25 +113,28 @@ impl LogStore {
     }
 
     /// Creates a log group. Returns `false` if a group with that name exists.
-    pub async fn add_group(&self, group: &Group, deadline: Deadline) -> Result<bool, LogsError> {
+    pub async fn add_group(&self, group: &Group, tags: &Tags, deadline: Deadline) -> Result<bool, LogsError> {
         let table = self.ensure_table(deadline).await?;
-        let condition = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
-        Ok(self.items.put_if(table, (GROUPS, &group.name), group_item(group), Some(condition), deadline).await?)
+        let (item, condition) = (group_item(group, tags), lacks(SystemTable::HASH));
+        Ok(self.items.put_if(table, (GROUPS, &group.name), item, Some(condition), deadline).await?)
     }
 
-    /// Updates the log group that has the same id. Returns `false` if it has been deleted.
-    pub async fn change_group(&self, group: &Group, deadline: Deadline) -> Result<bool, Refusal> {
+    /// Stores the next revision of a log group. Returns `false` if it has been changed or deleted since it was read.
+    pub async fn change_group(&self, changed: &StoredGroup, deadline: Deadline) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
-        let item = group_item(group);
-        self.items.put_if(table, (GROUPS, &group.name), item, Some(has_id(&group.id)), deadline).await
+        let StoredGroup { group, tags, revision } = changed;
+        let mut item = group_item(group, tags);
+        item.insert(REVISION.to_owned(), number_value(revision + 1));
+        let is_unchanged = if *revision == 0 { lacks(REVISION) } else { equals(REVISION, number_value(*revision)) };
+        self.items.put_if(table, (GROUPS, &group.name), item, Some(has_id(&group.id).and(is_unchanged)), deadline).await
     }
 
-    /// Deletes a log group. Its contents are removed later. Returns `false` if it was already deleted.
+    /// Deletes a log group. Its contents are removed later. Returns `false` if it is protected or was already deleted.
     pub async fn delete_group(&self, group: &Group, now_ms: u64, deadline: Deadline) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
         let deleted = Tombstone::Group { id: group.id.clone(), name: group.name.clone() };
         self.put_tombstone(table, &deleted, now_ms, deadline).await?;
-        self.items.delete(table, (GROUPS, &group.name), Some(has_id(&group.id)), deadline).await
+        self.items.delete(table, (GROUPS, &group.name), Some(has_id(&group.id).and(lacks(PROTECTED))), deadline).await
     }
 
     /// Returns a group's log streams whose names start with `prefix`, ordered by name.
@@ -152,8 +173,7 @@ impl LogStore {
 
     /// Creates a log stream. Returns `false` if a stream with that name exists.
     pub async fn add_stream(&self, group: &Group, stream: &Stream, deadline: Deadline) -> Result<bool, Refusal> {
-        let condition = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
-        self.put_stream(group, stream, condition, deadline).await
+        self.put_stream(group, stream, lacks(SystemTable::HASH), deadline).await
     }
 
     /// Updates the log stream that has the same id. Returns `false` if it has been deleted.
@@ -268,7 +288,8 @@ impl LogStore {
         self.items.delete(table, (&streams_of(group_id), name), None, deadline).await.map(drop)
     }
 
-    /// Returns up to `items_max` items that have the given hash key.
+    /// Returns up to `items_max` items that have the given hash key, without the tags of groups. Those could take
+    /// hundreds of megabytes in total.
     async fn list(
         &self,
         hash: &str,
@@ -282,7 +303,10 @@ impl LogStore {
             let page = (range.clone(), after);
             let page_size = LIST_PAGE.min(items_max - items.len()) as u64;
             let page = self.items.query(table, hash, page, page_size, Consistency::Strong, deadline).await?;
-            items.extend(page.items);
+            for mut item in page.items {
+                item.remove(TAGS);
+                items.push(item);
+            }
             after = page.stopped;
             if after.is_none() {
                 break;
@@ -302,8 +326,15 @@ fn events_of(stream_id: &str) -> String {
 }
 
 fn has_id(id: &str) -> Condition {
-    let own = Operand::Path(Path::attribute("id"));
-    Condition::test(Test::Compare(Comparator::Equal, own, Operand::Value(Value::String(id.to_owned()))))
+    equals("id", Value::String(id.to_owned()))
+}
+
+fn equals(attribute: &str, value: Value) -> Condition {
+    Condition::test(Test::Compare(Comparator::Equal, Operand::Path(Path::attribute(attribute)), Operand::Value(value)))
+}
+
+fn lacks(attribute: &str) -> Condition {
+    Condition::test(Test::NotExists(Path::attribute(attribute)))
 }
 
 fn table_missing() -> Refusal {
@@ -323,13 +354,23 @@ fn with_expiry(mut item: Item, group: &Group, last_ms: u64) -> Item {
     item
 }
 
-fn group_item(group: &Group) -> Item {
+fn group_item(group: &Group, tags: &Tags) -> Item {
     let mut item = Item::from([
         ("id".to_owned(), Value::String(group.id.clone())),
         ("created".to_owned(), number_value(group.created_ms)),
     ]);
     item.extend(group.retention_days.map(|days| ("retention".to_owned(), number_value(u64::from(days)))));
+    item.extend(group.is_protected.then(|| (PROTECTED.to_owned(), Value::Bool(true))));
+    if !tags.is_empty() {
+        let tags = tags.iter().map(|(key, value)| (key.clone(), Value::String(value.clone())));
+        item.insert(TAGS.to_owned(), Value::Map(tags.collect()));
+    }
     item
+}
+
+fn read_tags(item: &Item) -> Tags {
+    let Some(Value::Map(tags)) = item.get(TAGS) else { return Tags::new() };
+    tags.keys().filter_map(|key| Some((key.clone(), text(tags, key)?.to_owned()))).collect()
 }
 
 fn read_group(item: &Item) -> Option<Group> {
@@ -338,6 +379,7 @@ fn read_group(item: &Item) -> Option<Group> {
         id: text(item, "id")?.to_owned(),
         created_ms: number(item, "created")?,
         retention_days: number(item, "retention").and_then(|days| u32::try_from(days).ok()),
+        is_protected: item.contains_key(PROTECTED),
     })
 }
 

@@ -6,6 +6,16 @@
 
 use stator_aws::{Spelling, model::Exception};
 
+/// `AccessDeniedException`.
+pub const ACCESS_DENIED: Exception = Exception {
+    name: "AccessDeniedException",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `InvalidOperationException`.
+pub const INVALID_OPERATION: Exception = Exception {
+    name: "InvalidOperationException",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
 /// `InvalidParameterException`.
 pub const INVALID_PARAMETER: Exception = Exception {
     name: "InvalidParameterException",
@@ -35,6 +45,11 @@ pub const RESOURCE_NOT_FOUND: Exception = Exception {
 pub const SERVICE_UNAVAILABLE: Exception = Exception {
     name: "ServiceUnavailableException",
     status: 500, spelling: Spelling::Lower, has_type: false,
+};
+/// `TooManyTagsException`.
+pub const TOO_MANY_TAGS: Exception = Exception {
+    name: "TooManyTagsException",
+    status: 400, spelling: Spelling::Lower, has_type: false,
 };
 /// `ValidationException`.
 pub const VALIDATION: Exception = Exception {

@@ -25,5 +25,12 @@ stator_aws::operations! {
     DescribeLogStreams,
     FilterLogEvents,
     GetLogEvents,
+    ListTagsForResource,
+    ListTagsLogGroup,
+    PutLogGroupDeletionProtection,
     PutRetentionPolicy,
+    TagLogGroup,
+    TagResource,
+    UntagLogGroup,
+    UntagResource,
 }

@@ -9,7 +9,7 @@ use stator_aws::reader::{Member, Shape, StringRule, Structure};
 pub static CREATE_LOG_GROUP_REQUEST: Structure = Structure { name: "CreateLogGroupRequest", members: &[
     Member::required("logGroupName", &LOG_GROUP_NAME),
     Member::not_yet("kmsKeyId"),
-    Member::not_yet("tags"),
+    Member::optional("tags", &TAGS),
     Member::optional("logGroupClass", &LOG_GROUP_CLASS),
     Member::optional("deletionProtectionEnabled", &Shape::Boolean),
 ] };
@@ -67,10 +67,38 @@ pub static GET_LOG_EVENTS_REQUEST: Structure = Structure { name: "GetLogEventsRe
     Member::optional("startFromHead", &Shape::Boolean),
     Member::optional("unmask", &Shape::Boolean),
 ] };
+pub static LIST_TAGS_FOR_RESOURCE_REQUEST: Structure = Structure { name: "ListTagsForResourceRequest", members: &[
+    Member::required("resourceArn", &AMAZON_RESOURCE_NAME),
+] };
+pub static LIST_TAGS_LOG_GROUP_REQUEST: Structure = Structure { name: "ListTagsLogGroupRequest", members: &[
+    Member::required("logGroupName", &LOG_GROUP_NAME),
+] };
+pub static PUT_LOG_GROUP_DELETION_PROTECTION_REQUEST: Structure = Structure {
+    name: "PutLogGroupDeletionProtectionRequest", members: &[
+    Member::required("logGroupIdentifier", &LOG_GROUP_IDENTIFIER),
+    Member::required("deletionProtectionEnabled", &Shape::Boolean),
+] };
 pub static PUT_RETENTION_POLICY_REQUEST: Structure = Structure { name: "PutRetentionPolicyRequest", members: &[
     Member::required("logGroupName", &LOG_GROUP_NAME),
     Member::required("retentionInDays", &DAYS),
 ] };
+pub static TAG_LOG_GROUP_REQUEST: Structure = Structure { name: "TagLogGroupRequest", members: &[
+    Member::required("logGroupName", &LOG_GROUP_NAME),
+    Member::required("tags", &TAGS),
+] };
+pub static TAG_RESOURCE_REQUEST: Structure = Structure { name: "TagResourceRequest", members: &[
+    Member::required("resourceArn", &AMAZON_RESOURCE_NAME),
+    Member::required("tags", &TAGS),
+] };
+pub static UNTAG_LOG_GROUP_REQUEST: Structure = Structure { name: "UntagLogGroupRequest", members: &[
+    Member::required("logGroupName", &LOG_GROUP_NAME),
+    Member::required("tags", &TAG_LIST),
+] };
+pub static UNTAG_RESOURCE_REQUEST: Structure = Structure { name: "UntagResourceRequest", members: &[
+    Member::required("resourceArn", &AMAZON_RESOURCE_NAME),
+    Member::required("tagKeys", &TAG_KEY_LIST),
+] };
+pub static AMAZON_RESOURCE_NAME: Shape = Shape::String(StringRule::Length(1, 1011));
 pub static DAYS: Shape = Shape::Integer { min: None, max: None };
 pub static DESCRIBE_LIMIT: Shape = Shape::Integer { min: Some(1), max: Some(50) };
 pub static DESCRIBE_LOG_GROUPS_LOG_GROUP_IDENTIFIERS: Shape = Shape::List {
@@ -105,11 +133,31 @@ pub static LOG_STREAM_NAME: Shape = Shape::String(StringRule::Pattern {
 });
 pub static NEXT_TOKEN: Shape = Shape::String(StringRule::Length(1, 4096));
 pub static ORDER_BY: Shape = Shape::String(StringRule::Enum(&["LogStreamName", "LastEventTime"]));
+pub static TAG_KEY: Shape = Shape::String(StringRule::Pattern {
+    regex: "^([\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]+)$",
+    matches: |text| !text.is_empty() && stator_aws::tags::is_tag_text(text),
+    min: 1, max: 128,
+});
+pub static TAG_KEY_LIST: Shape = Shape::List { of: &TAG_KEY, min: 0, max: 50 };
+pub static TAG_LIST: Shape = Shape::List { of: &TAG_KEY, min: 1, max: usize::MAX };
+pub static TAG_VALUE: Shape = Shape::String(StringRule::Pattern {
+    regex: "^([\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]*)$",
+    matches: stator_aws::tags::is_tag_text,
+    min: 0, max: 256,
+});
+pub static TAGS: Shape = Shape::Map { keys: &TAG_KEY, of: &TAG_VALUE, min: 1, max: 50 };
 pub static TIMESTAMP: Shape = Shape::Long { min: Some(0), max: None };
 
 #[test]
 fn patterns_compile() {
-    for shape in [&LOG_GROUP_IDENTIFIER, &LOG_GROUP_NAME, &LOG_GROUP_NAME_PATTERN, &LOG_STREAM_NAME] {
+    for shape in [
+        &LOG_GROUP_IDENTIFIER,
+        &LOG_GROUP_NAME,
+        &LOG_GROUP_NAME_PATTERN,
+        &LOG_STREAM_NAME,
+        &TAG_KEY,
+        &TAG_VALUE,
+    ] {
         if let Shape::String(StringRule::Pattern { matches, .. }) = shape { matches(""); }
     }
 }

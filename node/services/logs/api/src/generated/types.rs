@@ -14,6 +14,7 @@ stator_aws::structures! {
         deletion_protection_enabled: Option<bool> = "deletionProtectionEnabled",
         log_group_class: Option<String> = "logGroupClass",
         log_group_name: String = "logGroupName",
+        tags: Option<BTreeMap<String, String>> = "tags",
     }
     DeleteLogGroupRequest(read) { log_group_name: String = "logGroupName", }
     DeleteLogStreamRequest(read) { log_group_name: String = "logGroupName", log_stream_name: String = "logStreamName", }
@@ -86,6 +87,10 @@ stator_aws::structures! {
         next_backward_token: Option<String> = "nextBackwardToken",
         next_forward_token: Option<String> = "nextForwardToken",
     }
+    ListTagsForResourceRequest(read) { resource_arn: String = "resourceArn", }
+    ListTagsForResourceResponse(write) { tags: Option<BTreeMap<String, String>> = "tags", }
+    ListTagsLogGroupRequest(read) { log_group_name: String = "logGroupName", }
+    ListTagsLogGroupResponse(write) { tags: Option<BTreeMap<String, String>> = "tags", }
     LogGroup(write) {
         arn: Option<String> = "arn",
         bearer_token_authentication_enabled: Option<bool> = "bearerTokenAuthenticationEnabled",
@@ -117,6 +122,10 @@ stator_aws::structures! {
         message: Option<String> = "message",
         timestamp: Option<u64> = "timestamp",
     }
+    PutLogGroupDeletionProtectionRequest(read) {
+        deletion_protection_enabled: bool = "deletionProtectionEnabled",
+        log_group_identifier: String = "logGroupIdentifier",
+    }
     PutRetentionPolicyRequest(read) {
         log_group_name: String = "logGroupName",
         retention_in_days: i64 = "retentionInDays",
@@ -125,6 +134,10 @@ stator_aws::structures! {
         log_stream_name: Option<String> = "logStreamName",
         searched_completely: Option<bool> = "searchedCompletely",
     }
+    TagLogGroupRequest(read) { log_group_name: String = "logGroupName", tags: BTreeMap<String, String> = "tags", }
+    TagResourceRequest(read) { resource_arn: String = "resourceArn", tags: BTreeMap<String, String> = "tags", }
+    UntagLogGroupRequest(read) { log_group_name: String = "logGroupName", tags: Vec<String> = "tags", }
+    UntagResourceRequest(read) { resource_arn: String = "resourceArn", tag_keys: Vec<String> = "tagKeys", }
 }
 
 impl Input for CreateLogGroupRequest { const STRUCTURE: &'static Structure = &shapes::CREATE_LOG_GROUP_REQUEST; }
@@ -139,6 +152,17 @@ impl Input for DescribeLogStreamsRequest {
 }
 impl Input for FilterLogEventsRequest { const STRUCTURE: &'static Structure = &shapes::FILTER_LOG_EVENTS_REQUEST; }
 impl Input for GetLogEventsRequest { const STRUCTURE: &'static Structure = &shapes::GET_LOG_EVENTS_REQUEST; }
+impl Input for ListTagsForResourceRequest {
+    const STRUCTURE: &'static Structure = &shapes::LIST_TAGS_FOR_RESOURCE_REQUEST;
+}
+impl Input for ListTagsLogGroupRequest { const STRUCTURE: &'static Structure = &shapes::LIST_TAGS_LOG_GROUP_REQUEST; }
+impl Input for PutLogGroupDeletionProtectionRequest {
+    const STRUCTURE: &'static Structure = &shapes::PUT_LOG_GROUP_DELETION_PROTECTION_REQUEST;
+}
 impl Input for PutRetentionPolicyRequest {
     const STRUCTURE: &'static Structure = &shapes::PUT_RETENTION_POLICY_REQUEST;
 }
+impl Input for TagLogGroupRequest { const STRUCTURE: &'static Structure = &shapes::TAG_LOG_GROUP_REQUEST; }
+impl Input for TagResourceRequest { const STRUCTURE: &'static Structure = &shapes::TAG_RESOURCE_REQUEST; }
+impl Input for UntagLogGroupRequest { const STRUCTURE: &'static Structure = &shapes::UNTAG_LOG_GROUP_REQUEST; }
+impl Input for UntagResourceRequest { const STRUCTURE: &'static Structure = &shapes::UNTAG_RESOURCE_REQUEST; }

@@ -64,7 +64,7 @@ fn describe(group: &Group, owner: &Owner) -> LogGroup {
         arn: Some(format!("{arn}:*")),
         log_group_arn: Some(arn),
         log_group_class: Some(STANDARD.to_owned()),
-        deletion_protection_enabled: Some(false),
+        deletion_protection_enabled: Some(group.is_protected),
         ..LogGroup::default()
     }
 }
@@ -73,9 +73,6 @@ fn describe(group: &Group, owner: &Owner) -> LogGroup {
 pub fn check_new_group(input: &CreateLogGroupRequest) -> Result<(), LogsError> {
     if let Some(class) = input.log_group_class.as_deref().filter(|class| *class != STANDARD) {
         return Err(LogsError::invalid(format!("The log group class {class} is not supported yet")));
-    }
-    if input.deletion_protection_enabled == Some(true) {
-        return Err(LogsError::invalid("The parameter deletionProtectionEnabled is not supported yet"));
     }
     Ok(())
 }
