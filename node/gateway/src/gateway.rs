@@ -124,7 +124,7 @@ impl Gateway {
         &self,
         head: &request::Parts,
         body: &mut Incoming,
-        client: &ClientConnection,
+        client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         if !client.peer.is_operator {
             for route in &self.services.routes {

@@ -24,7 +24,10 @@ use stator_item::Uuid;
 use std::{
     borrow::Cow,
     panic::AssertUnwindSafe,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -42,6 +45,8 @@ pub struct Call<'c> {
     pub reply_memory: ReplyMemory<'c>,
     /// Whether an authorization decision was made for the request.
     pub(crate) is_decided: AtomicBool,
+    /// The connection on which the request arrived, if it came from an HTTP listener.
+    pub(crate) connection: Option<&'c Arc<ClientConnection>>,
 }
 
 impl<'c> Call<'c> {
@@ -53,7 +58,17 @@ impl<'c> Call<'c> {
         received: &'c ReceivedRequest,
     ) -> Call<'c> {
         let (trail, reply_memory) = (AuditTrail::default(), ReplyMemory::new(&gateway.replies));
-        Call { gateway, id, head, peer, received, trail, reply_memory, is_decided: AtomicBool::new(false) }
+        Call {
+            gateway,
+            id,
+            head,
+            peer,
+            received,
+            trail,
+            reply_memory,
+            is_decided: AtomicBool::new(false),
+            connection: None,
+        }
     }
 
     /// Returns the admitted request with its body, or the error with which it was rejected.
@@ -134,13 +149,15 @@ impl Gateway {
         request: S::Request,
         head: &request::Parts,
         body: &mut Incoming,
-        client: &ClientConnection,
+        client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         let id = if S::HAS_CHECKSUM { self.ids.next() } else { Uuid(self.environment.random.next_u128()).into() };
         let receiving = self.receive((head, body), S::SIGNING_NAME, S::body_bytes_max(&request), client);
         let received = self.catch_panic(&id, receiving).await;
         let received = received.unwrap_or_else(|| Ok(self.refused_unread(Error::internal())))?;
-        let mut response = answer(service, request, &Call::new(self, &id, head, client.peer, &received)).await;
+        let mut call = Call::new(self, &id, head, client.peer, &received);
+        call.connection = Some(client);
+        let mut response = answer(service, request, &call).await;
         // Close the connection, because the unread rest of the body would be parsed as the next request.
         if !received.is_fully_read && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

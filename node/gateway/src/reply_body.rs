@@ -10,24 +10,31 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
+use tokio::sync::mpsc;
 
 /// The body of a response.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct ReplyBody {
     chunks: VecDeque<Bytes>,
     /// The memory reservation of a large reply, held until the last chunk is written.
     pub pending: Option<Arc<PendingReply>>,
+    /// The source of a streamed reply, whose `chunks` are empty.
+    stream: Option<mpsc::Receiver<Bytes>>,
 }
 
 impl ReplyBody {
-    /// Returns the number of bytes not yet sent.
+    pub(crate) fn streamed(stream: mpsc::Receiver<Bytes>) -> ReplyBody {
+        ReplyBody { stream: Some(stream), ..ReplyBody::default() }
+    }
+
+    /// Returns the number of bytes not yet sent, or 0 for a streamed reply.
     pub fn len(&self) -> usize {
         self.chunks().map(Bytes::len).sum()
     }
 
     /// Returns whether all bytes have been sent.
     pub fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
+        self.chunks.is_empty() && self.stream.is_none()
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
@@ -40,7 +47,7 @@ impl ReplyBody {
         let guard = Arc::new(guard);
         let chunks =
             self.chunks.into_iter().map(|bytes| Bytes::from_owner(GuardedChunk { bytes, _guard: guard.clone() }));
-        ReplyBody { chunks: chunks.collect(), pending: self.pending }
+        ReplyBody { chunks: chunks.collect(), pending: self.pending, stream: self.stream }
     }
 
     /// Returns the next chunk to send. A large reply is split into small chunks, so that the client's read progress can
@@ -73,7 +80,11 @@ impl<G> AsRef<[u8]> for GuardedChunk<G> {
 
 impl FromIterator<Bytes> for ReplyBody {
     fn from_iter<I: IntoIterator<Item = Bytes>>(chunks: I) -> ReplyBody {
-        ReplyBody { chunks: chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect(), pending: None }
+        ReplyBody {
+            chunks: chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect(),
+            pending: None,
+            stream: None,
+        }
     }
 }
 
@@ -87,16 +98,21 @@ impl Body for ReplyBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(self.get_mut().next_chunk().map(|chunk| Ok(Frame::data(chunk))))
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let body = self.get_mut();
+        let next = match &mut body.stream {
+            None => Poll::Ready(body.next_chunk()),
+            Some(stream) => stream.poll_recv(cx),
+        };
+        next.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.chunks.is_empty()
+        self.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.len() as u64)
+        if self.stream.is_some() { SizeHint::new() } else { SizeHint::with_exact(self.len() as u64) }
     }
 }
 

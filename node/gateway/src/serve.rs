@@ -6,6 +6,7 @@
 use crate::{
     authorization::Peer,
     gateway::Gateway,
+    socket::Socket,
     tls::Tls,
     unauthenticated::{ClientConnection, RequestInFlight},
 };
@@ -146,20 +147,22 @@ impl Gateway {
         shutdown: CancellationToken,
     ) -> Result<(), String> {
         configure_socket(&stream).map_err(|error| error.to_string())?;
+        let socket = Socket { stream, client: client.clone() };
         let Some(tls) = tls else {
+            let detecting = detect_protocol(&socket.stream);
             let protocol = tokio::select! {
-                protocol = self.environment.timeout(self.idle_timeout(&client), detect_protocol(&stream)) => protocol,
+                protocol = self.environment.timeout(self.idle_timeout(&client), detecting) => protocol,
                 () = shutdown.cancelled() => return Ok(()),
             };
             return match protocol {
-                Some(Ok(Some(protocol))) => self.serve_http(protocol, stream, client, shutdown).await,
+                Some(Ok(Some(protocol))) => self.serve_http(protocol, socket, client, shutdown).await,
                 Some(Ok(None)) => Ok(()),
                 Some(Err(error)) => Err(error.to_string()),
                 None => Err("timed out waiting for the client's first bytes".into()),
             };
         };
         let stream = tokio::select! {
-            stream = self.tls_stream(&tls, stream) => stream?,
+            stream = self.tls_stream(&tls, socket) => stream?,
             () = shutdown.cancelled() => return Ok(()),
         };
         let protocol = match stream.get_ref().1.alpn_protocol() {
@@ -170,7 +173,10 @@ impl Gateway {
     }
 
     /// Performs the TLS handshake with a client.
-    pub async fn tls_stream(&self, tls: &Tls, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+    pub async fn tls_stream<S>(&self, tls: &Tls, stream: S) -> Result<TlsStream<S>, String>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
         let handshake = Box::pin(self.environment.timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)));
         handshake.await.ok_or("the TLS handshake timed out")?.map_err(|error| error.to_string())
     }

@@ -140,7 +140,7 @@ pub(crate) trait Route: Send + Sync {
         &'a self,
         gateway: &'a Gateway,
         request: (&'a request::Parts, &'a mut Incoming),
-        client: &'a ClientConnection,
+        client: &'a Arc<ClientConnection>,
     ) -> Option<BoxFuture<'a, Served>>;
 
     /// Like `serve`, for a request from a linked region. Also returns `None` if the operation is never forwarded.
@@ -164,7 +164,7 @@ impl<S: Service> Route for S {
         &'a self,
         gateway: &'a Gateway,
         (head, body): (&'a request::Parts, &'a mut Incoming),
-        client: &'a ClientConnection,
+        client: &'a Arc<ClientConnection>,
     ) -> Option<BoxFuture<'a, Served>> {
         let request = self.claim(head)?;
         Some(Box::pin(gateway.serve_request(self, request, head, body, client)))

@@ -10,6 +10,7 @@ use crate::{
     authorization::Peer,
     metrics::{ConnectionMetrics, UnauthenticatedLimit},
     settings::Settings,
+    socket::CloseWatch,
 };
 use futures::future::AbortHandle;
 use parking_lot::Mutex;
@@ -101,6 +102,7 @@ impl UnauthenticatedConnections {
             authenticated_permit: OnceLock::new(),
             requests: RequestCounts::default(),
             unsent_bytes: AtomicUsize::new(0),
+            close_watch: CloseWatch::default(),
         })
     }
 
@@ -183,6 +185,7 @@ pub struct ClientConnection {
     requests: RequestCounts,
     /// The memory held by unsent replies. Tracked only while the connection is unauthenticated.
     unsent_bytes: AtomicUsize,
+    pub(crate) close_watch: CloseWatch,
 }
 
 impl ClientConnection {
