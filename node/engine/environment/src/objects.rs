@@ -53,6 +53,13 @@ pub trait Objects: Send + Sync + 'static {
     /// given and does not match, fails with [`ObjectError::Changed`].
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes>;
 
+    /// Like [`get`](Objects::get), for the version of the object that has the S3 version id `version`. Fails with
+    /// [`ObjectError::Denied`] if the store keeps no versions.
+    fn get_version<'a>(&'a self, _key: &'a str, _version: &'a str, _range: Range<u64>) -> ObjectCall<'a, Bytes> {
+        let reason = format!("{} keeps no versions of objects: omit the version", self.location());
+        Box::pin(std::future::ready(Err(ObjectError::Denied(reason))))
+    }
+
     /// Returns up to [`LISTED_OBJECTS_MAX`] objects whose keys start with `prefix` and sort after `after`, in byte
     /// order of their keys. An empty page means that the listing is complete.
     fn list<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> ObjectCall<'a, Vec<Object>>;
@@ -65,7 +72,7 @@ pub trait Objects: Send + Sync + 'static {
     fn location(&self) -> String;
 }
 
-/// A bucket that a client specifies in an export, an import or a bulk operation.
+/// A bucket that a client specifies in a request, such as an export or an import.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Bucket {
     pub name: String,

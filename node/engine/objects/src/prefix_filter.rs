@@ -59,6 +59,13 @@ impl Objects for PrefixFilter {
         })
     }
 
+    fn get_version<'a>(&'a self, key: &'a str, version: &'a str, range: Range<u64>) -> ObjectCall<'a, Bytes> {
+        Box::pin(async move {
+            self.check(key)?;
+            self.objects.get_version(key, version, range).await
+        })
+    }
+
     fn list<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> ObjectCall<'a, Vec<Object>> {
         Box::pin(async move {
             if self.folder.is_empty() {

@@ -143,6 +143,31 @@ impl S3Objects {
         request
     }
 
+    async fn read(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        range: Range<u64>,
+        etag: Option<&str>,
+    ) -> Result<Bytes, ObjectError> {
+        // Servers parse range offsets as signed integers, and an HTTP range cannot be empty.
+        let (start, end) = (range.start.min(1 << 62), range.end.min(1 << 62));
+        let mut request = Request { range: Some(start..end.max(start)), ..Request::new(Method::GET, key) };
+        request.headers.push(("range", format!("bytes={start}-{}", end.saturating_sub(1).max(start))));
+        request.headers.extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
+        request.query.extend(version.map(|version| ("versionId", version.to_owned())));
+        let reply = self.send(&request).await?;
+        let etag_differs = etag.is_some_and(|etag| ![etag, ""].contains(&reply.etag().as_str()));
+        match reply.status {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT if !etag_differs => Ok(reply.body),
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::PRECONDITION_FAILED => {
+                Err(ObjectError::Changed(self.name_of(key)))
+            }
+            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
+            _ => Err(reply.error(&self.name_of(key))),
+        }
+    }
+
     fn name_of(&self, key: &str) -> String {
         format!("s3://{}/{}{key}", self.bucket.name, self.prefix)
     }
@@ -176,23 +201,11 @@ impl Objects for S3Objects {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
-        Box::pin(async move {
-            // Servers parse range offsets as signed integers, and an HTTP range cannot be empty.
-            let (start, end) = (range.start.min(1 << 62), range.end.min(1 << 62));
-            let mut request = Request { range: Some(start..end.max(start)), ..Request::new(Method::GET, key) };
-            request.headers.push(("range", format!("bytes={start}-{}", end.saturating_sub(1).max(start))));
-            request.headers.extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
-            let reply = self.send(&request).await?;
-            let etag_differs = etag.is_some_and(|etag| ![etag, ""].contains(&reply.etag().as_str()));
-            match reply.status {
-                StatusCode::OK | StatusCode::PARTIAL_CONTENT if !etag_differs => Ok(reply.body),
-                StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::PRECONDITION_FAILED => {
-                    Err(ObjectError::Changed(self.name_of(key)))
-                }
-                StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
-                _ => Err(reply.error(&self.name_of(key))),
-            }
-        })
+        Box::pin(self.read(key, None, range, etag))
+    }
+
+    fn get_version<'a>(&'a self, key: &'a str, version: &'a str, range: Range<u64>) -> ObjectCall<'a, Bytes> {
+        Box::pin(self.read(key, Some(version), range, None))
     }
 
     fn list<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> ObjectCall<'a, Vec<Object>> {

@@ -80,6 +80,8 @@ async fn objects_under_hidden_prefix_are_not_listed_or_accessible() {
     assert!(keys(&filter, "b/c/", None).await.is_empty());
     for key in ["b/c/1", "/b/c/1", "b//c/1", "b/c"] {
         assert!(matches!(filter.get(key, ALL, None).await, Err(ObjectError::Denied(_))), "{key}");
+        let version = filter.get_version(key, "1", ALL).await;
+        assert!(matches!(version, Err(ObjectError::Denied(why)) if why.contains("backup archive")), "{key}");
         assert!(matches!(filter.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
         assert!(matches!(filter.create(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
         assert!(matches!(filter.delete(key).await, Err(ObjectError::Denied(_))), "{key}");

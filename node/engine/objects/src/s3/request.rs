@@ -83,7 +83,7 @@ impl Reply {
         match (self.status.as_u16(), code.as_str()) {
             (_, "NoSuchBucket" | "InvalidBucketName") => ObjectError::NoSuchBucket(text),
             // Require the `NoSuchKey` code, because a plain 404 may come from a proxy that has lost its backend.
-            (404, "NoSuchKey") => ObjectError::NotFound(name.to_owned()),
+            (404, "NoSuchKey" | "NoSuchVersion") => ObjectError::NotFound(name.to_owned()),
             (_, "RequestTimeout" | "IncompleteBody" | "BadDigest" | "XAmzContentSHA256Mismatch" | "ExpiredToken")
             | (404 | 408 | 409 | 429, _) => ObjectError::Unavailable(text),
             (300..=499 | 501, _) => ObjectError::Denied(text),
