@@ -138,7 +138,7 @@ def test_invalid_function_requests_return_lambda_error_messages(functions, creat
     ]:
         assert refused(create_function, name=name, Code={"ZipFile": code}) == (400, invalid, words)
     assert refused(create_function, name=name, Runtime="java21")[1] == invalid
-    assert "S3Bucket" in refused(create_function, name=name, Code={"S3Bucket": "bucket", "S3Key": "key"})[2]
+    assert "NoSuchBucket" in refused(create_function, name=name, Code={"S3Bucket": "bucket", "S3Key": "key"})[2]
     assert refused(functions.invoke, FunctionName=name)[:2] == (404, "ResourceNotFoundException")
 
 

@@ -101,6 +101,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         stream_bytes: streams.collect(),
         stream_quota_bytes: health::stream_quota_bytes(&admin.node),
         work: work::encode(&admin.node.progress.reports()),
+        queued_invocations: admin.runner.queued_invocations() as u64,
         archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
     }
 }
@@ -185,6 +186,11 @@ impl ClusterHealth {
         let own = self.reports.get(&observer).map(unresponsive);
         let agreeing = self.reports.values().filter(|report| Some(unresponsive(report)) == own);
         agreeing.flat_map(|report| report.without_majority.iter().copied()).collect()
+    }
+
+    /// Returns the id of each node on which invocations are waiting for a function instance, and their number.
+    pub fn queued_invocations(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.reports.iter().map(|(node, report)| (node.0, report.queued_invocations)).filter(|(_, count)| *count > 0)
     }
 
     /// Returns the unfinished background work of all nodes.

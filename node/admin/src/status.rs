@@ -95,6 +95,7 @@ impl Administration {
             verifications,
             archive: archive_health::archive_location(&self.archive, &catalog),
             failing_functions: readiness::failing_functions(&catalog),
+            queued_invocations: node_health.queued_invocations().collect(),
             without_majority: node_health.without_majority(self.node.id()).into_iter().collect(),
             storage: Some(self.storage(own)),
             cache: Some(cache_stats_to_proto(self.accelerator.stats())),

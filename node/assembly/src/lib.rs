@@ -71,6 +71,6 @@ pub fn start(
     stator_global_tables_service::start_jobs(&mut jobs, &settings.global_tables, registry);
     stator_auto_scaling_service::start_jobs(&jobs, &settings.auto_scaling);
     stator_backup_service::start_jobs(&mut jobs, archive, log, registry);
-    stator_lambda_service::start_jobs(&mut jobs, &settings.lambda, invoker, registry);
+    stator_lambda_service::start_jobs(&mut jobs, &settings.lambda, invoker, archive.buckets.clone(), registry);
     jobs.start_monitor(registry);
 }

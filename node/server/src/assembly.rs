@@ -234,7 +234,8 @@ fn start_services(
 ) -> Result<(Arc<Administration>, NodeFunctions), ServerError> {
     let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
     let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
-    let functions = functions::open(function_settings, &node_settings.data, plain_address, node, &mut opened.registry)?;
+    let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
+    let functions = functions::open(function_settings, data, plain_address, node, buckets, &mut opened.registry)?;
     let archive = node_settings.stores.open(node, &mut opened.registry);
     stator_assembly::start(node, &node_settings.all_settings(), functions.for_jobs(), &archive, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);

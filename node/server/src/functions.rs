@@ -4,7 +4,7 @@ use crate::{error::ServerError, settings::functions::FunctionSettings};
 use prometheus_client::registry::Registry;
 use stator_backup_service::ErrorLog;
 use stator_cluster::Node;
-use stator_environment::{BoxFuture, Task};
+use stator_environment::{BoxFuture, Buckets, Task};
 use stator_functions::{ForwardingEndpoint, LogSink, Runner, RunnerSettings};
 use stator_lambda_service::{FunctionCredentials, Functions, FunctionsDeps, Invoker, StoredCode};
 use stator_logs_service::Logs;
@@ -44,6 +44,7 @@ pub fn open(
     data: &Path,
     plain_address: SocketAddr,
     node: &Arc<Node>,
+    buckets: Arc<dyn Buckets>,
     registry: &mut Registry,
 ) -> Result<NodeFunctions, ServerError> {
     let environment = node.environment();
@@ -70,7 +71,9 @@ pub fn open(
         environment: environment.clone(),
         partition_client: node.partition_client(),
         tables: node.clone(),
+        membership: node.clone(),
         runner: runner.clone(),
+        buckets,
         settings,
     };
     let functions = Functions::new(deps, registry);

@@ -1,4 +1,4 @@
-//! The node's configured object stores: the backup archive, and the buckets for exports and imports.
+//! The node's configured object stores: the backup archive, and the buckets that clients may use.
 
 use crate::{
     error::ServerError,
@@ -109,7 +109,8 @@ impl ObjectStores {
         Archive::new(node, deps, registry)
     }
 
-    fn buckets(&self, node: &Arc<Node>) -> Arc<dyn Buckets> {
+    /// Returns the buckets that clients may use.
+    pub fn buckets(&self, node: &Arc<Node>) -> Arc<dyn Buckets> {
         let single_node_only = self.buckets_are_default.then(|| Arc::downgrade(node));
         Arc::new(AllowedBuckets { buckets: self.buckets.clone(), single_node_only })
     }

@@ -124,6 +124,14 @@ fn print(status: &StatusReply, with_partitions: bool) {
     if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
         output::line(&streams(all));
     }
+    for node in status.nodes.iter().map(|node| node.id) {
+        let Some(count) = status.queued_invocations.get(&node) else { continue };
+        output::line(&format!(
+            "functions: {} waiting for an instance on node {node}; if this persists, raise --functions-memory or add \
+             nodes",
+            text::counted(*count, "invocations")
+        ));
+    }
     let cache = status.cache.unwrap_or_default();
     let reads = cache.hits + cache.misses;
     if let Some(percent) = (cache.hits * 100).checked_div(reads) {
@@ -225,6 +233,7 @@ fn as_json(status: &StatusReply) -> Value {
             "version": node.version, "alive": node.alive, "replicas": node.replicas, "leaders": node.leaders,
             "start_count": node.start_counter, "last_seen_ms_ago": node.last_seen_ms_ago,
             "accelerator": node.accelerator, "impairments": node.impairments,
+            "queued_invocations": status.queued_invocations.get(&node.id).copied().unwrap_or(0),
         })
     });
     let tables = status.tables.iter().map(|table| {

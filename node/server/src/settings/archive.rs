@@ -21,9 +21,9 @@ pub struct ArchiveSettings {
     #[arg(long, env = "STATOR_ARCHIVE_INTERVAL", value_name = "TIME")]
     #[arg(help_heading = "Backups", value_parser = interval)]
     pub archive_interval: Option<Duration>,
-    /// Buckets for exports and imports: a directory whose subdirectories are buckets, `s3://` for all buckets that the
-    /// node's credentials can access, or `none`. Use the same value on all nodes [default: on a single node, buckets/
-    /// in the data directory]
+    /// Buckets for exports, imports and functions: a directory whose subdirectories are buckets, `s3://` for all
+    /// buckets that the node's credentials can access, or `none`. Use the same value on all nodes [default: on a single
+    /// node, buckets/ in the data directory]
     #[arg(long, env = "STATOR_BUCKETS", value_name = "LOCATION", help_heading = "Backups")]
     pub buckets: Option<BucketsLocation>,
 }

@@ -13,10 +13,14 @@ use serde_json::{Value as Json, json};
 use stator_catalog::Change;
 use stator_cluster::{Deadline, Tables};
 use stator_environment::{BoxFuture, Environment};
-use stator_functions::{Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
+use stator_functions::{
+    Deployment, FailureKind, Invocation, InvocationResult, Outcome, ProvisionedCount, ProvisionedTarget, RunError,
+};
 use stator_gateway::Port;
-use stator_lambda_service::{FunctionRunner, Functions, FunctionsDeps, Settings, StoredCode};
+use stator_item::NodeId;
+use stator_lambda_service::{FunctionRunner, Functions, FunctionsDeps, Membership, Settings, StoredCode};
 use stator_lambda_state::{FunctionChange, FunctionChangeKind, LambdaCatalog};
+use stator_objects::MemoryBuckets;
 use std::{
     io::{Cursor, Write},
     sync::{
@@ -77,13 +81,30 @@ impl FunctionRunner for EchoRunner {
 
     fn retire(&self, _arn: &str) {}
 
+    fn provision(&self, _targets: Vec<ProvisionedTarget>) -> Vec<ProvisionedCount> {
+        Vec::new()
+    }
+
     fn forget(&self, _function: &str) {}
+}
+
+struct SingleNode;
+
+impl Membership for SingleNode {
+    fn id(&self) -> NodeId {
+        NodeId(1)
+    }
+
+    fn alive(&self) -> std::collections::BTreeSet<NodeId> {
+        [self.id()].into()
+    }
 }
 
 pub struct Node {
     pub edge: Edge,
     pub client: Client,
     pub registry: Registry,
+    pub buckets: Arc<MemoryBuckets>,
     echo: Arc<EchoRunner>,
     invoker: Arc<dyn stator_lambda_service::Invoker>,
     tasks: Vec<stator_environment::Task>,
@@ -105,12 +126,14 @@ impl Node {
     /// real system's environment.
     pub async fn start_in(environment: Environment) -> Node {
         let (cluster, echo) = (FakeCluster::new(), Arc::new(EchoRunner::default()));
-        let quick = Duration::from_millis(5);
+        let (quick, buckets) = (Duration::from_millis(5), Arc::new(MemoryBuckets::default()));
         let deps = FunctionsDeps {
             environment,
             partition_client: cluster.clone(),
             tables: cluster.clone(),
+            membership: Arc::new(SingleNode),
             runner: echo.clone(),
+            buckets: buckets.clone(),
             settings: Settings {
                 retry_delays: [quick, quick],
                 throttle_waits: [quick, quick],
@@ -124,7 +147,7 @@ impl Node {
         let invoker = functions.clone();
         let edge = Edge::serve(cluster, Some(functions), no_auth(), Port::Clients(None)).await;
         let client = Client::connect(&edge).await;
-        Node { edge, client, registry, echo, invoker, tasks }
+        Node { edge, client, registry, buckets, echo, invoker, tasks }
     }
 
     /// Returns the number of invocations that have reached the function runner.
@@ -215,14 +238,14 @@ pub fn request(method: &str, path: &str, body: impl Into<Bytes>) -> Request<Full
     request
 }
 
-fn zipped(text: &str) -> Vec<u8> {
+pub fn zipped(text: &str) -> Vec<u8> {
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     writer.start_file("app.py", SimpleFileOptions::default()).expect("adding a file to the zip should succeed");
     writer.write_all(text.as_bytes()).expect("writing to memory cannot fail");
     writer.finish().expect("writing to memory cannot fail").into_inner()
 }
 
-fn json_of(reply: &Reply) -> Json {
+pub fn json_of(reply: &Reply) -> Json {
     serde_json::from_slice(&reply.body).expect("the body should be JSON")
 }
 

@@ -394,6 +394,8 @@ async fn function_is_authorized_as_a_session_of_its_role() {
         is_traced: false,
         logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
         dead_letter: None,
+        layers: Vec::new(),
+        has_empty_environment: false,
     };
     let spec = FunctionSpec { name: "orders".into(), configuration, is_arm: false, tags: BTreeMap::new() };
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: 1_000 };

@@ -27,10 +27,11 @@ pub enum WorkKind {
     Export,
     Import,
     ReplicaMove,
+    ProvisionedConcurrency,
 }
 
 impl WorkKind {
-    pub const ALL: [WorkKind; 18] = [
+    pub const ALL: [WorkKind; 19] = [
         WorkKind::Transaction,
         WorkKind::Table,
         WorkKind::IndexBackfill,
@@ -49,6 +50,7 @@ impl WorkKind {
         WorkKind::Export,
         WorkKind::Import,
         WorkKind::ReplicaMove,
+        WorkKind::ProvisionedConcurrency,
     ];
 
     /// Returns the name used in metrics and in `stator status`.
@@ -72,6 +74,7 @@ impl WorkKind {
             WorkKind::Export => "export",
             WorkKind::Import => "import",
             WorkKind::ReplicaMove => "replica_move",
+            WorkKind::ProvisionedConcurrency => "provisioned_concurrency",
         }
     }
 
@@ -95,6 +98,7 @@ impl WorkKind {
             | WorkKind::Restore
             | WorkKind::Export
             | WorkKind::Import
+            | WorkKind::ProvisionedConcurrency
             | WorkKind::ReplicaMove => 30,
             WorkKind::AntiEntropy => 60,
             // This limit is high because `--archive-interval` may be as long as an hour.
@@ -121,6 +125,9 @@ impl WorkKind {
                  mapping again with TRIM_HORIZON"
             }
             WorkKind::Events => "read `stator logs FUNCTION`, and check the function's concurrency and destinations",
+            WorkKind::ProvisionedConcurrency => {
+                "read the StatusReason of GetProvisionedConcurrencyConfig, and `stator logs FUNCTION`"
+            }
             WorkKind::ExpiryBackfill => "check that the table accepts writes, and that no disk is full",
             WorkKind::Expiry => {
                 "check the nodes' clocks. A global table expires items only while all regions answer, which `stator \

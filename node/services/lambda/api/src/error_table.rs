@@ -53,6 +53,9 @@ pub enum LambdaError {
     /// A `ResourceInUseException` with this message.
     #[error("{0}")]
     ResourceInUse(String),
+    /// The version or alias has no provisioned concurrency.
+    #[error("no provisioned concurrency")]
+    NoProvisionedConfig,
     /// The HTTP method and path match no operation.
     #[error("no such operation")]
     UnknownOperation,
@@ -166,6 +169,8 @@ impl LambdaError {
             LambdaError::ResourceNotFound(text) => errors::RESOURCE_NOT_FOUND.response(text),
             LambdaError::ResourceConflict(text) => errors::RESOURCE_CONFLICT.response(text),
             LambdaError::ResourceInUse(text) => errors::RESOURCE_IN_USE.response(text),
+            LambdaError::NoProvisionedConfig => errors::PROVISIONED_CONCURRENCY_CONFIG_NOT_FOUND
+                .response("No Provisioned Concurrency Config found for this function"),
             LambdaError::UnknownOperation => {
                 let text = "Unable to determine service/operation name to be authorized";
                 ErrorResponse::new(403, "AccessDeniedException", text).capitalized()
@@ -185,8 +190,11 @@ impl LambdaError {
 
 fn entity_too_large(operation: Operation) -> ErrorResponse {
     let name = match operation {
-        Operation::CreateFunction | Operation::UpdateFunctionCode | Operation::InvokeAsync => operation.name(),
-        Operation::Invoke => "InvokeFunction",
+        Operation::CreateFunction
+        | Operation::UpdateFunctionCode
+        | Operation::PublishLayerVersion
+        | Operation::InvokeAsync => operation.name(),
+        Operation::Invoke | Operation::InvokeWithResponseStream => "InvokeFunction",
         _ => "requested",
     };
     let text = format!("Request must be smaller than {} bytes for the {name} operation", operation.body_bytes_max());

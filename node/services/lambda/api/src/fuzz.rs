@@ -15,7 +15,7 @@ pub fn parse_any(
     body: &[u8],
 ) -> Result<(), LambdaError> {
     let (owner, catalog) = (&Owner::new("us-east-1", "000000000000"), &Catalog::default());
-    let routed = Operation::route(method, path).ok_or(LambdaError::UnknownOperation)?;
+    let routed = crate::route(method, path, query).ok_or(LambdaError::UnknownOperation)?;
     let request = &HttpRequest { path: &routed.members, query: &rest::query(query), header: headers, body };
     let whole = |name: String| FunctionReference::whole(&name).map(drop);
     match routed.operation {
@@ -25,6 +25,7 @@ pub fn parse_any(
         Operation::DeleteFunction => delete_function(read_function(request)?).map(drop),
         Operation::ListFunctions => Ok(ListFunctionsRequest::from_http(request).map(drop)?),
         Operation::Invoke => Invoke::parse(request).map(drop),
+        Operation::InvokeWithResponseStream => Invoke::parse_streamed(request).map(drop),
         Operation::InvokeAsync => Invoke::parse_async(request).map(drop),
         Operation::PublishVersion => publish_version(Input::from_http(request)?, None).map(drop),
         Operation::ListVersionsByFunction => whole(ListVersionsByFunctionRequest::from_http(request)?.function_name),
@@ -34,9 +35,9 @@ pub fn parse_any(
         Operation::ListAliases => whole(ListAliasesRequest::from_http(request)?.function_name),
         Operation::AddPermission => add_permission(Input::from_http(request)?, owner).map(drop),
         Operation::RemovePermission => remove_permission(Input::from_http(request)?).map(drop),
-        Operation::TagResource => tag_resource(Input::from_http(request)?).map(drop),
-        Operation::UntagResource => untag_resource(Input::from_http(request)?).map(drop),
-        Operation::ListTags => tagged_function(&ListTagsRequest::from_http(request)?.resource).map(drop),
+        Operation::TagResource => tag_resource(Input::from_http(request)?, owner).map(drop),
+        Operation::UntagResource => untag_resource(Input::from_http(request)?, owner).map(drop),
+        Operation::ListTags => TaggedResource::parse(&ListTagsRequest::from_http(request)?.resource, owner).map(drop),
         Operation::PutFunctionEventInvokeConfig => configure_events(Input::from_http(request)?, true, owner).map(drop),
         Operation::UpdateFunctionEventInvokeConfig => {
             configure_events(Input::from_http(request)?, false, owner).map(drop)
@@ -45,6 +46,12 @@ pub fn parse_any(
             whole(ListFunctionEventInvokeConfigsRequest::from_http(request)?.function_name)
         }
         Operation::PutFunctionConcurrency => put_concurrency(Input::from_http(request)?).map(drop),
+        Operation::GetFunctionConcurrency | Operation::DeleteFunctionConcurrency => {
+            read_concurrency_function(Input::from_http(request)?).map(drop)
+        }
+        Operation::GetFunctionRecursionConfig => {
+            whole(GetFunctionRecursionConfigRequest::from_http(request)?.function_name)
+        }
         Operation::PutFunctionRecursionConfig => put_recursion_config(Input::from_http(request)?).map(drop),
         Operation::PutRuntimeManagementConfig => check_runtime_management(Input::from_http(request)?).map(drop),
         Operation::CreateEventSourceMapping => {
@@ -53,6 +60,21 @@ pub fn parse_any(
         Operation::UpdateEventSourceMapping => update_mapping(Input::from_http(request)?, catalog, owner).map(drop),
         Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => read_mapping_id(request).map(drop),
         Operation::ListEventSourceMappings => list_mappings(Input::from_http(request)?, catalog, owner).map(drop),
+        Operation::PublishLayerVersion => PublishLayerVersion::new(Input::from_http(request)?, owner).map(drop),
+        Operation::GetLayerVersion | Operation::DeleteLayerVersion => {
+            read_layer_version(Input::from_http(request)?, owner).map(drop)
+        }
+        Operation::GetLayerVersionByArn => {
+            read_layer_version_arn(&GetLayerVersionByArnRequest::from_http(request)?.arn, owner).map(drop)
+        }
+        Operation::ListLayers => Ok(ListLayersRequest::from_http(request).map(drop)?),
+        Operation::ListLayerVersions => {
+            list_layer_versions(Input::from_http(request)?, &Default::default(), owner).map(drop)
+        }
+        Operation::PutProvisionedConcurrencyConfig => put_provisioned(Input::from_http(request)?).map(drop),
+        Operation::GetProvisionedConcurrencyConfig | Operation::DeleteProvisionedConcurrencyConfig => {
+            read_provisioned(Input::from_http(request)?).map(drop)
+        }
         // The remaining operations have no request fields except a function name and a qualifier.
         _ => read_function(request).map(drop),
     }

@@ -9,9 +9,11 @@
 #![warn(missing_docs)]
 
 pub mod error_table;
+pub mod event_stream;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod generated;
+mod layer_names;
 pub mod lineage;
 mod names;
 pub mod operation;
@@ -21,6 +23,7 @@ mod session;
 
 pub use error_table::{LambdaError, ThrottleReason};
 pub use generated::Operation;
-pub use names::{FunctionReference, function_arn};
-pub use request::{CODE_BODY_BYTES_MAX, is_lambda_path};
+pub use layer_names::{LayerReference, layer_arn};
+pub use names::{FunctionReference, function_arn, mapping_arn};
+pub use request::{CODE_BODY_BYTES_MAX, is_lambda_path, route};
 pub use session::{Session, SessionKey};

@@ -6,10 +6,13 @@ use stator_aws::{
     Error,
     arn::{Arn, Owner},
 };
+use stator_catalog::MappingId;
 use stator_lambda_state::LATEST;
 
 /// Maximum length of a function name.
 const NAME_CHARACTERS_MAX: usize = 64;
+/// The qualifier of a version that `PublishTo` creates. Requests may name it, but Stator never has such a version.
+pub(crate) const LATEST_PUBLISHED: &str = "$LATEST.PUBLISHED";
 
 /// A reference to a function, as given in a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,7 +27,8 @@ pub struct FunctionReference {
 
 impl FunctionReference {
     /// Parses `name`, `function:name`, `123456789012:name`, `us-east-1:123456789012:function:name` or a full ARN, each
-    /// with an optional `:qualifier`. Returns `None` for any other text.
+    /// with an optional `:qualifier`. Returns `None` for any other text. The name may contain dots, as in most
+    /// requests that refer to an existing function, although CreateFunction allows none.
     pub fn parse(text: &str) -> Option<FunctionReference> {
         let mut parts: Vec<&str> = text.split(':').collect();
         if let ["arn", partition, "lambda", ..] = parts[..] {
@@ -52,8 +56,9 @@ impl FunctionReference {
             [name, qualifier] if !qualifier.is_empty() => (name, Some(qualifier.to_owned())),
             _ => return None,
         };
-        let is_qualified = qualifier.as_deref().is_none_or(|given| given == LATEST || is_word(given));
-        (is_word(name) && is_qualified).then(|| FunctionReference {
+        let is_qualified =
+            qualifier.as_deref().is_none_or(|given| [LATEST, LATEST_PUBLISHED].contains(&given) || is_word(given));
+        (is_dotted_word(name) && is_qualified).then(|| FunctionReference {
             name: name.to_owned(),
             qualifier,
             region,
@@ -133,8 +138,42 @@ pub fn function_arn(owner: &Owner, function: &str, qualifier: Option<&str>) -> S
     }
 }
 
-pub(crate) fn is_function(text: &str) -> bool {
+/// Returns the ARN of an event source mapping.
+pub fn mapping_arn(owner: &Owner, id: MappingId) -> String {
+    owner.arn("lambda", format_args!("event-source-mapping:{id}"))
+}
+
+/// Implements the pattern of `NamespacedFunctionName`.
+pub(crate) fn is_namespaced_function(text: &str) -> bool {
     FunctionReference::parse(text).is_some()
+}
+
+/// Implements the pattern of `FunctionName`, which allows neither dots in the name nor `$LATEST.PUBLISHED`.
+pub(crate) fn is_function(text: &str) -> bool {
+    !text.contains('.') && is_namespaced_function(text)
+}
+
+/// Implements the pattern of `UnqualifiedFunctionName`.
+pub(crate) fn is_unqualified_function(text: &str) -> bool {
+    !text.contains('.') && FunctionReference::parse(text).is_some_and(|function| function.qualifier.is_none())
+}
+
+/// Implements the pattern of `TaggableResource`.
+pub(crate) fn is_taggable(text: &str) -> bool {
+    let Some(arn) = Arn::parse(text) else { return false };
+    let has_valid_resource = match arn.resource.split_once(':') {
+        Some(("function", _)) => is_function(text),
+        Some(("event-source-mapping", id)) => id.split('-').map(hex_digit_count).eq([8, 4, 4, 4, 12].map(Some)),
+        Some(("code-signing-config", id)) => id.strip_prefix("csc-").is_some_and(|id| id.len() == 17 && is_word(id)),
+        Some(("capacity-provider" | "network-connector", name)) => name.len() <= 64 && is_word(name),
+        _ => false,
+    };
+    let has_owner = is_word(arn.region) && is_account(arn.account_id);
+    arn.partition.starts_with("aws") && arn.service == "lambda" && has_owner && has_valid_resource
+}
+
+fn hex_digit_count(text: &str) -> Option<usize> {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(text.len())
 }
 
 pub(crate) fn is_arn(text: &str) -> bool {
@@ -148,8 +187,13 @@ pub(crate) fn is_variable_name(text: &str) -> bool {
 }
 
 /// Returns whether `text` matches `[a-zA-Z0-9-_]+`.
-fn is_word(text: &str) -> bool {
+pub(crate) fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
+/// Returns whether `text` matches `[a-zA-Z0-9-_.]+`.
+fn is_dotted_word(text: &str) -> bool {
+    !text.is_empty() && text.split('.').all(|part| part.is_empty() || is_word(part))
 }
 
 pub(crate) fn is_account(text: &str) -> bool {
@@ -212,6 +256,8 @@ mod tests {
             ("arn:aws:sqs:us-east-1:123456789012:f", None),
             ("a:b:c", None),
             ("f:", None),
+            ("a.b:$LATEST.PUBLISHED", Some(("a.b", Some("$LATEST.PUBLISHED")))),
+            ("f:a.b", None),
             ("f:$OTHER", None),
             ("", None),
             ("../f", None),
@@ -238,7 +284,7 @@ mod tests {
         #[test]
         fn parsing_arbitrary_text_yields_a_valid_name_or_none(text in ".{0,80}") {
             if let Some(found) = FunctionReference::parse(&text) {
-                prop_assert!(is_word(&found.name));
+                prop_assert!(is_dotted_word(&found.name));
                 prop_assert!(text.contains(&found.name));
             }
         }

@@ -16,8 +16,10 @@ mod destination;
 mod events;
 mod functions;
 mod invoke;
+mod layers;
 mod mappings;
 mod permissions;
+mod provisioned;
 mod settings;
 mod tags;
 #[cfg(test)]
@@ -25,27 +27,32 @@ mod tests;
 mod versions;
 
 pub use aliases::{create_alias, delete_alias, get_alias, list_aliases, update_alias};
-pub use code::{CodeKey, UpdateFunctionCode};
+pub use code::{CodeKey, CodeObject, UpdateFunctionCode, ZIP_BYTES_MAX, ZipSource, check_zip_size};
 pub use configuration::update_configuration;
 pub use destination::Destination;
 pub use events::{configure_events, delete_event_config, get_event_config, list_event_configs};
 pub use functions::{CreateFunction, delete_function, get_function, list_functions};
 pub use invoke::{EVENT_PAYLOAD_BYTES_MAX, InvocationType, Invoke, PAYLOAD_BYTES_MAX};
+pub use layers::{
+    PublishLayerVersion, check_size_with_layers, describe_layer_version, list_layer_versions, list_layers,
+    read_layer_version, read_layer_version_arn,
+};
 pub use mappings::{
     create_mapping, create_mapping_error, describe_mapping, list_mappings, read_mapping_id, update_mapping,
 };
 pub use permissions::{add_permission, get_policy, remove_permission};
+pub use provisioned::{ProvisionedView, configure_provisioned, put_provisioned, read_provisioned};
 pub use settings::{
     check_runtime_management, delete_concurrency, get_account_settings, get_concurrency, get_recursion_config,
-    get_runtime_management, put_concurrency, put_recursion_config,
+    get_runtime_management, put_concurrency, put_recursion_config, read_concurrency_function,
 };
-pub use tags::{tag_resource, tagged_function, untag_resource};
+pub use tags::{TagRequest, TaggedResource, tag_resource, untag_resource};
 pub use versions::{VersionView, list_versions, publish_version};
 
 use crate::{FunctionReference, LambdaError, generated::GetFunctionRequest};
 use stator_aws::{model::Input, pagination, rest::HttpRequest};
 use stator_item::Uuid;
-use stator_lambda_state::{FunctionChange, FunctionChangeKind, LATEST};
+use stator_lambda_state::{FunctionChange, FunctionChangeKind, FunctionLayer, FunctionRefusal, LATEST};
 
 /// Maximum number of entries in one page of a list, even if `MaxItems` is higher. Lambda has the same limit.
 const PAGE_ITEMS_MAX: usize = 50;
@@ -70,10 +77,31 @@ impl ChangeRequest {
         ChangeRequest { expected_revision: given.map(|text| parse_revision(text).unwrap_or_default()), ..self }
     }
 
+    /// Returns a copy that applies only to this revision. Fails if the request has another `RevisionId`.
+    pub fn at_revision(&self, revision: u128) -> Result<ChangeRequest, LambdaError> {
+        if self.expected_revision.is_some_and(|expected| expected != revision) {
+            return Err(FunctionRefusal::RevisionMismatch.into());
+        }
+        Ok(ChangeRequest { expected_revision: Some(revision), ..self.clone() })
+    }
+
     /// Returns the runtime that the change sets, if any. The caller must check that it is available.
     pub fn runtime(&self) -> Option<&str> {
         let FunctionChangeKind::UpdateConfiguration(update) = &self.kind else { return None };
         update.runtime.as_deref()
+    }
+
+    /// Returns the layers that the change sets, if any. The caller must check their total size.
+    pub fn layers(&self) -> Option<&[FunctionLayer]> {
+        let FunctionChangeKind::UpdateConfiguration(update) = &self.kind else { return None };
+        update.layers.as_deref()
+    }
+
+    /// Makes the change leave the function's layers as they are.
+    pub fn keep_layers(&mut self) {
+        if let FunctionChangeKind::UpdateConfiguration(update) = &mut self.kind {
+            update.layers = None;
+        }
     }
 
     /// Returns the ARNs of the destinations that the change sets. The caller must check that they exist.
@@ -112,7 +140,7 @@ fn revision_text(revision: u128) -> String {
 
 /// Parses the `FunctionVersion` of an alias. Returns `None` for `$LATEST`.
 fn version(text: &str) -> Option<u64> {
-    // A number that overflows is mapped to `u64::MAX`, a version that does not exist either.
+    // `$LATEST.PUBLISHED` and a number that overflows are mapped to `u64::MAX`, a version that does not exist either.
     (text != LATEST).then(|| text.parse().unwrap_or(u64::MAX))
 }
 

@@ -1,8 +1,9 @@
 //! Validates an uploaded zip file. Rejects files that are not zips or that would be unsafe to unpack.
 //!
-//! Guarantees: an accepted zip unpacks to at most [`UNPACKED_BYTES_MAX`] bytes and contains only regular files and
-//! directories. No path escapes the target directory, names two files, or names both a file and a directory. The sizes
-//! declared in the zip are not trusted: the inflated bytes are counted.
+//! Guarantees: an accepted zip unpacks to at most [`UNPACKED_BYTES_MAX`] bytes and contains only regular files,
+//! directories and symbolic links. No path or link escapes the target directory. No path names two files, names both a
+//! file and a directory, or passes through a link. The sizes declared in the zip are not trusted: the inflated bytes
+//! are counted.
 
 use crate::error_table::LambdaError;
 use std::io::{Cursor, Read};
@@ -19,8 +20,9 @@ const NAME_BYTES_MAX: usize = 255;
 /// Size of the buffer that entries are inflated into to measure them.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Validates a zip by inflating all of it. This can block for several seconds.
-pub fn check(zip: &[u8]) -> Result<(), LambdaError> {
+/// Validates a zip by inflating all of it, and returns its unpacked size in bytes. This can block for several seconds.
+/// `allows_links` is whether every node of the cluster can unpack symbolic links.
+pub fn check(zip: &[u8], allows_links: bool) -> Result<u64, LambdaError> {
     let mut archive = ZipArchive::new(Cursor::new(zip)).map_err(|_| unzip_error())?;
     if archive.len() > ENTRIES_MAX {
         return Err(unzip_error());
@@ -32,8 +34,24 @@ pub fn check(zip: &[u8]) -> Result<(), LambdaError> {
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(|_| unzip_error())?;
         let name = entry.name().map_err(|_| unzip_error())?.into_owned();
-        if entry.is_symlink() || !stays_inside(&name) {
+        if !stays_inside(&name) {
             return Err(unzip_error());
+        }
+        if entry.is_symlink() && !allows_links {
+            return Err(LambdaError::invalid(
+                "Some nodes in the cluster run an older release that does not support symbolic links in a zip file",
+            ));
+        }
+        if entry.is_symlink() && !entry.is_dir() {
+            let mut target = String::new();
+            entry.by_ref().take(PATH_BYTES_MAX as u64 + 1).read_to_string(&mut target).map_err(|_| unzip_error())?;
+            if !link_stays_inside(&target, names(&name).count().saturating_sub(1)) {
+                return Err(LambdaError::invalid(format!(
+                    "The symbolic link {name} must point inside the zip file. Use a relative path that has '..' only \
+                     at its start."
+                )));
+            }
+            left = left.checked_sub(target.len() as u64).ok_or_else(size_error)?;
         }
         entries.push((name, entry.is_dir()));
         if entry.is_dir() {
@@ -44,12 +62,10 @@ pub fn check(zip: &[u8]) -> Result<(), LambdaError> {
             if count == 0 {
                 break;
             }
-            left = left.checked_sub(count as u64).ok_or_else(|| {
-                LambdaError::invalid(format!("Unzipped size must be smaller than {UNPACKED_BYTES_MAX} bytes"))
-            })?;
+            left = left.checked_sub(count as u64).ok_or_else(size_error)?;
         }
     }
-    if paths_do_not_conflict(&mut entries) { Ok(()) } else { Err(unzip_error()) }
+    if paths_do_not_conflict(&mut entries) { Ok(UNPACKED_BYTES_MAX - left) } else { Err(unzip_error()) }
 }
 
 /// Returns whether `path` stays inside the target directory and respects the length limits.
@@ -62,12 +78,25 @@ fn stays_inside(path: &str) -> bool {
         && path.split('/').all(is_plain)
 }
 
+/// Returns whether a symbolic link to `target`, in a folder `depth` levels below the root, resolves inside the root.
+/// `..` may only precede the names, because after a name that is itself a link it could lead anywhere.
+fn link_stays_inside(target: &str, depth: usize) -> bool {
+    let levels_up = names(target).take_while(|part| *part == "..").count();
+    (1..=PATH_BYTES_MAX).contains(&target.len())
+        && !target.starts_with('/')
+        && !target.contains('\0')
+        && levels_up <= depth
+        && names(target).skip(levels_up).all(|part| part != "..")
+}
+
+/// Returns the components of a path, without empty ones and `.`.
+fn names(path: &str) -> impl Iterator<Item = &str> {
+    path.split('/').filter(|name| !name.is_empty() && *name != ".")
+}
+
 /// Returns whether no file has the same path as another entry or as a parent directory of one. Each entry is a path and
 /// whether it is a directory.
 fn paths_do_not_conflict(entries: &mut [(String, bool)]) -> bool {
-    fn names(path: &str) -> impl Iterator<Item = &str> {
-        path.split('/').filter(|name| !name.is_empty() && *name != ".")
-    }
     // Sort by path components, so that the contents of a directory directly follow it.
     entries.sort_unstable_by(|(one, _), (other, _)| names(one).cmp(names(other)));
     entries.iter().zip(entries.iter().skip(1)).all(|((one, is_folder), (next, is_next_folder))| {
@@ -76,6 +105,10 @@ fn paths_do_not_conflict(entries: &mut [(String, bool)]) -> bool {
         let is_same = is_within && next_names.next().is_none();
         !is_within || *is_folder && (!is_same || *is_next_folder)
     })
+}
+
+fn size_error() -> LambdaError {
+    LambdaError::invalid(format!("Unzipped size must be smaller than {UNPACKED_BYTES_MAX} bytes"))
 }
 
 fn unzip_error() -> LambdaError {
@@ -116,8 +149,17 @@ mod tests {
         })
     }
 
+    /// Returns a zip of symbolic links, each given by its path and its target.
+    fn links(links: &[(&str, &str)]) -> Vec<u8> {
+        zipped(|writer| {
+            for (name, target) in links {
+                writer.add_symlink(*name, *target, SimpleFileOptions::default()).expect("the link should be added");
+            }
+        })
+    }
+
     fn error_message(zip: &[u8]) -> String {
-        match check(zip) {
+        match check(zip, true) {
             Err(LambdaError::InvalidParameterValue(text)) => text,
             other => panic!("{other:?}"),
         }
@@ -125,9 +167,9 @@ mod tests {
 
     #[test]
     fn valid_zips_are_accepted() {
-        assert_eq!(check(&file("app.py", b"def handle(event, context): return event")), Ok(()));
-        assert_eq!(check(&file("package/deep/__init__.py", b"")), Ok(()));
-        assert_eq!(check(&files(&["./", "./a/", "./a/x", "a/", "./a.b", "a-b/x", "a/b/x"])), Ok(()));
+        assert_eq!(check(&file("app.py", b"def handle(event, context): return event"), true), Ok(40));
+        assert_eq!(check(&file("package/deep/__init__.py", b""), true), Ok(0));
+        assert_eq!(check(&files(&["./", "./a/", "./a/x", "a/", "./a.b", "a-b/x", "a/b/x"]), true), Ok(0));
     }
 
     #[test]
@@ -137,11 +179,6 @@ mod tests {
         let mut broken = good.clone();
         // Corrupt the compressed data, which follows the first header.
         broken[45] ^= 0xff;
-        let link = zipped(|writer| {
-            writer
-                .add_symlink("link", "/etc/passwd", SimpleFileOptions::default())
-                .expect("the symlink should be added");
-        });
         for (zip, case) in [
             (b"".to_vec(), "an empty upload"),
             (b"not a zip".to_vec(), "data that is not a zip"),
@@ -153,13 +190,23 @@ mod tests {
             (file("a\\..\\out", b"x"), "a path with backslashes"),
             (file(&"a".repeat(PATH_BYTES_MAX + 1), b"x"), "a path that is too long"),
             (file(&format!("a/{}", "b".repeat(NAME_BYTES_MAX + 1)), b"x"), "a file name that is too long"),
-            (link, "a symbolic link"),
+            (links(&[("a", "."), ("a/b", "..")]), "a path through a symbolic link"),
             (files(&["a/b", "./a//b"]), "two files with the same path"),
             (files(&["a/b/c", "a-b", "a/b"]), "a file that is also the parent of another entry"),
             (files(&["a/b/", "a/b"]), "a file and a directory with the same path"),
             (files(&["."]), "a file with the path of the root directory"),
         ] {
             assert_eq!(error_message(&zip), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn symbolic_links_are_accepted_only_if_they_stay_inside_and_all_nodes_support_them() {
+        let inside = links(&[("modules/.bin/tool", "../tool/cli"), ("lib/a.so", "./a.so.1")]);
+        assert_eq!(check(&inside, true), Ok(19));
+        assert!(check(&inside, false).is_err());
+        for link in [("a", "/etc/passwd"), ("a", ".."), ("./a//b", "../../c"), ("a/b", "c/.."), ("a", "")] {
+            assert!(error_message(&links(&[link])).contains("must point inside"), "{link:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Recognizes Lambda requests and limits their size, before their body is read.
 
 use crate::Operation;
+use stator_aws::rest::RouteMatch;
 
 /// Maximum size in bytes of a request body that carries code: 50 MB in base64, plus a small allowance. Lambda's error
 /// message states the same number.
@@ -13,11 +14,32 @@ impl Operation {
     /// limits.
     pub fn body_bytes_max(self) -> usize {
         match self {
-            Operation::CreateFunction | Operation::UpdateFunctionCode => CODE_BODY_BYTES_MAX,
-            Operation::Invoke | Operation::InvokeAsync => crate::operation::PAYLOAD_BYTES_MAX + (1 << 10),
+            Operation::CreateFunction | Operation::UpdateFunctionCode | Operation::PublishLayerVersion => {
+                CODE_BODY_BYTES_MAX
+            }
+            Operation::Invoke | Operation::InvokeAsync | Operation::InvokeWithResponseStream => {
+                crate::operation::PAYLOAD_BYTES_MAX + (1 << 10)
+            }
             _ => BODY_BYTES_MAX,
         }
     }
+}
+
+/// Finds the operation of a request. Unlike [`Operation::route`], it distinguishes operations that have the same path.
+pub fn route(method: &str, path: &str, query: &str) -> Option<RouteMatch<Operation>> {
+    use Operation::{
+        GetLayerVersionByArn, GetProvisionedConcurrencyConfig, ListLayers, ListProvisionedConcurrencyConfigs,
+    };
+    let routed = Operation::route(method, path)?;
+    let (parameter, with, without) = match routed.operation {
+        GetLayerVersionByArn | ListLayers => ("find=LayerVersion", GetLayerVersionByArn, ListLayers),
+        GetProvisionedConcurrencyConfig | ListProvisionedConcurrencyConfigs => {
+            ("List=ALL", ListProvisionedConcurrencyConfigs, GetProvisionedConcurrencyConfig)
+        }
+        _ => return Some(routed),
+    };
+    let operation = if query.split('&').any(|pair| pair == parameter) { with } else { without };
+    Some(RouteMatch { operation, ..routed })
 }
 
 /// Returns whether a path belongs to the Lambda API. Lambda paths start with an API version date, as in
@@ -32,6 +54,19 @@ pub fn is_lambda_path(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn route_distinguishes_operations_with_the_same_path_by_their_query() {
+        let provisioned = "/2019-09-30/functions/f/provisioned-concurrency";
+        for (path, query, expected) in [
+            ("/2018-10-31/layers", "", Operation::ListLayers),
+            ("/2018-10-31/layers", "Arn=a&find=LayerVersion", Operation::GetLayerVersionByArn),
+            (provisioned, "Qualifier=1", Operation::GetProvisionedConcurrencyConfig),
+            (provisioned, "List=ALL&MaxItems=1", Operation::ListProvisionedConcurrencyConfigs),
+        ] {
+            assert_eq!(route("GET", path, query).map(|routed| routed.operation), Some(expected));
+        }
+    }
 
     #[test]
     fn route_returns_the_operation_and_path_parameters() {

@@ -176,6 +176,8 @@ async fn measure_runtime(
         ephemeral_mb: 512,
         environment: BTreeMap::new(),
         code_sha256,
+        layers: Vec::new(),
+        is_provisioned: false,
         revision: "1".to_owned(),
         open_network: false,
         log_group: "/aws/lambda/measured".to_owned(),
@@ -187,6 +189,8 @@ async fn measure_runtime(
             deadline: environment.clock.elapsed() + Duration::from_secs(60),
             trace_id: String::new(),
             client_context: None,
+            wait: None,
+            chunks: None,
         };
         let (deployment, runner) = (deployment.clone(), &runner);
         async move {

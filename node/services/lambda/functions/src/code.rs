@@ -1,6 +1,9 @@
 //! On-disk cache of function code. Each zip file is unpacked once and shared by all instances that run it.
 
-use crate::deployment::{CodeError, CodeSource};
+use crate::{
+    deployment::{CodeError, CodeSource},
+    layers::link_layer,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -8,9 +11,12 @@ use std::{
     collections::HashMap,
     fs,
     io::{self, Cursor, Read},
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{PermissionsExt, symlink},
     path::{Component, Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 use zip::ZipArchive;
 
@@ -68,6 +74,21 @@ impl CodeCache {
 
     /// Returns a handle to the code with this SHA-256. Fetches and unpacks the code on a cache miss.
     pub async fn acquire(self: &Arc<Self>, sha256: [u8; 32]) -> Result<CodeHandle, CodeError> {
+        self.acquire_or(sha256, self.fetch(sha256)).await
+    }
+
+    /// Returns a handle to a folder with the files of these layers. A later layer's files replace an earlier one's.
+    pub async fn acquire_layers(self: &Arc<Self>, layers: &[[u8; 32]]) -> Result<CodeHandle, CodeError> {
+        let key = Sha256::digest([b"layers", layers.as_flattened()].concat()).into();
+        self.acquire_or(key, self.merge(key, layers)).await
+    }
+
+    /// Returns a handle to a cache entry. On a miss, one of the callers awaits `create`.
+    async fn acquire_or(
+        self: &Arc<Self>,
+        sha256: [u8; 32],
+        create: impl Future<Output = Result<CodeHandle, CodeError>>,
+    ) -> Result<CodeHandle, CodeError> {
         if let Some(handle) = self.acquire_cached(sha256) {
             return Ok(handle);
         }
@@ -76,7 +97,7 @@ impl CodeCache {
             let _fetch_guard = lock.lock().await;
             match self.acquire_cached(sha256) {
                 Some(handle) => Ok(handle),
-                None => self.fetch(sha256).await,
+                None => create.await,
             }
         };
         let mut state = self.state.lock();
@@ -104,10 +125,33 @@ impl CodeCache {
         if Sha256::digest(&zip).as_slice() != sha256 {
             return Err(CodeError::Unavailable("the stored zip file does not match its SHA-256".to_owned()));
         }
-        let (folder, target) = (self.folder.clone(), self.path(sha256));
-        let bytes = tokio::task::spawn_blocking(move || unpack_atomically(&zip, &folder, &target))
+        let target = self.path(sha256);
+        let bytes = tokio::task::spawn_blocking(move || create_atomically(&target, |folder| unpack(&zip, folder)))
             .await
             .map_err(|error| CodeError::Unavailable(error.to_string()))??;
+        Ok(self.insert(sha256, bytes))
+    }
+
+    /// Creates the cache entry `key` from hard links to the files of the unpacked layers.
+    async fn merge(self: &Arc<Self>, key: [u8; 32], layers: &[[u8; 32]]) -> Result<CodeHandle, CodeError> {
+        let mut handles = Vec::new();
+        for layer in layers {
+            handles.push(self.acquire(*layer).await?);
+        }
+        let size = |layer| self.state.lock().unpacked.get(layer).map_or(0, |entry| entry.bytes);
+        let (bytes, target) = (layers.iter().map(size).sum(), self.path(key));
+        let link = move || {
+            let link_all = |folder: &Path| handles.iter().try_for_each(|layer| link_layer(&layer.path(), folder));
+            create_atomically(&target, |folder| {
+                link_all(folder).map_err(|error| CodeError::Unavailable(error.to_string()))
+            })
+        };
+        tokio::task::spawn_blocking(link).await.map_err(|error| CodeError::Unavailable(error.to_string()))??;
+        Ok(self.insert(key, bytes))
+    }
+
+    /// Records a new folder of `bytes` bytes, and returns the first handle to it.
+    fn insert(self: &Arc<Self>, sha256: [u8; 32], bytes: u64) -> CodeHandle {
         let mut state = self.state.lock();
         state.clock += 1;
         let last_used = state.clock;
@@ -115,7 +159,7 @@ impl CodeCache {
         let evicted = self.evict_unused(&mut state);
         drop(state);
         remove(evicted);
-        Ok(CodeHandle { cache: self.clone(), sha256 })
+        CodeHandle { cache: self.clone(), sha256 }
     }
 
     fn path(&self, sha256: [u8; 32]) -> PathBuf {
@@ -188,21 +232,20 @@ impl Drop for CodeHandle {
     }
 }
 
-/// Unpacks a zip file into a temporary folder and then renames it to `target`, so `target` is never incomplete.
-fn unpack_atomically(zip: &Bytes, folder: &Path, target: &Path) -> Result<u64, CodeError> {
-    let failed = |error: io::Error| CodeError::Unavailable(error.to_string());
-    let temporary = folder.join(format!("unpacking-{}", target.file_name().unwrap_or_default().to_string_lossy()));
-    match fs::remove_dir_all(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
-    let unpacked = unpack(zip, &temporary);
-    if unpacked.is_err() {
-        let _ = fs::remove_dir_all(&temporary);
-    }
-    let bytes = unpacked?;
-    fs::rename(&temporary, target).map_err(failed)?;
-    Ok(bytes)
+/// Lets `create` write a temporary folder and then renames it to `target`, so `target` is never incomplete.
+///
+/// An attempt keeps running after its caller has timed out, so another one may be running too, or may have created
+/// `target` with the same content.
+fn create_atomically<T>(target: &Path, create: impl FnOnce(&Path) -> Result<T, CodeError>) -> Result<T, CodeError> {
+    static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
+    let temporary = target.with_extension(format!("partial-{}", ATTEMPTS.fetch_add(1, Ordering::Relaxed)));
+    let created = create(&temporary).and_then(|value| match fs::rename(&temporary, target) {
+        Err(error) if !target.is_dir() => Err(CodeError::Unavailable(error.to_string())),
+        _ => Ok(value),
+    });
+    // The folder still exists only if it was not renamed.
+    let _ = fs::remove_dir_all(&temporary);
+    created
 }
 
 /// Unpacks a zip file into a new folder and returns the unpacked size in bytes.
@@ -215,16 +258,13 @@ fn unpack(zip: &Bytes, folder: &Path) -> Result<u64, CodeError> {
     }
     create_readable_folder(folder).map_err(failed)?;
     let mut left = UNPACKED_MAX;
+    let mut links = Vec::new();
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(|error| CodeError::Invalid(error.to_string()))?;
-        if entry.is_symlink() {
-            return Err(invalid("the zip file contains a symbolic link"));
-        }
-        let inner = entry.name().ok().and_then(|name| safe_relative_path(&name));
-        let path = folder.join(
-            inner
-                .ok_or_else(|| invalid("the zip file contains a path that is invalid or points outside its folder"))?,
-        );
+        let Some(inner) = entry.name().ok().and_then(|name| safe_relative_path(&name)) else {
+            return Err(invalid("the zip file contains a path that is invalid or points outside its folder"));
+        };
+        let path = folder.join(&inner);
         if entry.is_dir() {
             create_readable_folder(&path).map_err(failed)?;
             continue;
@@ -232,6 +272,10 @@ fn unpack(zip: &Bytes, folder: &Path) -> Result<u64, CodeError> {
         if let Some(parent) = path.parent() {
             create_readable_folder(parent)
                 .map_err(|_| invalid("the zip file uses the same path for a file and a folder"))?;
+        }
+        if entry.is_symlink() {
+            links.push((index, inner));
+            continue;
         }
         // Make the file world-readable, because functions run as another user. Executable files stay executable.
         let executable = entry.unix_mode().unwrap_or(0) & 0o111 != 0;
@@ -247,7 +291,35 @@ fn unpack(zip: &Bytes, folder: &Path) -> Result<u64, CodeError> {
             .map_err(|error| CodeError::Invalid(error.to_string()))?;
         left = left.checked_sub(copied).ok_or_else(|| invalid("the unpacked size exceeds 262144000 bytes"))?;
     }
+    // Create the links after all files and folders, including their own parents, so that no write follows a link.
+    for (index, inner) in links {
+        let entry = archive.by_index(index).map_err(|error| CodeError::Invalid(error.to_string()))?;
+        let mut target = String::new();
+        let read = entry.take(PATH_MAX as u64 + 1).read_to_string(&mut target);
+        if read.is_err() || !link_stays_inside(&target, inner.components().count().saturating_sub(1)) {
+            return Err(invalid("the zip file contains a symbolic link that is invalid or points outside its folder"));
+        }
+        left = left
+            .checked_sub(target.len() as u64)
+            .ok_or_else(|| invalid("the unpacked size exceeds 262144000 bytes"))?;
+        symlink(&target, folder.join(inner)).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => invalid("the zip file has two entries with the same path"),
+            _ => failed(error),
+        })?;
+    }
     Ok(UNPACKED_MAX - left)
+}
+
+/// Returns whether a symbolic link to `target`, in a folder `depth` levels below the root, resolves inside the root.
+/// `..` may only precede the names, because after a name that is itself a link it could lead anywhere.
+fn link_stays_inside(target: &str, depth: usize) -> bool {
+    let parts = || target.split('/').filter(|part| !part.is_empty() && *part != ".");
+    let levels_up = parts().take_while(|part| *part == "..").count();
+    (1..=PATH_MAX).contains(&target.len())
+        && !target.starts_with('/')
+        && !target.contains('\0')
+        && levels_up <= depth
+        && parts().skip(levels_up).all(|part| part != "..")
 }
 
 /// Validates the path of a zip entry. Returns `None` if it is malformed or escapes the target folder. Returns an empty
@@ -275,7 +347,11 @@ pub(crate) fn create_readable_folder(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         create_readable_folder(parent)?;
     }
-    fs::create_dir(path)?;
+    match fs::create_dir(path) {
+        // Instances that start at the same time may create the same mount point.
+        Err(error) if !path.is_dir() => return Err(error),
+        _ => {}
+    }
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
 

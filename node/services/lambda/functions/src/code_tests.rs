@@ -41,7 +41,7 @@ fn unpack_rejects_paths_outside_the_target_folder() {
 }
 
 #[test]
-fn unpack_rejects_symlinks_zip_bombs_and_invalid_files() {
+fn unpack_rejects_absolute_symlinks_zip_bombs_and_invalid_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     writer.add_symlink("link", "/etc/passwd", SimpleFileOptions::default()).unwrap();
@@ -55,10 +55,49 @@ fn unpack_rejects_symlinks_zip_bombs_and_invalid_files() {
     let bomb: Bytes = writer.finish().unwrap().into_inner().into();
     assert!(bomb.len() < 1 << 20);
     for (name, bytes) in [("link", link), ("bomb", bomb), ("rubbish", Bytes::from_static(b"rubbish"))] {
-        let refused = unpack_atomically(&bytes, folder.path(), &folder.path().join(name));
+        let refused = create_atomically(&folder.path().join(name), |folder| unpack(&bytes, folder));
         assert!(matches!(refused, Err(CodeError::Invalid(_))), "{name}: {refused:?}");
     }
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "a failed unpack must leave no files behind");
+}
+
+/// Returns a zip file with these symbolic links (path, target), followed by the file `lib/a`.
+fn zip_with_links(links: &[(&str, &str)]) -> Bytes {
+    let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, target) in links {
+        writer.add_symlink(*name, *target, SimpleFileOptions::default()).unwrap();
+    }
+    writer.start_file("lib/a", SimpleFileOptions::default()).unwrap();
+    writer.write_all(b"content").unwrap();
+    writer.finish().unwrap().into_inner().into()
+}
+
+#[test]
+fn unpack_creates_symlinks_that_stay_inside_and_never_writes_through_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let target = folder.path().join("code");
+    unpack(&zip_with_links(&[("bin/tool", "../lib/b"), ("lib/b", "a")]), &target).unwrap();
+    assert!(target.join("bin/tool").is_symlink());
+    assert_eq!(fs::read(target.join("bin/tool")).unwrap(), b"content");
+    for zip in [
+        zip_with_links(&[("up", "..")]),
+        zip_with_links(&[("here", "."), ("up", "here/..")]),
+        zip_with_links(&[("here", "."), ("here/up", "..")]),
+        zip_with_links(&[("lib", ".")]),
+    ] {
+        let refused = create_atomically(&folder.path().join("refused"), |folder| unpack(&zip, folder));
+        assert!(matches!(refused, Err(CodeError::Invalid(_))), "{refused:?}");
+    }
+}
+
+#[test]
+fn unpacking_succeeds_if_an_abandoned_attempt_has_created_the_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let code = zip(&[("file", b"content")]);
+    for _ in 0..2 {
+        assert_eq!(create_atomically(&folder.path().join("code"), |folder| unpack(&code, folder)).unwrap(), 7);
+    }
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
 /// An in-memory code source that counts how often zip files are fetched.

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use stator_environment::BoxFuture;
 use std::{collections::BTreeMap, time::Duration};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Everything needed to run one version of a function. `arn` and `revision` together identify a deployment.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +28,10 @@ pub struct Deployment {
     /// The function's configured environment variables. Variables reserved by Lambda override them.
     pub environment: BTreeMap<String, String>,
     pub code_sha256: [u8; 32],
+    /// The SHA-256 of each layer's zip file, in the order in which they are extracted.
+    pub layers: Vec<[u8; 32]>,
+    /// Whether the instance was started by [`Runner::provision`](crate::Runner::provision), which sets this field.
+    pub is_provisioned: bool,
     /// An identifier that changes whenever the code or configuration changes. Instances are reused only for the same
     /// revision.
     pub revision: String,
@@ -45,6 +51,23 @@ pub struct Invocation {
     pub trace_id: String,
     /// The client context as JSON (not base64-encoded).
     pub client_context: Option<String>,
+    /// If set, the invocation waits for an instance while the node is full. Otherwise it is throttled at once.
+    pub wait: Option<WaitOptions>,
+    /// Receives the response piece by piece if the function streams it, in which case the outcome has an empty payload.
+    /// The function is blocked while the channel is full. After the receiver is dropped, the pieces are discarded.
+    pub chunks: Option<mpsc::Sender<Bytes>>,
+}
+
+/// The conditions under which an invocation stops waiting for an instance, and is throttled.
+#[derive(Clone, Debug)]
+pub struct WaitOptions {
+    /// The end of the wait, on the monotonic clock.
+    pub deadline: Duration,
+    /// Cancelled when the caller disconnects. Has no effect once the invocation has an instance.
+    pub cancelled: CancellationToken,
+    /// Whether no client is waiting, as for an asynchronous event or a trigger. Such invocations take turns with the
+    /// synchronous ones.
+    pub is_background: bool,
 }
 
 /// The result of an invocation, with its log tail and resource usage.

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The way in which the function's main process terminated.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,6 +28,8 @@ pub(crate) struct Event {
     pub function_arn: String,
     pub trace_id: String,
     pub client_context: Option<String>,
+    /// Receives a streamed response, if the caller asked for one.
+    pub chunks: Option<mpsc::Sender<Bytes>>,
 }
 
 /// The outcome of an event that was offered to an instance.
@@ -36,8 +38,8 @@ pub(crate) enum EventResult {
     Response(Bytes),
     /// The error object that the function posted.
     Error(Bytes),
-    /// The response exceeded the size limit.
-    TooLarge,
+    /// The response exceeded the size limit, which is given in bytes.
+    TooLarge(usize),
     /// The instance exited while it was processing the event.
     Ended(Exit),
     /// The instance exited before it fetched the event, so the event can be given to another instance.
@@ -66,7 +68,15 @@ pub(crate) enum Refusal {
 enum EventSlot {
     Free,
     Offered { event: Event, answer: oneshot::Sender<EventResult> },
-    Taken { request_id: String, answer: oneshot::Sender<EventResult> },
+    Taken { request_id: String, answer: oneshot::Sender<EventResult>, stream: ResponseStream },
+}
+
+/// The state of the channel through which an event's response is streamed to the caller.
+enum ResponseStream {
+    NotRequested,
+    Requested(mpsc::Sender<Bytes>),
+    /// The caller may have received a part of the response.
+    Started,
 }
 
 struct State {
@@ -121,8 +131,10 @@ impl Exchange {
                     return None;
                 }
                 match std::mem::replace(&mut state.slot, EventSlot::Free) {
-                    EventSlot::Offered { event, answer } => {
-                        state.slot = EventSlot::Taken { request_id: event.request_id.clone(), answer };
+                    EventSlot::Offered { mut event, answer } => {
+                        let stream =
+                            event.chunks.take().map_or(ResponseStream::NotRequested, ResponseStream::Requested);
+                        state.slot = EventSlot::Taken { request_id: event.request_id.clone(), answer, stream };
                         return Some(event);
                     }
                     other => state.slot = other,
@@ -142,12 +154,30 @@ impl Exchange {
         }
     }
 
+    /// Accepts the start of a response. Returns the channel for its body if the function streams it and the caller
+    /// asked for a stream. A stream cannot be followed by another response, because the caller would get both.
+    pub fn start_response(&self, request_id: &str, is_streamed: bool) -> Result<Option<mpsc::Sender<Bytes>>, Refusal> {
+        self.check_pending(request_id)?;
+        match &mut self.state.lock().slot {
+            EventSlot::Taken { request_id: current, stream, .. } if current == request_id => match stream {
+                ResponseStream::Started => Err(Refusal::InvalidState),
+                ResponseStream::Requested(chunks) if is_streamed => {
+                    let chunks = chunks.clone();
+                    *stream = ResponseStream::Started;
+                    Ok(Some(chunks))
+                }
+                _ => Ok(None),
+            },
+            _ => Err(Refusal::InvalidState),
+        }
+    }
+
     /// Delivers the instance's response for an event to the waiting caller.
     pub fn answer(&self, request_id: &str, result: EventResult) -> Result<(), Refusal> {
         self.check_pending(request_id)?;
         let mut state = self.state.lock();
         match std::mem::replace(&mut state.slot, EventSlot::Free) {
-            EventSlot::Taken { request_id: current, answer } if current == request_id => {
+            EventSlot::Taken { request_id: current, answer, .. } if current == request_id => {
                 state.answered = Some(current);
                 // The caller may have stopped waiting.
                 let _ = answer.send(result);
@@ -205,6 +235,7 @@ mod tests {
             function_arn: String::new(),
             trace_id: String::new(),
             client_context: None,
+            chunks: None,
         }
     }
 
@@ -213,13 +244,13 @@ mod tests {
         let (exchange, started) = Exchange::new();
         let answered = exchange.offer(event("a"));
         assert_eq!(
-            exchange.answer("a", EventResult::TooLarge),
+            exchange.answer("a", EventResult::TooLarge(0)),
             Err(Refusal::UnknownRequest),
             "an event cannot be answered before it is fetched"
         );
         assert_eq!(exchange.next().await.unwrap().request_id, "a");
         assert_eq!(started.await, Ok(InitOutcome::Ready));
-        assert_eq!(exchange.answer("b", EventResult::TooLarge), Err(Refusal::UnknownRequest));
+        assert_eq!(exchange.answer("b", EventResult::TooLarge(0)), Err(Refusal::UnknownRequest));
         assert_eq!(exchange.answer("a", EventResult::Response(Bytes::new())), Ok(()));
         assert_eq!(answered.await, Ok(EventResult::Response(Bytes::new())));
         assert_eq!(exchange.answer("a", EventResult::Response(Bytes::new())), Err(Refusal::InvalidState));

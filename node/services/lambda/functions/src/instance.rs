@@ -84,6 +84,7 @@ impl Instance {
             function_arn: self.deployment.arn.clone(),
             trace_id: invocation.trace_id.clone(),
             client_context: invocation.client_context.clone(),
+            chunks: invocation.chunks.clone(),
         });
         let answer = {
             let wait = async {
@@ -107,7 +108,7 @@ impl Instance {
             Some(Some(EventResult::Ended(exit))) => Err(self.fault_of(exit)),
             Some(Some(EventResult::Response(payload))) => Ok(Outcome::Succeeded { payload }),
             Some(Some(EventResult::Error(payload))) => Ok(Outcome::Failed { kind: FailureKind::Unhandled, payload }),
-            Some(Some(EventResult::TooLarge)) => Ok(report::too_large()),
+            Some(Some(EventResult::TooLarge(bytes_max))) => Ok(report::too_large(bytes_max)),
         };
         let reusable = result.is_ok();
         let invocation_result = Box::new(self.finish_invocation(&invocation.request_id, result, duration, timing.init));

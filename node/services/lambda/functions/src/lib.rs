@@ -13,11 +13,14 @@ mod deployment;
 mod exchange;
 mod instance;
 mod interpreter;
+mod layers;
 mod log;
 mod machine;
 mod metrics;
 mod monitor;
 mod pool;
+mod provisioned;
+mod queue;
 mod report;
 mod runner;
 mod runtime_api;
@@ -30,8 +33,9 @@ mod wasm;
 
 pub use deployment::{
     CodeError, CodeSource, CredentialIssuer, CredentialsError, Deployment, Endpoint, FailureKind, ForwardingEndpoint,
-    Invocation, InvocationResult, LogSink, Outcome, RunError, SessionCredentials,
+    Invocation, InvocationResult, LogSink, Outcome, RunError, SessionCredentials, WaitOptions,
 };
 pub use interpreter::missing_runtime;
+pub use provisioned::{ProvisionedCount, ProvisionedTarget};
 pub use runner::Runner;
 pub use settings::{RunnerSettings, SandboxMode};

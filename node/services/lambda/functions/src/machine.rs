@@ -8,7 +8,7 @@ use crate::{
     sandbox::{
         cgroup::Cgroups,
         launch::{self, ProbeResult},
-        plan::{Layers, Limits, Plan, SYSTEM_FOLDERS},
+        plan::{Layers, Limits, Plan, system_paths},
     },
 };
 use sha2::{Digest, Sha256};
@@ -139,7 +139,7 @@ pub(crate) fn base_plan(settings: &RunnerSettings) -> Plan {
 
 /// Logs a warning for each secret file that is inside a folder that functions can read.
 pub(crate) fn check_secrets(secrets: &[PathBuf]) {
-    let folders: Vec<PathBuf> = SYSTEM_FOLDERS.iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
+    let folders: Vec<PathBuf> = system_paths().iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
     for secret in secrets.iter().filter(|secret| folders.iter().any(|folder| secret.starts_with(folder))) {
         tracing::warn!(
             file = %secret.display(),

@@ -21,6 +21,11 @@ pub(crate) struct PhaseLabel {
     phase: &'static str,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+pub(crate) struct OutcomeLabel {
+    outcome: &'static str,
+}
+
 stator_environment::metrics! {
     /// The runner's metrics. Most have one series per function, so the limit on functions bounds their number.
     pub(crate) struct Metrics in "stator_functions" {
@@ -36,6 +41,12 @@ stator_environment::metrics! {
             "Time from starting a function instance until it requests its first event",
         cold_start_phase_seconds: Family<PhaseLabel, Histogram> = histograms() =>
             "Duration of each cold start phase: code (fetch and unpack), credentials, sandbox, compile, runtime",
+        queue_seconds: Family<OutcomeLabel, Histogram> = histograms() =>
+            "Time that invocations waited for an instance, by outcome: admitted, full, timeout, cancelled, closed",
+        pub queued_invocations: Gauge => "Invocations that are waiting for an instance",
+        pub queued_bytes: Gauge => "Total payload size of the invocations that are waiting for an instance",
+        pub provisioned_instances: Gauge => "Initialized instances of provisioned concurrency on this node",
+        pub provisioned_start_failures: Counter => "Instances of provisioned concurrency that failed to start",
         pub instances: Gauge => "Function instances on this node, busy or idle",
         pub memory_megabytes: Gauge as "reserved_memory_megabytes" =>
             "Total memory reserved for function instances, in MiB",
@@ -54,6 +65,10 @@ impl Metrics {
 
     pub fn record_throttle(&self, function: &str) {
         self.throttles.get_or_create(&label(function)).inc();
+    }
+
+    pub fn record_wait(&self, outcome: &'static str, took: Duration) {
+        self.queue_seconds.get_or_create(&OutcomeLabel { outcome }).observe(took.as_secs_f64());
     }
 
     pub fn record_start_phase(&self, phase: &'static str, took: Duration) {

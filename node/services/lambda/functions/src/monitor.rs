@@ -21,7 +21,8 @@ pub(crate) struct InstanceMonitor {
     pub log: Arc<InstanceLog>,
     pub memory: Arc<MemoryUsage>,
     pub lease: Arc<Lease>,
-    pub code: CodeHandle,
+    /// The function's code and layers.
+    pub code: Vec<CodeHandle>,
     pub scratch: Option<PathBuf>,
 }
 

@@ -50,7 +50,12 @@ impl Lease {
         &self.shared.stop_token
     }
 
-    fn is_retired(&self) -> bool {
+    /// Marks the instance, so that it gets no more events and [`Pool::retire`] stops it.
+    pub fn retire(&self) {
+        self.shared.retired.store(true, Ordering::Release);
+    }
+
+    pub fn is_retired(&self) -> bool {
         self.shared.retired.load(Ordering::Acquire)
     }
 }
@@ -73,6 +78,8 @@ struct State {
 pub(crate) struct Pool {
     state: Mutex<State>,
     freed: Notify,
+    /// Notified when an instance becomes idle or exits, and when the pool closes.
+    pub available: Notify,
     environment: Environment,
     metrics: Arc<Metrics>,
     instances_max: usize,
@@ -81,18 +88,29 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub fn new(environment: Environment, metrics: Arc<Metrics>, instances_max: usize, memory_max_mb: u64) -> Pool {
-        Pool { state: Mutex::default(), freed: Notify::new(), environment, metrics, instances_max, memory_max_mb }
+        Pool {
+            state: Mutex::default(),
+            freed: Notify::new(),
+            available: Notify::new(),
+            environment,
+            metrics,
+            instances_max,
+            memory_max_mb,
+        }
     }
 
     // Never drop an instance while the pool is locked: that may release the instance's reserved capacity, which locks
     // the pool again.
 
-    /// Takes the most recently used idle instance for `key` out of the pool.
-    pub fn take(&self, key: &InstanceKey) -> Option<Instance> {
+    /// Takes the most recently used idle instance for `key` out of the pool: a provisioned one, or an on-demand one.
+    pub fn take(&self, key: &InstanceKey, is_provisioned: bool) -> Option<Instance> {
+        let matches = |instance: &Instance| {
+            instance.deployment.is_provisioned == is_provisioned && instance.lease().shared.key == *key
+        };
         let mut unusable = Vec::new();
         let mut state = self.state.lock();
         let mut found = None;
-        while let Some(at) = state.idle.iter().rposition(|idle| idle.instance.lease().shared.key == *key) {
+        while let Some(at) = state.idle.iter().rposition(|idle| matches(&idle.instance)) {
             let Some(idle) = state.idle.remove(at) else { break };
             if idle.instance.is_usable(self.environment.clock.wall_ms()) {
                 found = Some(idle.instance);
@@ -110,13 +128,15 @@ impl Pool {
         let usable = !state.closed && !instance.lease().is_retired();
         if usable && instance.is_usable(self.environment.clock.wall_ms()) {
             state.idle.push_back(IdleInstance { instance, since: self.environment.clock.elapsed() });
+            self.available.notify_waiters();
         } else {
             drop(state);
             drop(instance);
         }
     }
 
-    /// Reserves capacity for a new instance. If the pool is full, evicts the instances that have been idle longest.
+    /// Reserves capacity for a new instance. If the pool is full, evicts the on-demand instances that have been idle
+    /// longest.
     pub async fn reserve(self: &Arc<Self>, key: InstanceKey, memory_mb: u32) -> Result<Arc<Lease>, RunError> {
         let started = self.environment.clock.elapsed();
         loop {
@@ -129,7 +149,8 @@ impl Pool {
                 if self.has_capacity(&state, u64::from(memory_mb)) {
                     return Ok(self.lease(&mut state, key, u64::from(memory_mb)));
                 }
-                state.idle.pop_front()
+                let oldest = state.idle.iter().position(|idle| !idle.instance.deployment.is_provisioned);
+                oldest.and_then(|at| state.idle.remove(at))
             };
             let evicting = evicted.is_some();
             drop(evicted);
@@ -163,14 +184,15 @@ impl Pool {
         Arc::new(Lease { number, memory_mb, shared, pool: self.clone() })
     }
 
-    /// Stops idle instances that have been idle for `idle_max` or are no longer usable.
+    /// Stops idle instances that are no longer usable, and on-demand ones that have been idle for `idle_max`.
     pub fn expire(&self, idle_max: Duration) {
         let now = self.environment.clock.elapsed();
         let wall_ms = self.environment.clock.wall_ms();
         let mut state = self.state.lock();
-        let (kept, ended): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut state.idle)
-            .into_iter()
-            .partition(|idle| now.saturating_sub(idle.since) < idle_max && idle.instance.is_usable(wall_ms));
+        let (kept, ended): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut state.idle).into_iter().partition(|idle| {
+            (idle.instance.deployment.is_provisioned || now.saturating_sub(idle.since) < idle_max)
+                && idle.instance.is_usable(wall_ms)
+        });
         state.idle = kept;
         drop(state);
         drop(ended);
@@ -199,6 +221,7 @@ impl Pool {
             std::mem::take(&mut state.idle)
         };
         drop(idle);
+        self.available.notify_waiters();
         let gone = async {
             loop {
                 let freed = self.freed.notified();
@@ -225,5 +248,6 @@ impl Drop for Lease {
         self.pool.metrics.instances.dec();
         self.pool.metrics.memory_megabytes.dec_by(self.memory_mb as i64);
         self.pool.freed.notify_waiters();
+        self.pool.available.notify_waiters();
     }
 }

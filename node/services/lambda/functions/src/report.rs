@@ -3,7 +3,6 @@
 use crate::{
     deployment::{Deployment, FailureKind, Outcome},
     exchange::Exit,
-    runtime_api::RESPONSE_MAX,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -60,8 +59,8 @@ impl Fault {
 }
 
 /// Returns Lambda's error object for a response that exceeds the size limit.
-pub(crate) fn too_large() -> Outcome {
-    let message = format!("Response payload size exceeded maximum allowed payload size ({RESPONSE_MAX} bytes).");
+pub(crate) fn too_large(bytes_max: usize) -> Outcome {
+    let message = format!("Response payload size exceeded maximum allowed payload size ({bytes_max} bytes).");
     failed("Function.ResponseSizeTooLarge", &message)
 }
 

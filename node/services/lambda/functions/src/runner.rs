@@ -12,7 +12,9 @@ use crate::{
     interpreter::RuntimeFamily,
     machine::check_secrets,
     metrics::Metrics,
-    pool::{InstanceKey, Pool},
+    pool::{InstanceKey, Lease, Pool},
+    provisioned::{ProvisionedCount, ProvisionedInstances, ProvisionedTarget},
+    queue::WaitQueue,
     report::Fault,
     starter::{Starter, StartingInstance},
 };
@@ -31,11 +33,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of instances tried for one event. An instance may exit before it fetches the event.
 const ATTEMPTS_MAX: usize = 3;
 
-struct RunnerInner {
-    starter: Starter,
-    pool: Arc<Pool>,
-    metrics: Arc<Metrics>,
-    environment: Environment,
+pub(crate) struct RunnerInner {
+    pub starter: Starter,
+    pub pool: Arc<Pool>,
+    pub queue: WaitQueue,
+    pub provisioned: ProvisionedInstances,
+    pub metrics: Arc<Metrics>,
+    pub environment: Environment,
     init_timeout: Duration,
     idle_timeout: Duration,
 }
@@ -44,6 +48,13 @@ struct RunnerInner {
 pub struct Runner {
     inner: Arc<RunnerInner>,
     expiry: Task,
+}
+
+/// The part of the pool that an invocation has acquired.
+enum Acquired {
+    Idle(Box<Instance>),
+    /// Capacity for a new instance.
+    Lease(Arc<Lease>),
 }
 
 /// The outcome of starting a new instance for an invocation.
@@ -79,10 +90,14 @@ impl Runner {
         let pool =
             Arc::new(Pool::new(environment.clone(), metrics.clone(), settings.instances_max, settings.memory_max_mb));
         let (init_timeout, idle_timeout) = (settings.init_timeout, settings.idle_timeout);
+        let queue = WaitQueue::new(&settings, environment.clone(), metrics.clone());
+        let provisioned = ProvisionedInstances::new(&settings);
         let starter = Starter::new(settings, environment.clone(), metrics.clone(), code, credentials, logs, endpoint)?;
         let inner = Arc::new(RunnerInner {
             starter,
             pool,
+            queue,
+            provisioned,
             metrics,
             environment: environment.clone(),
             init_timeout,
@@ -140,6 +155,18 @@ impl Runner {
         });
     }
 
+    /// Starts and stops provisioned instances to match `targets`, and returns the state of each target. If the node's
+    /// budget does not suffice, earlier targets take precedence. Call this periodically: it does not wait, and each
+    /// call starts only a few instances.
+    pub fn provision(&self, targets: Vec<ProvisionedTarget>) -> Vec<ProvisionedCount> {
+        self.inner.provision(targets)
+    }
+
+    /// Returns the number of invocations that are waiting for an instance.
+    pub fn queued_invocations(&self) -> usize {
+        self.inner.queue.len()
+    }
+
     /// Removes the metrics of a deleted function.
     pub fn forget(&self, function: &str) {
         self.inner.metrics.forget(function);
@@ -179,9 +206,9 @@ impl RunnerInner {
     ) -> Result<InvocationResult, RunError> {
         let key = InstanceKey { arn: deployment.arn.clone(), revision: deployment.revision.clone() };
         for _ in 0..ATTEMPTS_MAX {
-            let (instance, timing) = match self.pool.take(&key) {
-                Some(instance) => (Box::new(instance), self.timing(deployment, invocation, Duration::ZERO, None)),
-                None => match self.cold_start(deployment, invocation, &key).await? {
+            let (instance, timing) = match self.acquire(&key, deployment.memory_mb, invocation).await? {
+                Acquired::Idle(instance) => (instance, self.timing(deployment, invocation, Duration::ZERO, None)),
+                Acquired::Lease(lease) => match self.cold_start(deployment, invocation, lease).await? {
                     ColdStart::Ready(instance, timing) => (instance, timing),
                     ColdStart::Failed(invocation_result) => return Ok(*invocation_result),
                 },
@@ -200,6 +227,33 @@ impl RunnerInner {
             }
         }
         Err(RunError::Start("instances repeatedly exited before they fetched the event".to_owned()))
+    }
+
+    /// Acquires an idle instance or capacity for a new one. If the node is full, waits in the queue if the invocation
+    /// allows that.
+    async fn acquire(&self, key: &InstanceKey, memory_mb: u32, invocation: &Invocation) -> Result<Acquired, RunError> {
+        // A provisioned instance bypasses the queue, because other functions cannot use it.
+        if let Some(instance) = self.pool.take(key, true) {
+            return Ok(Acquired::Idle(Box::new(instance)));
+        }
+        if !self.provisioned.leave_room_for(key, memory_mb) {
+            return Err(RunError::NoCapacity);
+        }
+        let attempt = || async {
+            if let Some(instance) = self.pool.take(key, true).or_else(|| self.pool.take(key, false)) {
+                return Ok(Acquired::Idle(Box::new(instance)));
+            }
+            self.pool.reserve(key.clone(), memory_mb).await.map(Acquired::Lease)
+        };
+        let Some(options) = &invocation.wait else { return attempt().await };
+        if self.queue.is_empty() {
+            match attempt().await {
+                Err(RunError::NoCapacity) => {}
+                result => return result,
+            }
+        }
+        let take_provisioned = || self.pool.take(key, true).map(|instance| Acquired::Idle(Box::new(instance)));
+        self.queue.wait(options, invocation.payload.len(), &self.pool.available, attempt, take_provisioned).await
     }
 
     /// Computes the deadline for an event that is passed to the function now. `init_overrun` is the part of the
@@ -222,9 +276,8 @@ impl RunnerInner {
         self: &Arc<Self>,
         deployment: &Arc<Deployment>,
         invocation: &Invocation,
-        key: &InstanceKey,
+        lease: Arc<Lease>,
     ) -> Result<ColdStart, RunError> {
-        let lease = self.pool.reserve(key.clone(), deployment.memory_mb).await?;
         let clock = &self.environment.clock;
         let start_time = clock.elapsed();
         let left = invocation.deadline.saturating_sub(start_time);

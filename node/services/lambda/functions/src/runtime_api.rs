@@ -9,15 +9,17 @@ use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{convert::Infallible, sync::Arc};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+};
 
 /// Maximum size of a function's response in bytes (Lambda: slightly over 6 MB).
 pub(crate) const RESPONSE_MAX: usize = 6_291_556;
+/// Maximum size in bytes of a response that is streamed to the caller (Lambda: 200 MB).
+const STREAMED_RESPONSE_MAX: usize = 200 << 20;
 /// Maximum size of an error object in bytes. Lambda also limits this size.
 const ERROR_MAX: usize = 1 << 20;
-/// Maximum number of bytes read and discarded from an oversized body. Draining the body lets the sender read the error
-/// response.
-const DISCARDED_MAX: usize = 64 << 20;
 /// Maximum size of a request's headers in bytes. Runtimes put whole stack traces (64 KB) into headers.
 const HEAD_MAX: usize = 96 * 1024;
 /// Maximum number of concurrent Runtime API connections per instance. A runtime needs only one.
@@ -74,32 +76,44 @@ async fn handle_request(request: Request<Incoming>, exchange: &Exchange) -> Resp
             Some(event) => event_reply(event),
             None => refused(StatusCode::GONE, "Runtime.Ended", "The instance is shutting down"),
         },
-        (&Method::POST, ["invocation", request_id, "response"]) => respond(exchange, request_id, body).await,
+        (&Method::POST, ["invocation", request_id, "response"]) => {
+            respond(exchange, request_id, &parts.headers, body).await
+        }
         (&Method::POST, ["invocation", request_id, "error"]) => {
             if let Err(refusal) = exchange.check_pending(request_id) {
                 return refusal_reply(refusal);
             }
-            let Some(error) = read(body, ERROR_MAX).await else { return too_large() };
-            accepted(exchange.answer(request_id, EventResult::Error(error_object(error.bytes, &parts.headers))))
+            read(body, ERROR_MAX, None).await.map_or_else(BodyError::reply, |error| {
+                accepted(exchange.answer(request_id, EventResult::Error(error_object(error.bytes, &parts.headers))))
+            })
         }
         (&Method::POST, ["init", "error"]) => {
-            let Some(error) = read(body, ERROR_MAX).await else { return too_large() };
-            accepted(exchange.init_error(error_object(error.bytes, &parts.headers)))
+            let report = |error: RequestBody| accepted(exchange.init_error(error_object(error.bytes, &parts.headers)));
+            read(body, ERROR_MAX, None).await.map_or_else(BodyError::reply, report)
         }
         _ => refused(StatusCode::NOT_FOUND, "Runtime.UnknownPath", "The Runtime API has no such path"),
     }
 }
 
 /// Handles the request with which the runtime posts the handler's response.
-async fn respond(exchange: &Exchange, request_id: &str, body: Incoming) -> Response<Full<Bytes>> {
-    if let Err(refusal) = exchange.check_pending(request_id) {
-        return refusal_reply(refusal);
-    }
-    let Some(RequestBody { bytes, trailers }) = read(body, RESPONSE_MAX).await else {
-        return match exchange.answer(request_id, EventResult::TooLarge) {
-            Ok(()) => too_large(),
-            Err(refusal) => refusal_reply(refusal),
-        };
+async fn respond(exchange: &Exchange, request_id: &str, headers: &HeaderMap, body: Incoming) -> Response<Full<Bytes>> {
+    let is_streamed = headers.get("lambda-runtime-function-response-mode").is_some_and(|mode| mode == "streaming");
+    let chunks = match exchange.start_response(request_id, is_streamed) {
+        Ok(chunks) => chunks,
+        Err(refusal) => return refusal_reply(refusal),
+    };
+    let bytes_max = if chunks.is_some() { STREAMED_RESPONSE_MAX } else { RESPONSE_MAX };
+    let RequestBody { bytes, trailers } = match read(body, bytes_max, chunks).await {
+        Ok(body) => body,
+        Err(error) => {
+            // After a broken request, the runtime's exit, its error report or the timeout decides the outcome.
+            if let BodyError::TooLarge(_) = error
+                && let Err(refusal) = exchange.answer(request_id, EventResult::TooLarge(bytes_max))
+            {
+                return refusal_reply(refusal);
+            }
+            return error.reply();
+        }
     };
     // A runtime that streams its response may hit an error midway. It then reports the error in the HTTP trailers.
     let answer = match trailers.get("lambda-runtime-function-error-type") {
@@ -119,25 +133,53 @@ struct RequestBody {
     trailers: HeaderMap,
 }
 
-/// Reads a request body. Returns `None` if it exceeds `bytes_max` bytes or the connection breaks.
-async fn read(mut body: Incoming, bytes_max: usize) -> Option<RequestBody> {
+enum BodyError {
+    /// The body exceeded this number of bytes.
+    TooLarge(usize),
+    /// The connection ended before the body did, or the body's chunked encoding is invalid.
+    Broken,
+}
+
+impl BodyError {
+    fn reply(self) -> Response<Full<Bytes>> {
+        match self {
+            BodyError::TooLarge(bytes_max) => {
+                let message = format!("Exceeded maximum allowed payload size ({bytes_max} bytes).");
+                refused(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", &message)
+            }
+            BodyError::Broken => refused(StatusCode::BAD_REQUEST, "TruncatedHTTPRequest", "The body is incomplete"),
+        }
+    }
+}
+
+/// Reads a request body. If `chunks` is given, the bytes go there as they arrive and are not returned. An oversized
+/// body is read to its end, so that the runtime is ready for the next event. The function's timeout limits that.
+async fn read(
+    mut body: Incoming,
+    bytes_max: usize,
+    chunks: Option<mpsc::Sender<Bytes>>,
+) -> Result<RequestBody, BodyError> {
     let mut taken = BytesMut::new();
     let mut seen = 0usize;
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await {
-        match frame.ok()?.into_data() {
+        match frame.map_err(|_| BodyError::Broken)?.into_data() {
             Ok(data) => {
                 seen = seen.saturating_add(data.len());
-                if seen <= bytes_max {
-                    taken.extend_from_slice(&data);
-                } else if seen > DISCARDED_MAX {
-                    return None;
+                match &chunks {
+                    _ if seen > bytes_max => {}
+                    // The send fails if the caller has disconnected. The function still runs to its end, as in Lambda.
+                    Some(chunks) => drop(chunks.send(data).await),
+                    None => taken.extend_from_slice(&data),
                 }
             }
             Err(frame) => trailers.extend(frame.into_trailers().unwrap_or_default()),
         }
     }
-    (seen <= bytes_max).then(|| RequestBody { bytes: taken.freeze(), trailers })
+    if seen > bytes_max {
+        return Err(BodyError::TooLarge(bytes_max));
+    }
+    Ok(RequestBody { bytes: taken.freeze(), trailers })
 }
 
 /// Returns the posted body if it is valid JSON. Otherwise builds an error object from the body text and the error type
@@ -191,14 +233,6 @@ fn refusal_reply(refusal: Refusal) -> Response<Full<Bytes>> {
     }
 }
 
-fn too_large() -> Response<Full<Bytes>> {
-    refused(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        "RequestEntityTooLarge",
-        &format!("Exceeded maximum allowed payload size ({RESPONSE_MAX} bytes)."),
-    )
-}
-
 fn refused(status: StatusCode, kind: &str, message: &str) -> Response<Full<Bytes>> {
     json(status, Bytes::from(serde_json::json!({"errorType": kind, "errorMessage": message}).to_string()))
 }
@@ -237,6 +271,10 @@ mod tests {
         }
 
         fn offer(&self, id: &str) -> oneshot::Receiver<EventResult> {
+            self.offer_with(id, None)
+        }
+
+        fn offer_with(&self, id: &str, chunks: Option<mpsc::Sender<Bytes>>) -> oneshot::Receiver<EventResult> {
             self.exchange.offer(Event {
                 request_id: id.to_owned(),
                 payload: Bytes::from_static(b"{}"),
@@ -244,6 +282,7 @@ mod tests {
                 function_arn: "arn".to_owned(),
                 trace_id: "line\nbreak".to_owned(),
                 client_context: None,
+                chunks,
             })
         }
 
@@ -337,6 +376,51 @@ mod tests {
         assert_eq!(answered.await, Ok(EventResult::Error(Bytes::from_static(init.as_bytes()))));
     }
 
+    /// Returns the start of a streamed response, up to the end of its first chunk.
+    fn stream_start(id: &str) -> String {
+        format!(
+            "POST {PREFIX}invocation/{id}/response HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\
+             lambda-runtime-function-response-mode: streaming\r\n\r\n1\r\na\r\n"
+        )
+    }
+
+    #[tokio::test]
+    async fn streamed_response_reaches_the_caller_before_it_ends_and_is_discarded_after_the_caller_disconnects() {
+        let (mut fixture, (chunks, mut received)) = (Fixture::new().await, mpsc::channel(1));
+        let answered = fixture.offer_with("a", Some(chunks));
+        fixture.next().await;
+        fixture.client.write_all(stream_start("a").as_bytes()).await.unwrap();
+        assert_eq!(received.recv().await.unwrap(), "a");
+        assert_eq!(fixture.exchange.start_response("a", false).err(), Some(Refusal::InvalidState));
+        drop(received);
+        assert_eq!(fixture.send(b"1\r\nb\r\n1\r\nc\r\n0\r\n\r\n").await.0, 202);
+        assert_eq!(answered.await, Ok(EventResult::Response(Bytes::new())));
+    }
+
+    #[tokio::test]
+    async fn response_is_buffered_unless_both_the_caller_and_the_function_stream() {
+        let mut fixture = Fixture::new().await;
+        let answered = fixture.offer("a");
+        fixture.next().await;
+        assert_eq!(fixture.send((stream_start("a") + "1\r\nb\r\n0\r\n\r\n").as_bytes()).await.0, 202);
+        assert_eq!(answered.await, Ok(EventResult::Response(Bytes::from_static(b"ab"))));
+        let (chunks, mut received) = mpsc::channel(1);
+        let answered = fixture.offer_with("b", Some(chunks));
+        fixture.next().await;
+        assert_eq!(fixture.post("invocation/b/response", "", "1").await.0, 202);
+        assert_eq!(answered.await, Ok(EventResult::Response(Bytes::from_static(b"1"))));
+        assert_eq!(received.recv().await, None);
+    }
+
+    #[tokio::test]
+    async fn broken_stream_leaves_the_invocation_pending() {
+        let mut fixture = Fixture::new().await;
+        let _answered = fixture.offer("a");
+        fixture.next().await;
+        assert_eq!(fixture.send((stream_start("a") + "no length\r\n").as_bytes()).await.0, 400);
+        assert_eq!(fixture.exchange.check_pending("a"), Ok(()));
+    }
+
     #[tokio::test]
     async fn oversized_response_is_rejected_and_reported_to_the_caller() {
         let mut fixture = Fixture::new().await;
@@ -344,7 +428,7 @@ mod tests {
         fixture.next().await;
         let (status, text) = fixture.post("invocation/a/response", "", &"x".repeat(RESPONSE_MAX + 1)).await;
         assert!(status == 413 && text.contains("RequestEntityTooLarge"), "{text}");
-        assert_eq!(answered.await, Ok(EventResult::TooLarge));
+        assert_eq!(answered.await, Ok(EventResult::TooLarge(RESPONSE_MAX)));
         let answered = fixture.offer("b");
         assert_eq!(fixture.next().await.0, 200, "the connection must stay usable after an oversized response");
         assert_eq!(fixture.post("invocation/b/response", "", &"x".repeat(RESPONSE_MAX)).await.0, 202);

@@ -37,6 +37,10 @@ pub struct RunnerSettings {
     pub instances_max: usize,
     /// Maximum total memory of all instances in MiB. An instance larger than this limit runs alone.
     pub memory_max_mb: u64,
+    /// Maximum number of synchronous invocations that wait for an instance. As many background invocations may wait.
+    pub queued_max: usize,
+    /// Maximum total size in bytes of the payloads of waiting invocations, also for each of the two classes.
+    pub queued_bytes_max: usize,
     /// Maximum number of processes and threads per instance (Lambda: 1,024).
     pub processes_max: u64,
     /// The time after which an idle instance is stopped.
@@ -70,6 +74,8 @@ impl RunnerSettings {
             region: "us-east-1".to_owned(),
             instances_max: 64,
             memory_max_mb: machine_memory_mb() / 4,
+            queued_max: 256,
+            queued_bytes_max: 32 << 20,
             processes_max: 1024,
             idle_timeout: Duration::from_secs(300),
             init_timeout: Duration::from_secs(10),

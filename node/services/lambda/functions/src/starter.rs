@@ -7,6 +7,7 @@ use crate::{
     exchange::{Exchange, InitOutcome},
     instance::{Instance, MemoryUsage},
     interpreter::{Interpreter, Interpreters, RuntimeFamily, missing_runtime},
+    layers::{self, LAYERS_ROOT},
     log::InstanceLog,
     machine::{Machine, NODE_BOOTSTRAP, OPEN_FILES_MAX, PYTHON_BOOTSTRAP, base_plan, function_user, prepare_folder},
     metrics::Metrics,
@@ -69,6 +70,10 @@ pub(crate) struct StartingInstance {
 struct Layout {
     task: PathBuf,
     runtime: PathBuf,
+    /// The root of the layers, or `None` if the function has none.
+    layers: Option<PathBuf>,
+    /// Whether a layer has a `bootstrap` and the function's code has none.
+    uses_layer_bootstrap: bool,
     scratch: PathBuf,
     binds: Vec<Bind>,
     ports: [u16; 2],
@@ -123,13 +128,13 @@ impl Starter {
             RuntimeFamily::Node => Some(self.interpreters.node(&self.settings).await?),
             RuntimeFamily::Provided | RuntimeFamily::Wasm => None,
         };
-        let code_handle = self.phase("code", machine.code.acquire(deployment.code_sha256)).await?;
+        let (code, layers) = self.phase("code", acquire_code(&machine.code, deployment)).await?;
         let credentials = self.phase("credentials", self.credentials.issue(deployment.function_id)).await?;
         let id = format!("{:032x}", self.environment.random.next_u128());
         let stream = self.log_stream_name(deployment, &id);
         let start = |error: io::Error| RunError::Start(error.to_string());
-        let layout =
-            self.layout(deployment, machine, &code_handle, interpreter.as_deref(), &id).await.map_err(start)?;
+        let layout = self.layout(deployment, machine, (&code, layers.as_ref()), interpreter.as_deref(), &id).await;
+        let layout = layout.map_err(start)?;
         let plan = self.plan(deployment, machine, &layout, &family, interpreter.as_deref(), &credentials, &stream);
         let limits = InstanceLimits {
             memory_mb: deployment.memory_mb,
@@ -170,7 +175,7 @@ impl Starter {
             sandbox,
             group,
             listeners,
-            code_handle,
+            layers.into_iter().chain([code]).collect(),
             scratch,
         ))
     }
@@ -250,7 +255,7 @@ impl Starter {
         &self,
         deployment: &Deployment,
         machine: &Machine,
-        code_handle: &CodeHandle,
+        (code_handle, layers): (&CodeHandle, Option<&CodeHandle>),
         interpreter: Option<&Interpreter>,
         id: &str,
     ) -> io::Result<Layout> {
@@ -268,13 +273,21 @@ impl Starter {
             None => [RUNTIME_API_PORT, ENDPOINT_PORT],
             Some([api, endpoint]) => [api.local_addr()?.port(), endpoint.local_addr()?.port()],
         };
+        let has_bootstrap = |code: &CodeHandle| code.path().join("bootstrap").exists();
+        let uses_layer_bootstrap = layers.is_some_and(has_bootstrap) && !has_bootstrap(code_handle);
+        let layers = layers.map(|layers| absolute(&layers.path())).transpose()?;
         if machine.layers.namespaces {
+            if let Some(folder) = &layers {
+                binds = [layers::mounts(folder, &deployment.runtime, folders)?, binds].concat();
+            }
             let (task, inner_runtime) = (PathBuf::from(TASK_ROOT), PathBuf::from(RUNTIME_ROOT));
             binds.push(Bind { source: absolute(&code_handle.path())?, target: task.clone() });
             binds.push(Bind { source: absolute(&runtime)?, target: inner_runtime.clone() });
             return Ok(Layout {
                 task,
                 runtime: inner_runtime,
+                layers: layers.map(|_| PathBuf::from(LAYERS_ROOT)),
+                uses_layer_bootstrap,
                 scratch: PathBuf::from("/tmp"),
                 binds,
                 ports,
@@ -288,8 +301,13 @@ impl Starter {
             chown(&scratch, Some(user), Some(user))?;
         }
         let scratch = absolute(&scratch)?;
-        binds.extend([&task, &runtime].map(|path| Bind { source: path.clone(), target: path.clone() }));
-        Ok(Layout { task, runtime, scratch, binds, ports, listeners })
+        binds.extend(
+            [&task, &runtime]
+                .into_iter()
+                .chain(&layers)
+                .map(|path| Bind { source: path.clone(), target: path.clone() }),
+        );
+        Ok(Layout { task, runtime, layers, uses_layer_bootstrap, scratch, binds, ports, listeners })
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -306,6 +324,7 @@ impl Starter {
         let locations = Locations {
             task: &layout.task,
             runtime: &layout.runtime,
+            layers: layout.layers.as_deref(),
             scratch: &layout.scratch,
             runtime_api: format!("127.0.0.1:{}", layout.ports[0]),
             endpoint: format!("127.0.0.1:{}", layout.ports[1]),
@@ -346,7 +365,7 @@ impl Starter {
         sandbox: RunningSandbox,
         group: Option<Group>,
         [api, endpoint]: [TcpListener; 2],
-        code_handle: CodeHandle,
+        code: Vec<CodeHandle>,
         scratch: Option<PathBuf>,
     ) -> StartingInstance {
         let (exchange, started) = Exchange::new();
@@ -362,7 +381,7 @@ impl Starter {
             log: instance.log.clone(),
             memory: instance.memory.clone(),
             lease: instance.lease.clone(),
-            code: code_handle,
+            code,
             scratch,
         };
         self.environment.tasks.spawn("function instance", Box::pin(monitor.run(sandbox, servers)));
@@ -391,6 +410,18 @@ impl Starter {
     }
 }
 
+/// Returns the function's unpacked code, and its layers if it has any.
+async fn acquire_code(
+    cache: &Arc<CodeCache>,
+    deployment: &Deployment,
+) -> Result<(CodeHandle, Option<CodeHandle>), RunError> {
+    let code = cache.acquire(deployment.code_sha256).await?;
+    if deployment.layers.is_empty() {
+        return Ok((code, None));
+    }
+    Ok((code, Some(cache.acquire_layers(&deployment.layers).await?)))
+}
+
 /// Returns the program and arguments that start the function's runtime.
 fn command(
     deployment: &Deployment,
@@ -398,7 +429,10 @@ fn command(
     family: &RuntimeFamily,
     interpreter: Option<&Interpreter>,
 ) -> (PathBuf, Vec<String>) {
-    let Some(interpreter) = interpreter else { return (layout.task.join("bootstrap"), Vec::new()) };
+    let Some(interpreter) = interpreter else {
+        let root = layout.layers.as_ref().filter(|_| layout.uses_layer_bootstrap).unwrap_or(&layout.task);
+        return (root.join("bootstrap"), Vec::new());
+    };
     let bootstrap = |name: &str| layout.runtime.join(name).to_string_lossy().into_owned();
     let handler = deployment.handler.clone();
     let arguments = match family {

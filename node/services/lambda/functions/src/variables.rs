@@ -5,6 +5,7 @@
 use crate::{
     deployment::{Deployment, SessionCredentials},
     interpreter::Interpreter,
+    layers::{LAYERS_ROOT, package_folders},
 };
 use std::{collections::BTreeMap, path::Path};
 
@@ -12,6 +13,8 @@ use std::{collections::BTreeMap, path::Path};
 pub(crate) struct Locations<'a> {
     pub task: &'a Path,
     pub runtime: &'a Path,
+    /// The root of the layers, or `None` if the function has none.
+    pub layers: Option<&'a Path>,
     pub scratch: &'a Path,
     pub runtime_api: String,
     pub endpoint: String,
@@ -29,13 +32,18 @@ pub(crate) fn variables(
 ) -> Vec<(String, String)> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let endpoint = format!("http://{}", locations.endpoint);
-    let module_path: Vec<String> =
-        interpreter.map_or(Vec::new(), |found| found.module_path.iter().map(|path| text(path)).collect());
+    let layers = text(locations.layers.unwrap_or(Path::new(LAYERS_ROOT)));
+    let packages = locations.layers.map_or(Vec::new(), |_| package_folders(&deployment.runtime));
+    let packages: Vec<String> = packages.iter().map(|folder| format!("{layers}/{folder}")).collect();
+    let (python_path, mut module_path) =
+        if deployment.runtime.starts_with("python") { (packages, Vec::new()) } else { (Vec::new(), packages) };
+    module_path.extend(interpreter.into_iter().flat_map(|found| &found.module_path).map(|path| text(path)));
     let mut variables: BTreeMap<String, String> = [
         ("LANG", "en_US.UTF-8".to_owned()),
         ("TZ", ":UTC".to_owned()),
-        ("PATH", "/usr/local/bin:/usr/bin:/bin:/opt/bin".to_owned()),
-        ("LD_LIBRARY_PATH", format!("{0}:{0}/lib:/opt/lib", text(locations.task))),
+        ("PATH", format!("/usr/local/bin:/usr/bin:/bin:{layers}/bin")),
+        ("LD_LIBRARY_PATH", format!("{0}:{0}/lib:{layers}/lib", text(locations.task))),
+        ("STATOR_LAYERS_ROOT", locations.layers.map(text).unwrap_or_default()),
         ("HOME", text(locations.scratch)),
         ("TMPDIR", text(locations.scratch)),
         ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
@@ -50,6 +58,11 @@ pub(crate) fn variables(
     .collect();
     variables.retain(|_, value| !value.is_empty());
     variables.extend(deployment.environment.clone());
+    if !python_path.is_empty() {
+        // As in Lambda, the layers are searched even if the function sets its own PYTHONPATH.
+        let folders: Vec<String> = variables.remove("PYTHONPATH").into_iter().chain(python_path).collect();
+        variables.insert("PYTHONPATH".to_owned(), folders.join(":"));
+    }
     let reserved = [
         ("LAMBDA_TASK_ROOT", text(locations.task)),
         ("LAMBDA_RUNTIME_DIR", text(locations.runtime)),
@@ -77,6 +90,7 @@ pub(crate) fn module_variables(deployment: &Deployment, region: &str, stream: &s
 
 /// Returns the reserved variables that describe the function, such as its name, version and region.
 fn metadata_variables(deployment: &Deployment, region: &str, stream: &str) -> [(String, String); 10] {
+    let initialization = if deployment.is_provisioned { "provisioned-concurrency" } else { "on-demand" };
     [
         ("_HANDLER", deployment.handler.clone()),
         ("AWS_LAMBDA_FUNCTION_NAME", deployment.name.clone()),
@@ -84,7 +98,7 @@ fn metadata_variables(deployment: &Deployment, region: &str, stream: &str) -> [(
         ("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", deployment.memory_mb.to_string()),
         ("AWS_LAMBDA_LOG_GROUP_NAME", deployment.log_group.clone()),
         ("AWS_LAMBDA_LOG_STREAM_NAME", stream.to_owned()),
-        ("AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand".to_owned()),
+        ("AWS_LAMBDA_INITIALIZATION_TYPE", initialization.to_owned()),
         ("AWS_EXECUTION_ENV", format!("AWS_Lambda_{}", deployment.runtime)),
         ("AWS_REGION", region.to_owned()),
         ("AWS_DEFAULT_REGION", region.to_owned()),

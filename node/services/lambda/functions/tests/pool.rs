@@ -2,11 +2,12 @@
 
 mod fixture;
 
-use fixture::{Fixture, TEST_TIMEOUT, namespaces_allowed, processes_with};
+use fixture::{Fixture, TEST_TIMEOUT, namespaces_allowed, processes_with, response_of};
 use serde_json::json;
 use stator_environment::Clock;
-use stator_functions::{Deployment, RunError};
-use std::time::Duration;
+use stator_functions::{Deployment, Invocation, RunError, WaitOptions};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
 
 const COUNTS: &str = "count = 0\ndef handler(event, context):\n    global count\n    count += 1\n    return count\n";
 const SLEEPS: &str = "import time\ndef handler(event, context):\n    time.sleep(event)\n    return 'slept'\n";
@@ -38,6 +39,33 @@ async fn node_at_its_instance_limit_evicts_an_idle_instance_or_throttles_if_all_
     assert!(text.contains("stator_functions_invocations_total{function=\"tested\"} 2\n"), "{text}");
     assert!(text.contains("stator_functions_cold_starts_total{function=\"tested\"} 2\n"), "{text}");
     assert!(text.contains("stator_functions_instances 1\n"), "{text}");
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn waiting_invocations_run_in_order_of_arrival_on_one_instance_once_the_node_has_capacity() {
+    let fixture = Fixture::with(|settings| (settings.instances_max, settings.queued_max) = (1, 2));
+    let (waits, counts) = (fixture.python(WAITS), Arc::new(fixture.python(COUNTS)));
+    let count = || async {
+        let invocation = fixture.invocation("{}");
+        let cancelled = CancellationToken::new();
+        let wait = Some(WaitOptions { deadline: invocation.deadline, cancelled, is_background: false });
+        fixture
+            .runner
+            .invoke(counts.clone(), Invocation { wait, ..invocation })
+            .await
+            .map(|result| response_of(&result))
+    };
+    let (_, (first, second, third)) = tokio::join!(fixture.answer(&waits, "{}"), async {
+        fixture.gate.reached().await;
+        tokio::join!(biased; count(), count(), async {
+            let third = count().await;
+            fixture.gate.open();
+            third
+        })
+    });
+    assert_eq!((first.unwrap(), second.unwrap()), (json!(1), json!(2)));
+    assert!(matches!(third, Err(RunError::NoCapacity)), "the queue must be full: {third:?}");
     fixture.close().await;
 }
 

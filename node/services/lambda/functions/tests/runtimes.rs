@@ -194,6 +194,19 @@ async fn custom_runtime_can_use_the_runtime_api() {
 }
 
 #[tokio::test]
+async fn bootstrap_of_a_layer_runs_only_if_the_function_has_none() {
+    let fixture = Fixture::new();
+    let mut without = fixture.deploy("provided.al2023", "h", &[("data", "", false)]);
+    without.layers = vec![fixture.layer(&[("bootstrap", SHELL_BOOTSTRAP, true)])];
+    let mut with = fixture.deploy("provided.al2023", "h", &[("bootstrap", SHELL_BOOTSTRAP, true)]);
+    with.layers = vec![fixture.layer(&[("bootstrap", "#!/bin/sh\nexit 5\n", true)])];
+    for deployment in [without, with] {
+        assert_eq!(fixture.answer(&deployment, "1").await, json!({"handler": "h", "event": 1}));
+    }
+    fixture.close().await;
+}
+
+#[tokio::test]
 async fn missing_or_failing_bootstrap_is_reported_as_function_error() {
     let fixture = Fixture::new();
     let missing = fixture.deploy("provided", "x", &[("other", "", true)]);
@@ -209,6 +222,40 @@ async fn missing_or_failing_bootstrap_is_reported_as_function_error() {
     assert!(kind == "Runtime.ExitError" && message.ends_with("exit status 5"), "{kind} {message}");
     assert!(tail(&invoked).contains("last words\n"), "{}", tail(&invoked));
     fixture.close().await;
+}
+
+/// Prints a digest, which needs `java.security`, and the key length that the JVM's policy files allow.
+const JAVA_PROGRAM: &str = r#"
+public class Main {
+    public static void main(String[] arguments) throws Exception {
+        System.out.print(java.security.MessageDigest.getInstance("SHA-256").digest().length + " "
+            + javax.crypto.Cipher.getMaxAllowedKeyLength("AES") + " "
+            + javax.net.ssl.SSLContext.getDefault().getProtocol());
+    }
+}
+"#;
+
+#[tokio::test]
+async fn jvm_of_the_distribution_can_use_java_security() {
+    let folders = std::fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut linked = folders.filter(|folder| folder.join("conf/security/java.security").is_symlink());
+    let Some(jdk) = linked.find(|folder| folder.join("bin/javac").exists()) else {
+        eprintln!("skipped: jvm_of_the_distribution_can_use_java_security: no JDK with settings in /etc is installed");
+        return;
+    };
+    let code = "import subprocess\ndef handler(java, context):\n    \
+        run = subprocess.run([java, '-Xmx96m', '-XX:+UseSerialGC', '-XX:-UsePerfData', 'Main.java'], \
+        capture_output=True)\n    \
+        return (run.stdout or run.stderr).decode()\n";
+    for namespaces in [true, false] {
+        let fixture = Fixture::with(|settings| settings.namespaces = namespaces);
+        let files = [("index.py", code, false), ("Main.java", JAVA_PROGRAM, false)];
+        let mut deployment = fixture.deploy("python3.11", "index.handler", &files);
+        deployment.memory_mb = 2048;
+        let printed = fixture.answer(&deployment, &json!(jdk.join("bin/java")).to_string()).await;
+        assert_eq!(printed, json!("32 2147483647 Default"), "namespaces: {namespaces}");
+        fixture.close().await;
+    }
 }
 
 /// Returns whether Node.js is installed. If it is not, prints that `test` is skipped.

@@ -179,10 +179,14 @@ fn chunk_name(chunk: u64) -> String {
     format!("{chunk:04}")
 }
 
-/// Returns the hashes of all code that a function version refers to.
+/// Returns the hashes of all code that a function version or a layer version refers to. A function version keeps the
+/// code of its layers even after they are deleted.
 fn referenced_hashes(catalog: &Catalog) -> BTreeSet<String> {
     let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
-    versions.map(|version| hex::encode(version.code.sha256)).collect()
+    let of_functions =
+        versions.flat_map(|version| version.configuration.layers.iter().map(|layer| layer.code).chain([version.code]));
+    let of_layers = catalog.layers().all_versions().map(|version| version.code);
+    of_functions.chain(of_layers).map(|code| hex::encode(code.sha256)).collect()
 }
 
 /// Builds a condition that matches items whose upload started at or before `before_ms`. Items without a start time do

@@ -106,6 +106,8 @@ mod tests {
                 is_traced: false,
                 logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
                 dead_letter: None,
+                layers: Vec::new(),
+                has_empty_environment: false,
             };
             let spec = FunctionSpec { name: name.into(), configuration, is_arm: false, tags: BTreeMap::new() };
             let code = UploadedCode { code: FunctionCode { sha256: [0; 32], bytes: 1 }, uploaded_ms: 0 };

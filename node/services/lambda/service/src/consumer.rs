@@ -22,7 +22,7 @@ use prometheus_client::registry::Registry;
 use session::SessionError;
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::{Node, PartitionClient};
-use stator_environment::AgeClock;
+use stator_environment::{AgeClock, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Consumer, PartitionLeader};
 use stator_lambda_state::LambdaCatalog;
@@ -42,6 +42,7 @@ pub(crate) struct Triggers {
     node: Arc<Node>,
     partition_client: Arc<dyn PartitionClient>,
     invoker: Arc<dyn Invoker>,
+    buckets: Arc<dyn Buckets>,
     metrics: TriggerMetrics,
     policies_are_enforced: bool,
     /// The clock for record ages. It ignores jumps of the wall clock, which would otherwise discard records as too old.
@@ -55,6 +56,7 @@ impl Triggers {
         node: &Arc<Node>,
         settings: &JobSettings,
         invoker: Arc<dyn Invoker>,
+        buckets: Arc<dyn Buckets>,
         registry: &mut Registry,
     ) -> Arc<Triggers> {
         let metrics = TriggerMetrics::new(registry);
@@ -63,6 +65,7 @@ impl Triggers {
             node: node.clone(),
             partition_client: node.partition_client(),
             invoker,
+            buckets,
             metrics,
             policies_are_enforced: settings.policies_are_enforced,
             age: AgeClock::new(node.environment().clock.clone()),

@@ -1,7 +1,10 @@
 //! Dispatches Lambda API requests, and implements the operations that read or change functions.
 
 mod changes;
+mod layers;
 mod mappings;
+mod provisioned;
+mod tags;
 
 use crate::{
     code::CODE_PATH,
@@ -41,15 +44,20 @@ impl Functions {
     ) -> Result<LambdaResponse, LambdaError> {
         let timeout = match operation {
             Operation::Invoke => return self.invoke(Invoke::parse(request)?, request.body, context).await,
+            Operation::InvokeWithResponseStream => {
+                return self.invoke_streamed(Invoke::parse_streamed(request)?, request.body, context).await;
+            }
             Operation::InvokeAsync => return self.invoke(Invoke::parse_async(request)?, request.body, context).await,
-            Operation::CreateFunction | Operation::UpdateFunctionCode => self.settings.upload_timeout,
+            Operation::CreateFunction | Operation::UpdateFunctionCode | Operation::PublishLayerVersion => {
+                self.settings.upload_timeout
+            }
             _ => self.settings.control_timeout,
         };
         let call = ControlCall { functions: self, request, owner: self.owner()?, deadline: self.deadline(timeout) };
         let body = call.answer(operation, context.host).await?;
         let content_type = ("content-type", CONTENT_TYPE.to_owned());
         let headers = if body.is_empty() { Vec::new() } else { vec![content_type] };
-        Ok(LambdaResponse { status: operation.status(), headers, body: body.into() })
+        Ok(LambdaResponse { status: operation.status(), headers, body: body.into(), stream: None })
     }
 
     /// Validates a code download token. Returns a future that reads the zip file when awaited, or `None` if the token
@@ -75,21 +83,15 @@ struct ControlCall<'a> {
 
 impl ControlCall<'_> {
     async fn answer(&self, operation: Operation, host: &str) -> Body {
-        let (request, owner, code_bytes_max) = (self.request, &self.owner, self.functions.settings.code_bytes_max);
+        let (owner, code_bytes_max) = (&self.owner, self.functions.settings.code_bytes_max);
         match operation {
             Operation::CreateFunction => self.create_function().await,
             Operation::UpdateFunctionCode => self.update_code().await,
-            Operation::UpdateFunctionConfiguration => {
-                self.change_version(update_configuration(self.input()?, owner)?, false).await
-            }
+            Operation::UpdateFunctionConfiguration => self.update_configuration().await,
             Operation::PublishVersion => {
                 self.change_version(publish_version(self.input()?, code_bytes_max)?, true).await
             }
-            Operation::DeleteFunction => {
-                let reference = read_function(request)?;
-                reference.check(owner)?;
-                self.apply(delete_function(reference)?).await
-            }
+            Operation::DeleteFunction => self.delete_function().await,
             Operation::GetFunction => self.get_function(host).await,
             Operation::GetFunctionConfiguration => {
                 let (function, reference) = self.read_function().await?;
@@ -137,7 +139,7 @@ impl ControlCall<'_> {
             Operation::ListEventSourceMappings => {
                 Ok(list_mappings(self.input()?, &*self.catalog().await, owner)?.to_json())
             }
-            other => self.answer_settings(other).await,
+            other => self.answer_layers(other, host).await,
         }
     }
 
@@ -145,12 +147,9 @@ impl ControlCall<'_> {
     async fn answer_settings(&self, operation: Operation) -> Body {
         let (request, owner) = (self.request, &self.owner);
         match operation {
-            Operation::TagResource => self.apply(tag_resource(self.input()?)?).await,
-            Operation::UntagResource => self.apply(untag_resource(self.input()?)?).await,
-            Operation::ListTags => {
-                let function = self.find(&tagged_function(&self.input::<ListTagsRequest>()?.resource)?).await?;
-                Ok(ListTagsResponse { tags: Some(function.tags.clone()) }.to_json())
-            }
+            Operation::TagResource => self.change_tags(tag_resource(self.input()?, owner)?).await,
+            Operation::UntagResource => self.change_tags(untag_resource(self.input()?, owner)?).await,
+            Operation::ListTags => self.list_tags().await,
             Operation::PutFunctionEventInvokeConfig | Operation::UpdateFunctionEventInvokeConfig => {
                 let replaces = operation == Operation::PutFunctionEventInvokeConfig;
                 let change = configure_events(self.input()?, replaces, owner)?;
@@ -172,15 +171,16 @@ impl ControlCall<'_> {
             Operation::PutFunctionConcurrency => {
                 Ok(get_concurrency(&*self.change(put_concurrency(self.input()?)?).await?).to_json())
             }
-            Operation::DeleteFunctionConcurrency => self.apply(delete_concurrency(read_function(request)?)?).await,
+            Operation::DeleteFunctionConcurrency => self.apply(delete_concurrency(self.input()?)?).await,
             Operation::GetFunctionConcurrency => {
-                Ok(get_concurrency(&*self.find(&read_function(request)?.unqualified()?).await?).to_json())
+                Ok(get_concurrency(&*self.find(&read_concurrency_function(self.input()?)?).await?).to_json())
             }
             Operation::PutFunctionRecursionConfig => {
                 Ok(get_recursion_config(&*self.change(put_recursion_config(self.input()?)?).await?).to_json())
             }
             Operation::GetFunctionRecursionConfig => {
-                Ok(get_recursion_config(&*self.find(&read_function(request)?.unqualified()?).await?).to_json())
+                let input: GetFunctionRecursionConfigRequest = self.input()?;
+                Ok(get_recursion_config(&*self.find(&FunctionReference::whole(&input.function_name)?).await?).to_json())
             }
             Operation::PutRuntimeManagementConfig => {
                 let reference = check_runtime_management(self.input()?)?;
@@ -207,11 +207,16 @@ impl ControlCall<'_> {
     async fn get_function(&self, host: &str) -> Body {
         let (function, reference) = self.read_function().await?;
         let view = VersionView::resolve(&function, reference.qualifier.as_deref())?;
+        Ok(get_function(&view, self.code_location(&view.version.code.sha256, host)?, &self.owner).to_json())
+    }
+
+    /// Returns a temporary URL on `host` for downloading the zip file with this hash.
+    fn code_location(&self, sha256: &[u8; 32], host: &str) -> Result<String, LambdaError> {
         let now_ms = self.functions.environment.clock.wall_ms();
         let key = CodeKey::of(&self.functions.tables.catalog(), now_ms).ok_or_else(LambdaError::internal)?;
-        let token = key.token(&view.version.code.sha256, now_ms);
+        let token = key.token(sha256, now_ms);
         let scheme = if self.functions.settings.is_tls { "https" } else { "http" };
-        Ok(get_function(&view, format!("{scheme}://{host}{CODE_PATH}{token}"), &self.owner).to_json())
+        Ok(format!("{scheme}://{host}{CODE_PATH}{token}"))
     }
 
     /// Validates the request against the API model.

@@ -3,10 +3,11 @@
 //! Source: AWS Lambda Developer Guide, "Capturing records of Lambda asynchronous invocations".
 
 use crate::{
+    bucket_destination::{put_record, record_key},
     events::{AGE_S_MAX, STEP_TIMEOUT, event_settings},
     functions::Functions,
     invoke::{CompletedCall, Event, function_error_header},
-    queue::{Delivery, QueueEntry},
+    queue::{Delivery, QueueEntry, STORED_BYTES_MAX},
 };
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -123,8 +124,12 @@ impl Destinations<'_> {
             _ => (settings.on_failure, dead_letter(function, queued.qualifier.as_deref())),
         };
         let record = destination.map(|arn| {
-            let is_table = matches!(Destination::parse(&arn, &self.owner), Some(Destination::Table(_)));
-            message(arn, self.record(finished, if is_table { ITEM_RECORD_BYTES_MAX } else { EVENT_PAYLOAD_BYTES_MAX }))
+            let bytes_max = match Destination::parse(&arn, &self.owner) {
+                Some(Destination::Table(_)) => ITEM_RECORD_BYTES_MAX,
+                Some(Destination::Bucket(_)) => STORED_BYTES_MAX,
+                Some(Destination::Function(_)) | None => EVENT_PAYLOAD_BYTES_MAX,
+            };
+            message(arn, self.record(finished, bytes_max))
         });
         // A dead-letter target receives the original event payload instead of an invocation record.
         let letter = letter_target.map(|arn| message(arn, queued.event.payload.clone()));
@@ -228,7 +233,14 @@ impl Destinations<'_> {
                     Err(refusal) => Err(refusal.into()),
                 }
             }
-            None => rejected("the ARN names no function or table of this cluster"),
+            Some(Destination::Bucket(bucket)) => {
+                // The key is the same in every attempt, so a retry adds no second object.
+                let key = record_key(&format!("async/{}", message.function), message.accepted_ms, &delivery.request_id);
+                // Retry every error, because a missing or denied bucket may be a fault in this node's setup.
+                let written = put_record(&*functions.buckets, &bucket, &key, message.event.payload.clone()).await;
+                written.map(|()| DeliveryResult::Delivered).map_err(|error| LambdaError::Service(error.to_string()))
+            }
+            None => rejected("the ARN names no function, table or bucket of this cluster"),
         }
     }
 

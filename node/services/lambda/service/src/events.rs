@@ -292,7 +292,7 @@ impl EventProcessor<'_> {
             return Ok(Some(FinalOutcome::TooOld));
         }
         let is_last = queued.failures >= u64::from(settings.retries_max.unwrap_or(RETRIES_MAX));
-        match self.functions.run(function.clone(), queued.qualifier.clone(), queued.event.clone()).await {
+        match self.functions.run(function.clone(), queued.qualifier.clone(), queued.event.clone(), None).await {
             Ok(call) if matches!(call.result.outcome, Outcome::Succeeded { .. }) => {
                 Ok(Some(FinalOutcome::Succeeded(call)))
             }

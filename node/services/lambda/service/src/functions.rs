@@ -1,19 +1,24 @@
 //! The per-node service that serves the Lambda API and invokes the cluster's functions.
 
 use crate::{
+    bucket_code::BUCKET_ZIPS_MAX,
     catalog_lease::{CatalogLease, no_leader},
     code::StoredCode,
     concurrency::Concurrency,
     metrics::Metrics,
+    provisioned::Membership,
     queue::EventQueue,
     settings::Settings,
+    streaming::ResponseStream,
 };
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use stator_aws::arn::Owner;
 use stator_cluster::{Deadline, PartitionClient, Tables};
-use stator_environment::{AgeClock, BoxFuture, Environment, Task};
-use stator_functions::{Deployment, Invocation, InvocationResult, RunError, Runner};
+use stator_environment::{AgeClock, BoxFuture, Buckets, Environment, Task};
+use stator_functions::{
+    Deployment, Invocation, InvocationResult, ProvisionedCount, ProvisionedTarget, RunError, Runner,
+};
 use stator_lambda_api::{FunctionReference, LambdaError, function_arn};
 use stator_lambda_state::{Function, FunctionId, LATEST, LambdaCatalog};
 use std::{
@@ -21,7 +26,8 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 /// Interval at which the catalog is checked for deleted or changed functions.
 const RETIRE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +50,9 @@ pub trait FunctionRunner: Send + Sync + 'static {
     /// their event first.
     fn retire(&self, arn: &str);
 
+    /// Starts and stops provisioned instances to match `targets`. See [`Runner::provision`].
+    fn provision(&self, targets: Vec<ProvisionedTarget>) -> Vec<ProvisionedCount>;
+
     /// Removes the metrics of a deleted function.
     fn forget(&self, function: &str);
 }
@@ -65,6 +74,10 @@ impl FunctionRunner for Runner {
         Runner::retire(self, arn, None);
     }
 
+    fn provision(&self, targets: Vec<ProvisionedTarget>) -> Vec<ProvisionedCount> {
+        Runner::provision(self, targets)
+    }
+
     fn forget(&self, function: &str) {
         Runner::forget(self, function);
     }
@@ -75,7 +88,10 @@ pub struct FunctionsDeps {
     pub environment: Environment,
     pub partition_client: Arc<dyn PartitionClient>,
     pub tables: Arc<dyn Tables>,
+    pub membership: Arc<dyn Membership>,
     pub runner: Arc<dyn FunctionRunner>,
+    /// The buckets that the operator allows clients to use (`--buckets`).
+    pub buckets: Arc<dyn Buckets>,
     pub settings: Settings,
 }
 
@@ -84,9 +100,13 @@ pub struct Functions {
     pub(crate) environment: Environment,
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) tables: Arc<dyn Tables>,
+    pub(crate) membership: Arc<dyn Membership>,
     pub(crate) lease: CatalogLease,
     pub(crate) runner: Arc<dyn FunctionRunner>,
     pub(crate) code: StoredCode,
+    pub(crate) buckets: Arc<dyn Buckets>,
+    /// Limits the number of zip files from buckets that are in memory.
+    pub(crate) bucket_zips: Arc<Semaphore>,
     pub(crate) queue: EventQueue,
     pub(crate) concurrency: Concurrency,
     pub(crate) metrics: Metrics,
@@ -109,25 +129,36 @@ pub struct RequestContext<'a> {
     pub host: &'a str,
     /// The `X-Amzn-Trace-Id` header, if the client sent one.
     pub trace_id: Option<&'a str>,
+    /// Cancelled when the client disconnects.
+    pub disconnected: &'a CancellationToken,
 }
 
 /// The HTTP response to a Lambda API request.
-#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LambdaResponse {
     pub status: u16,
     /// The response headers, with lowercase names.
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
+    /// If set, produces the body instead of `body`.
+    pub stream: Option<Box<ResponseStream>>,
+}
+
+impl LambdaResponse {
+    pub(crate) fn empty(status: u16) -> LambdaResponse {
+        LambdaResponse { status, headers: Vec::new(), body: Bytes::new(), stream: None }
+    }
 }
 
 impl Functions {
     /// Creates a node's function service. Call [`start`](Functions::start) afterwards to start its background tasks.
     pub fn new(deps: FunctionsDeps, registry: &mut Registry) -> Arc<Functions> {
-        let FunctionsDeps { environment, partition_client, tables, runner, settings } = deps;
+        let FunctionsDeps { environment, partition_client, tables, membership, runner, buckets, settings } = deps;
         let code = StoredCode::new(partition_client.clone(), tables.clone(), environment.clone());
         Arc::new_cyclic(|me| Functions {
             queue: EventQueue { items: code.items.clone(), environment: environment.clone() },
             code,
+            buckets,
+            bucket_zips: Arc::new(Semaphore::new(BUCKET_ZIPS_MAX)),
             lease: CatalogLease::new(tables.clone(), environment.clone()),
             concurrency: Concurrency::default(),
             metrics: Metrics::new(registry),
@@ -137,17 +168,19 @@ impl Functions {
             environment,
             partition_client,
             tables,
+            membership,
             runner,
             settings,
         })
     }
 
-    /// Starts the background tasks that process queued events, delete unused code and stop outdated instances.
+    /// Starts the background tasks that process queued events, delete unused code, and start and stop instances.
     pub fn start(self: &Arc<Functions>) -> Vec<Task> {
         let tasks = &self.environment.tasks;
         vec![
             tasks.spawn("function events", Box::pin(self.clone().dispatch_events())),
             tasks.spawn("function code", Box::pin(self.clone().sweep_code())),
+            tasks.spawn("provisioned concurrency", Box::pin(self.clone().run_provisioned_instances())),
             tasks.spawn("retired functions", Box::pin(self.clone().retire_outdated_instances())),
         ]
     }

@@ -1,6 +1,6 @@
 //! The Lambda API, whose request paths start with an API version date such as `/2015-03-31`.
 
-use crate::{CODE_PATH, Functions, LambdaResponse, RequestContext};
+use crate::{CODE_PATH, Functions, LambdaResponse, RequestContext, streaming::ResponseStream};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use serde_json::Value;
 use stator_audit::truncate_text;
@@ -19,11 +19,16 @@ use stator_gateway::{
     wait_for_end_of_overdraft,
 };
 use stator_lambda_api::{
-    CODE_BODY_BYTES_MAX, FunctionReference, LambdaError, Operation, SessionKey, function_arn, is_lambda_path,
+    CODE_BODY_BYTES_MAX, FunctionReference, LambdaError, LayerReference, Operation, SessionKey, function_arn,
+    is_lambda_path, layer_arn,
     lineage::{self, TRACE_HEADER},
+    mapping_arn,
+    operation::TaggedResource,
+    route,
 };
 use stator_lambda_state::LambdaCatalog;
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, pin::pin, sync::Arc};
+use tokio_util::sync::CancellationToken;
 
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -33,8 +38,9 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 /// never logged.
 const AUDITED_FIELDS: Allowlist = Allowlist {
     strings: "FunctionName FunctionVersion Name Role Runtime Handler EventSourceArn StartingPosition StatementId \
-        Action Principal SourceArn RecursiveLoop S3Bucket",
-    others: "Timeout MemorySize Publish Enabled BatchSize DestinationConfig ReservedConcurrentExecutions Tags",
+        Action Principal SourceArn RecursiveLoop S3Bucket S3Key S3ObjectVersion",
+    others: "Timeout MemorySize Publish Enabled BatchSize DestinationConfig ReservedConcurrentExecutions Tags \
+        Layers ProvisionedConcurrentExecutions",
 };
 
 /// Adapts HTTP headers to the header trait of the Lambda API.
@@ -63,7 +69,7 @@ impl Handler for Lambda {
 
     fn category(request: &Self::Request) -> Category {
         match request.as_ref().map(|routed| routed.operation) {
-            Some(Operation::Invoke | Operation::InvokeAsync) => Category::Data,
+            Some(Operation::Invoke | Operation::InvokeAsync | Operation::InvokeWithResponseStream) => Category::Data,
             _ => Category::Management,
         }
     }
@@ -74,10 +80,22 @@ impl Handler for Lambda {
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         let (Some(routed), Some(operation)) = (request, Self::operation(request)) else { return Ok(()) };
-        let name: &str = if routed.operation == Operation::Invoke { "InvokeFunction" } else { &operation };
+        let name: &str = if is_invoke(routed.operation) { "InvokeFunction" } else { &operation };
         let action = Action { service: Self::NAME, name };
         let arn = match routed.members.first() {
             Some(("UUID", id)) => call.gateway.owner()?.arn(Self::NAME, format_args!("event-source-mapping:{id}")),
+            Some(("Resource", arn)) => tagged_arn(&call.gateway.owner()?, arn),
+            Some(("LayerName", _)) if routed.operation == Operation::ListLayerVersions => ANY_RESOURCE.to_owned(),
+            Some(("LayerName", layer)) => {
+                let version = routed.members.get(1).and_then(|(_, number)| number.parse().ok());
+                layer_resource_arn(&call.gateway.owner()?, layer, version)
+            }
+            None if routed.operation == Operation::GetLayerVersionByArn => {
+                let parameters = query(call.head.uri.query().unwrap_or_default());
+                let given = parameters.iter().find(|(name, _)| name == "Arn").map_or("", |(_, arn)| arn);
+                let arn = layer_resource_arn(&call.gateway.owner()?, given, None);
+                return call.authorize(Action { service: Self::NAME, name: "GetLayerVersion" }, &arn.as_str());
+            }
             Some((_, function)) => resource_arn(&call.gateway.owner()?, function, qualifier(call.head)),
             None if routed.operation == Operation::CreateFunction => {
                 return call.authorize_fields(action, &["FunctionName"], |owner, name| resource_arn(owner, name, None));
@@ -97,7 +115,7 @@ impl Handler for Lambda {
         let routed = request.as_ref().ok_or(LambdaError::UnknownOperation)?;
         let (head, headers) = (call.head, Headers(&call.head.headers));
         let is_synchronous = !matches!(headers.text("x-amz-invocation-type"), Some("Event" | "DryRun"));
-        if routed.operation == Operation::Invoke && is_synchronous {
+        if is_invoke(routed.operation) && is_synchronous {
             wait_for_end_of_overdraft(call).await?;
         }
         let _memory = RequestMemory::new(call.gateway, parsed_bytes(routed.operation, &admitted.body.bytes)?).await?;
@@ -106,9 +124,12 @@ impl Handler for Lambda {
             HttpRequest { path: &routed.members, query: &parameters, header: &headers, body: &admitted.body.bytes };
         let host = headers.text("host").or(head.uri.authority().map(|authority| authority.as_str()));
         let (host, trace) = (host.unwrap_or_default(), trusted_trace(call));
-        let context = RequestContext { request_id: call.id.as_str(), host, trace_id: trace.as_deref() };
-        let LambdaResponse { status, headers, body } = functions.answer(routed.operation, &request, context).await?;
-        let mut response = reply::plain(status, body);
+        let disconnected = &CancellationToken::new();
+        let context = RequestContext { request_id: call.id.as_str(), host, trace_id: trace.as_deref(), disconnected };
+        let answering = functions.answer(routed.operation, &request, context);
+        let LambdaResponse { status, headers, body, stream } = watch_client(call, disconnected, answering).await?;
+        let mut response =
+            reply::plain(status, stream.map_or_else(|| body.into(), |stream| send_stream(call, *stream)));
         for (name, value) in headers {
             if let Ok(value) = HeaderValue::from_str(&value) {
                 response.headers_mut().insert(HeaderName::from_static(name), value);
@@ -133,7 +154,7 @@ impl Service for Lambda {
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
         let path = head.uri.path();
-        is_lambda_path(path).then(|| Operation::route(head.method.as_str(), path))
+        is_lambda_path(path).then(|| route(head.method.as_str(), path, head.uri.query().unwrap_or_default()))
     }
 
     fn refuse(_: &Self::Request, gateway: &Gateway, error: LambdaError) -> ErrorReply {
@@ -158,6 +179,34 @@ impl Service for Lambda {
     ) -> Option<BoxFuture<'a, Response<ReplyBody>>> {
         Some(Box::pin(self.code(gateway, path.strip_prefix(CODE_PATH)?, id)))
     }
+}
+
+/// Returns whether the operation can call a function synchronously. Both such operations have the same IAM action.
+fn is_invoke(operation: Operation) -> bool {
+    matches!(operation, Operation::Invoke | Operation::InvokeWithResponseStream)
+}
+
+/// Runs `answering` to its end, and cancels `disconnected` if the client disconnects or the request is dropped.
+async fn watch_client<T>(call: &Call<'_>, disconnected: &CancellationToken, answering: impl Future<Output = T>) -> T {
+    let (_on_drop, mut answering) = (disconnected.clone().drop_guard(), pin!(answering));
+    tokio::select! {
+        biased;
+        answer = &mut answering => return answer,
+        () = call.client_closed() => disconnected.cancel(),
+    }
+    answering.await
+}
+
+/// Starts the task that sends a function's streamed response, and returns the body that the task writes to.
+fn send_stream(call: &Call<'_>, stream: ResponseStream) -> ReplyBody {
+    let ((sender, body), request) = (call.streamed_reply(), call.id.as_str().to_owned());
+    let sending = async move {
+        if let Err(error) = stream.send(&sender).await {
+            tracing::debug!(request, %error, "discarding the rest of a function's streamed response");
+        }
+    };
+    call.gateway.environment.tasks.spawn("response stream", Box::pin(sending));
+    body
 }
 
 /// Returns the temporary credentials that belong to a function's access key id. They become invalid when the function
@@ -190,16 +239,33 @@ fn resource_arn(owner: &Owner, given: &str, qualifier: Option<String>) -> String
     function_arn(owner, &function.name, function.qualifier.or(qualifier).as_deref())
 }
 
+/// Returns the canonical form of the `Resource` of a tag operation. An invalid one is returned unchanged.
+fn tagged_arn(owner: &Owner, given: &str) -> String {
+    match TaggedResource::parse(given, owner) {
+        Ok(TaggedResource::Function(function)) => function.arn(owner),
+        Ok(TaggedResource::Mapping(id)) => mapping_arn(owner, id),
+        Err(_) => given.to_owned(),
+    }
+}
+
+/// Returns the ARN of a layer or layer version that is given by name or ARN. Any other text is returned unchanged.
+fn layer_resource_arn(owner: &Owner, given: &str, version: Option<u64>) -> String {
+    let Some(layer) = LayerReference::parse(given) else { return given.to_owned() };
+    layer_arn(owner, layer.name, version.or(layer.version))
+}
+
 /// Returns the bytes of memory to reserve for the parsed form of a request body.
 fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError> {
     match operation {
         // Reserve no parsing memory for an invocation: its payload is never parsed into a JSON tree, and a long
         // invocation must not hold memory that other requests wait for.
-        Operation::Invoke | Operation::InvokeAsync => Ok(0),
-        Operation::CreateFunction | Operation::UpdateFunctionCode => memory::of_upload(body).ok_or_else(|| {
-            let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
-            LambdaError::InvalidRequestContent(text)
-        }),
+        Operation::Invoke | Operation::InvokeAsync | Operation::InvokeWithResponseStream => Ok(0),
+        Operation::CreateFunction | Operation::UpdateFunctionCode | Operation::PublishLayerVersion => {
+            memory::of_upload(body).ok_or_else(|| {
+                let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
+                LambdaError::InvalidRequestContent(text)
+            })
+        }
         _ => Ok(memory::of_json(body)),
     }
 }

@@ -4,20 +4,29 @@ use crate::functions::{Functions, LambdaResponse, RequestContext, forget_deleted
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use stator_aws::arn::Owner;
-use stator_catalog::TrustedAuthorities;
+use stator_catalog::{Catalog, TrustedAuthorities};
 use stator_changelog::HOPS_MAX;
-use stator_functions::{CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
+use stator_functions::{
+    CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError, WaitOptions,
+};
 use stator_lambda_api::{
     FunctionReference, LambdaError, ThrottleReason, function_arn, lineage,
     operation::{InvocationType, Invoke},
 };
 use stator_lambda_state::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::sync::oneshot;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// Time allowed in addition to the function's timeout, for starting an instance and transferring the event and the
 /// response.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
+/// Maximum time for which an invocation waits for an instance. It is half of the read timeout of boto3 and the AWS CLI.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The tag (key, value) that lets a function connect to any address instead of only to Stator.
 const NETWORK_TAG: (&str, &str) = ("stator:network", "open");
 /// The payload that the function gets if the request has none.
@@ -34,6 +43,22 @@ pub(crate) struct Event {
     pub payload: Bytes,
     pub trace_id: String,
     pub client_context: Option<String>,
+}
+
+/// The client of a synchronous invocation.
+#[derive(Default)]
+pub(crate) struct WaitingClient {
+    disconnected: CancellationToken,
+    /// Receives the response while the function writes it, if the client asked for that.
+    chunks: Option<mpsc::Sender<Bytes>>,
+    /// The executed version, which is set before the function runs.
+    pub version: Arc<OnceLock<String>>,
+}
+
+impl WaitingClient {
+    pub fn new(context: RequestContext<'_>, chunks: Option<mpsc::Sender<Bytes>>) -> WaitingClient {
+        WaitingClient { disconnected: context.disconnected.clone(), chunks, version: Arc::default() }
+    }
 }
 
 /// The result of a function call, and the version that was called.
@@ -54,42 +79,66 @@ impl Functions {
         input.function.check(&self.owner()?)?;
         let deadline = self.deadline(self.settings.control_timeout);
         let function = self.resolve(&input.function, deadline).await?;
-        let event = Event {
-            request_id: context.request_id.to_owned(),
-            payload: if payload.is_empty() { Bytes::from_static(NO_PAYLOAD) } else { Bytes::copy_from_slice(payload) },
-            trace_id: context.trace_id.map_or_else(|| self.new_trace(), str::to_owned),
-            client_context: input.client_context,
-        };
+        let event = self.event_of(payload, input.client_context, context);
         match input.invocation_type {
-            InvocationType::DryRun => Ok(LambdaResponse { status: 204, headers: Vec::new(), body: Bytes::new() }),
+            InvocationType::DryRun => Ok(LambdaResponse::empty(204)),
             InvocationType::Event => {
                 self.accept(&function, input.function.qualifier.as_deref(), event, deadline).await?;
-                Ok(LambdaResponse { status: 202, headers: Vec::new(), body: Bytes::new() })
+                Ok(LambdaResponse::empty(202))
             }
             InvocationType::RequestResponse => {
-                let call = self.run(function, input.function.qualifier, event).await?;
+                let client = WaitingClient::new(context, None);
+                let call = self.run(function, input.function.qualifier, event, Some(client)).await?;
                 Ok(invoke_response(call, input.with_log))
             }
         }
     }
 
-    /// Calls a function with an event. The call continues if the caller stops waiting.
+    /// Builds the event for a request's payload.
+    pub(crate) fn event_of(
+        &self,
+        payload: &[u8],
+        client_context: Option<String>,
+        context: RequestContext<'_>,
+    ) -> Event {
+        Event {
+            request_id: context.request_id.to_owned(),
+            payload: if payload.is_empty() { Bytes::from_static(NO_PAYLOAD) } else { Bytes::copy_from_slice(payload) },
+            trace_id: context.trace_id.map_or_else(|| self.new_trace(), str::to_owned),
+            client_context,
+        }
+    }
+
+    /// Calls a function with an event. The call continues if the caller stops waiting. `client` is `None` for an
+    /// asynchronous event.
     pub(crate) async fn run(
         &self,
         function: Arc<Function>,
         qualifier: Option<String>,
         event: Event,
+        client: Option<WaitingClient>,
     ) -> Result<CompletedCall, LambdaError> {
-        let Some(me) = self.me() else { return Err(LambdaError::internal()) };
+        self.spawn_call(function, qualifier, event, client).await.unwrap_or_else(|_| Err(LambdaError::internal()))
+    }
+
+    /// Starts a call in its own task. The returned channel closes without a result if the node is stopping.
+    pub(crate) fn spawn_call(
+        &self,
+        function: Arc<Function>,
+        qualifier: Option<String>,
+        event: Event,
+        client: Option<WaitingClient>,
+    ) -> oneshot::Receiver<Result<CompletedCall, LambdaError>> {
         let (reply_to, reply) = oneshot::channel();
+        let Some(me) = self.me() else { return reply };
         let running = async move {
-            let call = me.run_inline(&function, qualifier.as_deref(), event).await;
+            let call = me.run_inline(&function, qualifier.as_deref(), event, client).await;
             forget_deleted(&me, &function.name);
             // The send fails only if the caller has stopped waiting.
             let _ = reply_to.send(call);
         };
         self.environment.tasks.spawn("invocation", Box::pin(running));
-        reply.await.unwrap_or_else(|_| Err(LambdaError::internal()))
+        reply
     }
 
     /// Calls a function in the current task. Dropping the future aborts the call and stops its instance.
@@ -98,6 +147,7 @@ impl Functions {
         function: &Function,
         qualifier: Option<&str>,
         event: Event,
+        client: Option<WaitingClient>,
     ) -> Result<CompletedCall, LambdaError> {
         let owner = self.owner()?;
         let (number, version) = self.choose_version(function, qualifier)?;
@@ -106,16 +156,17 @@ impl Functions {
             self.metrics.record_throttle(&function.name);
             LambdaError::TooManyRequests(reason)
         })?;
-        let mut deployment = deployment(function, number, &version, &owner);
-        // Start new instances after a CA rotation. An instance keeps its credentials for life, and those derived from
-        // the old CA soon stop working.
-        deployment.revision += &format!("-{:x}", TrustedAuthorities::of(&catalog).rotated_ms().unwrap_or(0));
-        let deployment = Arc::new(deployment);
+        let deployment = Arc::new(deployment(function, number, &version, &catalog, &owner));
         let version_name = deployment.version.clone();
-        let deadline = self.environment.clock.elapsed() + deployment.timeout + TIMEOUT_MARGIN;
+        let is_background = client.is_none();
+        let WaitingClient { disconnected, chunks, version: executed } = client.unwrap_or_default();
+        executed.get_or_init(|| version_name.clone());
+        let wait_deadline = self.environment.clock.elapsed() + WAIT_TIMEOUT;
+        let wait = Some(WaitOptions { deadline: wait_deadline, cancelled: disconnected, is_background });
+        let deadline = wait_deadline + deployment.timeout + TIMEOUT_MARGIN;
         let Event { request_id, payload, trace_id, client_context } = event;
         let trace_id = self.trace_of_call(function, &trace_id)?;
-        let invocation = Invocation { request_id, payload, deadline, trace_id, client_context };
+        let invocation = Invocation { request_id, payload, deadline, trace_id, client_context, wait, chunks };
         let outcome = self.runner.run(deployment, invocation).await;
         drop(execution);
         match outcome {
@@ -180,7 +231,16 @@ pub fn log_group(function: &str, version: Option<&FunctionVersion>) -> String {
     group.unwrap_or_else(|| format!("/aws/lambda/{function}"))
 }
 
-fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersion, owner: &Owner) -> Deployment {
+pub(crate) fn deployment(
+    function: &Function,
+    number: Option<u64>,
+    version: &FunctionVersion,
+    catalog: &Catalog,
+    owner: &Owner,
+) -> Deployment {
+    // Start new instances after a CA rotation. An instance keeps its credentials for life, and those derived from the
+    // old CA soon stop working.
+    let rotated_ms = TrustedAuthorities::of(catalog).rotated_ms().unwrap_or(0);
     let configuration = &version.configuration;
     let version_name = number.map_or_else(|| LATEST.to_owned(), |number| number.to_string());
     let open_network = function.tags.get(NETWORK_TAG.0).is_some_and(|value| value == NETWORK_TAG.1);
@@ -196,9 +256,11 @@ fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersio
         ephemeral_mb: configuration.ephemeral_mb,
         environment: configuration.environment.as_ref().map_or_else(BTreeMap::new, |variables| variables.0.clone()),
         code_sha256: version.code.sha256,
+        layers: configuration.layers.iter().map(|layer| layer.code.sha256).collect(),
+        is_provisioned: false,
         // Instances are reused only if this revision string matches. It includes the function id, because a name can be
         // reused, and the network access setting, because that is a tag and changing it does not change the version.
-        revision: format!("{:x}-{:032x}-{}", function.id.0, version.revision, u8::from(open_network)),
+        revision: format!("{:x}-{:032x}-{}-{rotated_ms:x}", function.id.0, version.revision, u8::from(open_network)),
         open_network,
         log_group: log_group(&function.name, Some(version)),
     }
@@ -232,7 +294,7 @@ fn invoke_response(call: CompletedCall, with_log: bool) -> LambdaResponse {
             payload
         }
     };
-    LambdaResponse { status: 200, headers, body }
+    LambdaResponse { status: 200, headers, body, stream: None }
 }
 
 /// Returns the value of the `X-Amz-Function-Error` header.

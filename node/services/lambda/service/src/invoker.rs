@@ -70,7 +70,7 @@ impl Functions {
         let previous_hops = hops.saturating_sub(1);
         let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, previous_hops));
         let event = Event { request_id, payload, trace_id, client_context: None };
-        let result = self.run_inline(&function, reference.qualifier.as_deref(), event).await;
+        let result = self.run_inline(&function, reference.qualifier.as_deref(), event, None).await;
         forget_deleted(self, &function.name);
         Ok(match result.map_err(to_invoke_error)?.result.outcome {
             Outcome::Succeeded { payload } => InvokeOutcome::Succeeded(payload),

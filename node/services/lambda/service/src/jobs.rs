@@ -5,6 +5,7 @@ use crate::{
     Invoker,
     consumer::{Triggers, function_name},
     controller,
+    provisioned::pending_allocations,
 };
 use prometheus_client::registry::Registry;
 use stator_catalog::Catalog;
@@ -12,7 +13,7 @@ use stator_cluster::{
     Node,
     progress::{PendingWork, WorkId, WorkKind},
 };
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Jobs, MONITOR_INTERVAL, Scan, WorkSource, scan_partitions};
 use stator_lambda_state::{LambdaCatalog, Mapping};
@@ -33,9 +34,16 @@ impl Default for JobSettings {
 }
 
 /// Starts the jobs that complete changes to event source mappings and pass their stream records to `invoker`.
-pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, invoker: Arc<dyn Invoker>, registry: &mut Registry) {
+/// `buckets` are the buckets that may be on-failure destinations.
+pub fn start_jobs(
+    jobs: &mut Jobs,
+    settings: &JobSettings,
+    invoker: Arc<dyn Invoker>,
+    buckets: Arc<dyn Buckets>,
+    registry: &mut Registry,
+) {
     jobs.node.run("mappings", controller::run(jobs.node.clone(), jobs.poll_interval));
-    jobs.run_consumer(Triggers::new(&jobs.node, settings, invoker.clone(), registry));
+    jobs.run_consumer(Triggers::new(&jobs.node, settings, invoker.clone(), buckets, registry));
     jobs.monitor(FunctionWork(invoker));
 }
 
@@ -47,6 +55,7 @@ impl WorkSource for FunctionWork {
             let name = format!("mapping {} of table {} ({})", mapping.id, mapping.table_name, mapping.state.name());
             pending.push(PendingWork::new(WorkId::new(WorkKind::Mapping, mapping.id.0), name).at(mapping.version));
         }
+        pending_allocations(catalog, pending);
     }
 
     /// Lists queued events and unprocessed stream records for the whole node. This is not done in `in_partition`,

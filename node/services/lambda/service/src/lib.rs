@@ -11,6 +11,8 @@
 
 pub mod admin;
 mod backlog;
+mod bucket_code;
+mod bucket_destination;
 mod catalog_lease;
 mod code;
 mod concurrency;
@@ -26,9 +28,11 @@ mod invoke;
 mod invoker;
 mod jobs;
 mod metrics;
+mod provisioned;
 mod queue;
 mod settings;
 mod slots;
+mod streaming;
 
 pub use code::{CODE_PATH, StoredCode};
 pub use consumer::function_name;
@@ -38,4 +42,5 @@ pub use functions::{FunctionRunner, Functions, FunctionsDeps, LambdaResponse, Re
 pub use invoke::log_group;
 pub use invoker::{InvokeError, InvokeOutcome, Invoker};
 pub use jobs::{JobSettings, start_jobs};
+pub use provisioned::Membership;
 pub use settings::Settings;

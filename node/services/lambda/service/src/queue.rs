@@ -29,8 +29,10 @@ const DELIVERY_QUEUES: u64 = 2;
 /// due events.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 const CHUNK_BYTES: usize = 350_000;
-/// Maximum number of chunks per payload. A payload is at most 1 MB, and an invocation record is barely larger.
+/// Maximum number of chunks per payload. An invocation record for a bucket can hold an event and an error of 1 MB each.
 const CHUNKS_MAX: u64 = 8;
+/// Maximum size in bytes of a payload that the queue can store.
+pub(crate) const STORED_BYTES_MAX: usize = CHUNK_BYTES * CHUNKS_MAX as usize;
 
 /// Identifies an event by its queue number and range key.
 pub(crate) type EventId = (u64, String);

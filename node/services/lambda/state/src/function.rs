@@ -1,6 +1,10 @@
 //! Metadata of Lambda functions: configurations, versions, aliases and policies. The code itself is stored in a system
 //! table, keyed by its hash.
 
+use crate::{
+    FunctionLayer,
+    encoding::{EncodedConfiguration, EncodedUpdate},
+};
 use serde::{Deserialize, Serialize};
 use stator_catalog::Secret;
 use std::{collections::BTreeMap, sync::Arc};
@@ -50,6 +54,7 @@ pub struct LoggingConfig {
 
 /// The settings of a function version that UpdateFunctionConfiguration changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
 pub struct FunctionConfiguration {
     /// Lambda's `Runtime` identifier.
     pub runtime: String,
@@ -73,6 +78,10 @@ pub struct FunctionConfiguration {
     pub logging: LoggingConfig,
     /// The target ARN of the `DeadLetterConfig`.
     pub dead_letter: Option<String>,
+    /// The layers, in the order in which they are extracted.
+    pub layers: Vec<FunctionLayer>,
+    /// Whether the function was created with an `Environment` without variables. `environment` is then `None`.
+    pub has_empty_environment: bool,
 }
 
 /// A version of a Lambda function. It is immutable once published.
@@ -242,6 +251,7 @@ pub struct FunctionSpec {
 
 /// An UpdateFunctionConfiguration request. Fields that are `None` stay unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "EncodedUpdate", into = "EncodedUpdate")]
 pub struct FunctionUpdate {
     /// The new `Runtime` identifier.
     pub runtime: Option<String>,
@@ -265,6 +275,8 @@ pub struct FunctionUpdate {
     pub logging: Option<LoggingConfig>,
     /// The new dead-letter target ARN. An empty string removes the target.
     pub dead_letter: Option<String>,
+    /// The new layers, which replace all current ones.
+    pub layers: Option<Vec<FunctionLayer>>,
 }
 
 /// An UpdateAlias request. Fields that are `None` stay unchanged.
@@ -421,77 +433,4 @@ pub enum FunctionChangeKind {
         /// Whether Lambda's `RecursiveLoop` setting becomes `Allow`.
         allows_recursion: bool,
     },
-}
-
-/// The reason why a change to a Lambda function was refused. A refused change has no effect.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
-pub enum FunctionRefusal {
-    /// The function, or the version or alias that `qualifier` names, does not exist.
-    #[error("function {name} does not exist")]
-    NoSuchFunction {
-        /// The function's name.
-        name: String,
-        /// The version or alias.
-        qualifier: Option<String>,
-    },
-    /// A function with this name already exists.
-    #[error("function {0} already exists")]
-    FunctionExists(String),
-    /// The function has no alias with this name.
-    #[error("alias {alias} of function {function} does not exist")]
-    NoSuchAlias {
-        /// The function's name.
-        function: String,
-        /// The alias name.
-        alias: String,
-    },
-    /// The function already has an alias with this name.
-    #[error("alias {alias} of function {function} already exists")]
-    AliasExists {
-        /// The function's name.
-        function: String,
-        /// The alias name.
-        alias: String,
-    },
-    /// Another resource, such as a policy, was not found. Holds Lambda's error message.
-    #[error("{0}")]
-    NotFound(String),
-    /// The version or alias has no settings for asynchronous invocations.
-    #[error("function {function} has no asynchronous invocation settings for {qualifier}")]
-    NoEventInvokeConfig {
-        /// The function's name.
-        function: String,
-        /// The version or alias.
-        qualifier: String,
-    },
-    /// The change conflicts with the function's current state. Holds the message for the client.
-    #[error("{0}")]
-    Conflict(String),
-    /// A parameter is invalid. Holds the message for the client.
-    #[error("{0}")]
-    Invalid(String),
-    /// The expected `RevisionId` is not the current one.
-    #[error("the RevisionId does not match the current revision")]
-    RevisionMismatch,
-    /// The total code size would exceed its limit.
-    #[error("the total code size of all functions would exceed {max} bytes")]
-    CodeStorageFull {
-        /// The limit in bytes.
-        max: u64,
-    },
-    /// The total configuration size would exceed [`FUNCTIONS_BYTES_MAX`].
-    #[error("the total size of all function configurations would exceed {max} bytes")]
-    ConfigurationsFull {
-        /// The limit in bytes.
-        max: u64,
-    },
-    /// The policy would exceed [`POLICY_BYTES_MAX`].
-    #[error("the policy would exceed {max} bytes")]
-    PolicyFull {
-        /// The limit in bytes.
-        max: u64,
-    },
-    /// The code was uploaded more than [`UPLOAD_AGE_MS_MAX`] ago and may already have been deleted.
-    #[error("the uploaded function code has expired: upload it again")]
-    UploadTooOld,
 }

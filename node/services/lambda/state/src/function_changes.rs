@@ -4,7 +4,7 @@ use crate::{
     Alias, AliasUpdate, CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, EventInvokeConfig, EventInvokeConfigUpdate,
     FUNCTION_TAGS_MAX, FUNCTIONS_BYTES_MAX, Function, FunctionChange, FunctionChangeKind, FunctionConfiguration,
     FunctionId, FunctionRefusal, FunctionSpec, FunctionUpdate, FunctionVersion, Functions, LATEST, POLICY_BYTES_MAX,
-    UNRESERVED_CONCURRENCY_MIN, UPLOAD_AGE_MS_MAX, UploadedCode,
+    ResolvedQualifier, UNRESERVED_CONCURRENCY_MIN, UPLOAD_AGE_MS_MAX, UploadedCode,
 };
 use stator_catalog::{Outcome, Stamp};
 use std::sync::Arc;
@@ -15,8 +15,18 @@ struct FunctionEdit<'a> {
     revision: u128,
     expected_revision: Option<u128>,
     now_ms: u64,
+    context: ChangeContext,
+}
+
+/// The parts of the catalog, other than the functions, that the result of a change depends on.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ChangeContext {
     /// Whether the description of `$LATEST` has changed since the last version was published.
-    has_new_description: bool,
+    pub has_new_description: bool,
+    /// Whether AddPermission checks the expected revision even if there is no policy yet.
+    pub checks_first_permission: bool,
+    /// The total size of the layers' zip files, which counts toward the limit on code size.
+    pub layer_bytes: u64,
 }
 
 impl Functions {
@@ -24,7 +34,7 @@ impl Functions {
     pub(crate) fn change(
         &mut self,
         change: FunctionChange,
-        has_new_description: bool,
+        context: ChangeContext,
         last_id: &mut u64,
         at: &Stamp,
     ) -> Result<Outcome, FunctionRefusal> {
@@ -32,7 +42,7 @@ impl Functions {
         if let FunctionChangeKind::Create { spec, code, publish, code_bytes_max } = kind {
             let id = FunctionId(*last_id + 1);
             let function = self.create(id, (*spec, code), publish, revision, at)?;
-            let outcome = self.put(function, code_bytes_max)?;
+            let outcome = self.put(function, code_bytes_max, context.layer_bytes)?;
             *last_id = id.0;
             return Ok(outcome);
         }
@@ -48,18 +58,12 @@ impl Functions {
         let mut function = Function::clone(known);
         let before = function.clone();
         let code_bytes_max = kind.code_bytes_max();
-        let edit = FunctionEdit {
-            function: &mut function,
-            revision,
-            expected_revision,
-            now_ms: at.now_ms,
-            has_new_description,
-        };
+        let edit = FunctionEdit { function: &mut function, revision, expected_revision, now_ms: at.now_ms, context };
         edit.apply(kind)?;
         if function == before {
             return Ok(Outcome::Unchanged);
         }
-        self.put(function, code_bytes_max)
+        self.put(function, code_bytes_max, context.layer_bytes)
     }
 
     fn create(
@@ -96,7 +100,7 @@ impl Functions {
                 revision,
                 expected_revision: None,
                 now_ms: at.now_ms,
-                has_new_description: false,
+                context: ChangeContext::default(),
             };
             edit.publish(None, None)?;
         }
@@ -105,13 +109,19 @@ impl Functions {
 
     /// Stores a new or changed function, unless the total code or configuration size of all functions would exceed its
     /// limit.
-    fn put(&mut self, function: Function, code_bytes_max: Option<u64>) -> Result<Outcome, FunctionRefusal> {
+    fn put(
+        &mut self,
+        function: Function,
+        code_bytes_max: Option<u64>,
+        layer_bytes: u64,
+    ) -> Result<Outcome, FunctionRefusal> {
+        check_layers(&function.latest.configuration)?;
         let others = || self.0.values().filter(|other| other.name != function.name);
         let before = self.0.get(&function.name).map(|known| known.code_bytes()).unwrap_or_default();
         let max = code_bytes_max.unwrap_or(CODE_STORAGE_BYTES_MAX);
         let code_bytes: u64 = others().map(|other| other.code_bytes()).sum::<u64>() + function.code_bytes();
         // A change that adds no code is accepted even if the total code size is already above the limit.
-        if code_bytes > max && function.code_bytes() > before {
+        if code_bytes + layer_bytes > max && function.code_bytes() > before {
             return Err(FunctionRefusal::CodeStorageFull { max });
         }
         let bytes: usize =
@@ -146,7 +156,7 @@ impl Functions {
         let qualifier = number.to_string();
         function.policies.remove(&qualifier);
         function.event_invoke_configs.remove(&qualifier);
-        self.put(function, None)
+        self.put(function, None, 0)
     }
 
     fn check_reserved(&self, name: &str, reserved: u32) -> Result<(), FunctionRefusal> {
@@ -249,6 +259,8 @@ impl FunctionEdit<'_> {
         self.check_revision(self.function.latest.revision)?;
         let mut latest = FunctionVersion::clone(&self.function.latest);
         let known = latest.configuration;
+        // An update without variables removes the `Environment`. Terraform relies on this for an empty plan.
+        let has_empty_environment = known.has_empty_environment && update.environment.is_none();
         latest.configuration = FunctionConfiguration {
             runtime: update.runtime.unwrap_or(known.runtime),
             role: update.role.unwrap_or(known.role),
@@ -261,6 +273,8 @@ impl FunctionEdit<'_> {
             is_traced: update.is_traced.unwrap_or(known.is_traced),
             logging: update.logging.unwrap_or(known.logging),
             dead_letter: update.dead_letter.or(known.dead_letter).filter(|arn| !arn.is_empty()),
+            layers: update.layers.unwrap_or(known.layers),
+            has_empty_environment,
         };
         latest.modified_ms = self.now_ms;
         latest.revision = self.revision;
@@ -279,7 +293,7 @@ impl FunctionEdit<'_> {
             ));
         }
         let last = self.function.versions.get(&self.function.last_version);
-        if !self.has_new_description && last.is_some_and(|last| last.has_same_content(latest)) {
+        if !self.context.has_new_description && last.is_some_and(|last| last.has_same_content(latest)) {
             return Ok(());
         }
         let mut version = FunctionVersion::clone(latest);
@@ -322,6 +336,12 @@ impl FunctionEdit<'_> {
         let mut policy = self.function.policies.get(&qualifier).cloned().unwrap_or_default();
         if !policy.statements.is_empty() {
             self.check_revision(policy.revision)?;
+        } else if self.context.checks_first_permission {
+            self.check_revision(match self.function.resolve_qualifier(&qualifier) {
+                Some(ResolvedQualifier::Alias(alias)) => alias.revision,
+                Some(ResolvedQualifier::Version(_, version)) => version.revision,
+                Some(ResolvedQualifier::Latest(_)) | None => self.function.latest.revision,
+            })?;
         }
         if policy.statements.contains_key(&id) {
             return Err(FunctionRefusal::Conflict(format!(
@@ -381,18 +401,27 @@ impl FunctionEdit<'_> {
     }
 }
 
-fn no_such_function(name: &str, qualifier: Option<&str>) -> FunctionRefusal {
+pub(crate) fn no_such_function(name: &str, qualifier: Option<&str>) -> FunctionRefusal {
     FunctionRefusal::NoSuchFunction { name: name.to_owned(), qualifier: qualifier.map(str::to_owned) }
 }
 
-fn check_upload(code: &UploadedCode, now_ms: u64) -> Result<(), FunctionRefusal> {
+fn check_layers(configuration: &FunctionConfiguration) -> Result<(), FunctionRefusal> {
+    if configuration.runtime == "provided.wasm" && !configuration.layers.is_empty() {
+        let text = "The runtime provided.wasm does not support Layers, because a WebAssembly module has no files.";
+        return Err(FunctionRefusal::Invalid(text.to_owned()));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_upload(code: &UploadedCode, now_ms: u64) -> Result<(), FunctionRefusal> {
     if now_ms.saturating_sub(code.uploaded_ms) > UPLOAD_AGE_MS_MAX {
         return Err(FunctionRefusal::UploadTooOld);
     }
     Ok(())
 }
 
-fn check_tags(count: usize) -> Result<(), FunctionRefusal> {
+/// Rejects more than [`FUNCTION_TAGS_MAX`] tags on a function or event source mapping.
+pub fn check_tags(count: usize) -> Result<(), FunctionRefusal> {
     if count > FUNCTION_TAGS_MAX {
         return Err(FunctionRefusal::Invalid(format!("Tag limit exceeded: there can be at most {FUNCTION_TAGS_MAX}")));
     }
@@ -439,6 +468,7 @@ pub(crate) fn configuration_bytes(function: &Function) -> usize {
         let texts = [&configuration.runtime, &configuration.role, &configuration.handler, &configuration.description];
         VERSION_BYTES
             + texts.iter().map(|text| text.len()).sum::<usize>()
+            + configuration.layers.iter().map(|layer| layer.name.len() + ENTRY_BYTES).sum::<usize>()
             + configuration.environment.as_ref().map_or(0, |variables| pairs(&variables.0))
     };
     let aliases = function.aliases.iter().map(|(name, alias)| name.len() + alias.description.len() + ENTRY_BYTES);

@@ -1,38 +1,62 @@
-//! Lambda's state in the catalog (the cluster's metadata): functions and event source mappings, and the changes to
-//! them.
+//! Lambda's state in the catalog (the cluster's metadata): functions, layers, provisioned concurrency and event
+//! source mappings, and the changes to them.
 //!
 //! This crate is pure and deterministic. It knows neither Lambda's wire protocol nor how functions run.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]
 
+mod encoding;
 mod function;
 mod function_changes;
+mod layer;
 mod mapping;
 mod mapping_changes;
+mod provisioned;
+mod refusal;
 mod sections;
 #[cfg(test)]
 mod tests;
 
 pub use function::*;
+pub use function_changes::check_tags;
+pub use layer::*;
 pub use mapping::*;
+pub use provisioned::*;
+pub use refusal::*;
 
 use stator_catalog::{Catalog, section};
 
-/// Enables this process to decode the functions and event source mappings that the catalog stores.
+/// The first cluster format with layers, provisioned concurrency and `has_empty_environment`.
+pub const LAYERS_FORMAT: u32 = 7;
+
+/// Enables this process to decode Lambda's sections of the catalog.
 pub fn register() {
     section::register::<Functions>();
     section::register::<Mappings>();
+    section::register::<Layers>();
+    section::register::<ProvisionedConcurrency>();
     section::register::<sections::LatestDescriptions>();
 }
 
-/// Accessors for the Lambda functions and event source mappings that the catalog stores.
+/// Accessors for Lambda's sections of the catalog.
 pub trait LambdaCatalog {
     /// Returns all Lambda functions.
     fn functions(&self) -> &Functions;
 
     /// Returns all event source mappings.
     fn mappings(&self) -> &Mappings;
+
+    /// Returns all layers.
+    fn layers(&self) -> &Layers;
+
+    /// Returns the provisioned concurrency of all functions.
+    fn provisioned_concurrency(&self) -> &ProvisionedConcurrency;
+
+    /// Returns the total size in bytes of the zip files of all function versions and layer versions.
+    fn code_bytes(&self) -> u64 {
+        self.functions().iter().map(|function| function.code_bytes()).sum::<u64>() + self.layers().code_bytes()
+    }
 }
 
 impl LambdaCatalog for Catalog {
@@ -41,6 +65,14 @@ impl LambdaCatalog for Catalog {
     }
 
     fn mappings(&self) -> &Mappings {
+        self.section()
+    }
+
+    fn layers(&self) -> &Layers {
+        self.section()
+    }
+
+    fn provisioned_concurrency(&self) -> &ProvisionedConcurrency {
         self.section()
     }
 }

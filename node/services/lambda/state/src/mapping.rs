@@ -11,6 +11,8 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const MAPPINGS_OF_STREAM_MAX: usize = 100;
 /// Maximum number of event source mappings in a cluster.
 pub const MAPPINGS_MAX: usize = 10_000;
+/// The first cluster format in which a bucket can be the on-failure destination of a mapping or a function.
+pub const BUCKET_DESTINATIONS_FORMAT: u32 = 7;
 
 /// The `State` of an event source mapping in the Lambda API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -53,6 +55,8 @@ pub enum Destination {
     Function(String),
     /// The name of a table, which receives one item for each failed record.
     Table(String),
+    /// The name of a bucket, which receives one object for each failed batch. Needs [`BUCKET_DESTINATIONS_FORMAT`].
+    Bucket(String),
 }
 
 /// The modifiable settings of an event source mapping. Source of ranges and defaults: Lambda Developer Guide, "DynamoDB
@@ -237,5 +241,14 @@ pub enum MappingChange {
         id: MappingId,
         /// The new `LastProcessingResult`.
         result: ProcessingResult,
+    },
+    /// Sets and removes tags (TagResource and UntagResource), in any state of the mapping.
+    ChangeTags {
+        /// The mapping's UUID.
+        id: MappingId,
+        /// The tags to add or overwrite.
+        set: BTreeMap<String, String>,
+        /// The keys of the tags to remove.
+        remove: Vec<String>,
     },
 }

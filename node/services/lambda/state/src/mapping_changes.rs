@@ -2,7 +2,7 @@
 
 use crate::{
     MAPPINGS_MAX, MAPPINGS_OF_STREAM_MAX, Mapping, MappingChange, MappingSettings, MappingState, Mappings,
-    ProcessingResult,
+    ProcessingResult, check_tags,
 };
 use stator_catalog::{CatalogRefusal, MappingId, Outcome, Stamp, TableDescription};
 use std::sync::Arc;
@@ -28,6 +28,19 @@ impl Mappings {
                 let Some(mapping) = self.0.get_mut(&id) else { return Ok(Outcome::Unchanged) };
                 let previous = std::mem::replace(&mut Arc::make_mut(mapping).result, result);
                 Ok(if previous == result { Outcome::Unchanged } else { Outcome::Done })
+            }
+            MappingChange::ChangeTags { id, set, remove } => {
+                let mapping = self.0.get_mut(&id).ok_or(CatalogRefusal::NoSuchMapping(id))?;
+                let mut tags = mapping.tags.clone();
+                tags.extend(set);
+                tags.retain(|key, _| !remove.contains(key));
+                // Older releases created mappings with any number of tags, which must remain removable.
+                if tags.len() > mapping.tags.len() {
+                    check_tags(tags.len())?;
+                }
+                // Keep the mapping's version, because partitions do not use the tags.
+                Arc::make_mut(mapping).tags = tags;
+                Ok(Outcome::of::<Mappings>(mapping.clone()))
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Implements the traits through which the catalog stores and updates Lambda's functions and event source mappings.
 
 use crate::{
-    Function, FunctionChange, FunctionId, FunctionRefusal, Functions, LambdaCatalog, Mapping, MappingChange, Mappings,
+    Function, FunctionChange, FunctionChangeKind, FunctionId, FunctionRefusal, Functions, LAYERS_FORMAT, LambdaCatalog,
+    Mapping, MappingChange, Mappings, ProvisionedConcurrency, function_changes::ChangeContext, resolve_layers,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
@@ -14,6 +15,10 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The first cluster format version in which PublishVersion creates a new function version even if only the function's
 /// description has changed.
 const DESCRIPTION_FORMAT: u32 = 5;
+/// The first cluster format in which AddPermission checks the `RevisionId` of a resource that has no policy yet.
+const FIRST_PERMISSION_FORMAT: u32 = 7;
+/// The first cluster format in which the tags of an event source mapping can be changed.
+const MAPPING_TAGS_FORMAT: u32 = 7;
 
 /// For each function, the description of `$LATEST` at the last PublishVersion call. It is stored only if the published
 /// version got a different description. The next PublishVersion call uses it to detect whether the description of
@@ -38,15 +43,20 @@ impl Section for LatestDescriptions {
     }
 }
 
-stator_format::first_version!(1, Functions => "catalog's functions");
-
 impl Section for Functions {
     const NUMBER: u8 = number::FUNCTIONS;
     type Change = FunctionChange;
     type Outcome = Arc<Function>;
     type Refusal = FunctionRefusal;
 
-    fn apply(change: FunctionChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    fn apply(mut change: FunctionChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        // Look up the layers here, because the code of a layer that was deleted since the request may be gone.
+        let layers = match &mut change.kind {
+            FunctionChangeKind::Create { spec, .. } => Some(&mut spec.configuration.layers),
+            FunctionChangeKind::UpdateConfiguration(update) => update.layers.as_mut(),
+            _ => None,
+        };
+        layers.map_or(Ok(()), |layers| resolve_layers(layers, catalog))?;
         let before =
             catalog.functions().get(&change.function).filter(|_| catalog.format() >= DESCRIPTION_FORMAT).cloned();
         let has_new_description = before.as_ref().is_some_and(|function| {
@@ -54,8 +64,25 @@ impl Section for Functions {
                 catalog.section::<LatestDescriptions>().0.get(&function.id).or(last_version_description(function));
             published != Some(&function.latest.configuration.description)
         });
+        let context = ChangeContext {
+            has_new_description,
+            checks_first_permission: catalog.format() >= FIRST_PERMISSION_FORMAT,
+            layer_bytes: catalog.layers().code_bytes(),
+        };
         let mut last_id = *catalog.last_function_id();
-        let outcome = catalog.section_mut::<Functions>().change(change, has_new_description, &mut last_id, at)?;
+        let outcome = match before.as_ref().filter(|_| !catalog.provisioned_concurrency().is_empty()) {
+            None => catalog.section_mut::<Functions>().change(change, context, &mut last_id, at)?,
+            // Change copies, because the result may conflict with provisioned concurrency.
+            Some(function) => {
+                let (mut functions, mut provisioned) =
+                    (catalog.functions().clone(), catalog.provisioned_concurrency().clone());
+                let outcome = functions.change(change, context, &mut last_id, at)?;
+                provisioned.follow(function.id, &functions)?;
+                *catalog.section_mut::<Functions>() = functions;
+                *catalog.section_mut::<ProvisionedConcurrency>() = provisioned;
+                outcome
+            }
+        };
         *catalog.last_function_id() = last_id;
         let Some(before) = before else { return Ok(outcome) };
         let after = catalog.functions().get(&before.name).cloned();
@@ -70,8 +97,12 @@ impl Section for Functions {
         Ok(outcome)
     }
 
-    fn format(_change: &FunctionChange) -> u32 {
-        0
+    fn format(change: &FunctionChange) -> u32 {
+        match &change.kind {
+            FunctionChangeKind::Create { spec, .. } if spec.configuration.is_extended() => LAYERS_FORMAT,
+            FunctionChangeKind::UpdateConfiguration(update) if update.layers.is_some() => LAYERS_FORMAT,
+            _ => 0,
+        }
     }
 }
 
@@ -95,8 +126,11 @@ impl Section for Mappings {
         catalog.section_mut::<Mappings>().change(change, table.as_deref(), at)
     }
 
-    fn format(_change: &MappingChange) -> u32 {
-        0
+    fn format(change: &MappingChange) -> u32 {
+        match change {
+            MappingChange::ChangeTags { .. } => MAPPING_TAGS_FORMAT,
+            _ => 0,
+        }
     }
 
     fn streams_in_use(&self) -> Vec<TableId> {

@@ -18,6 +18,8 @@ fn commands_that_change_functions_and_mappings_stay_compatible_with_older_nodes(
     let function = FunctionChange { function: "f".into(), kind, revision: 1, expected_revision: None };
     check_change(function.into(), &[28, 1, b'f', 3, 0, 1, 0], (true, 0));
     check_change(MappingChange::Delete { id: MappingId(1) }.into(), &[29, 2, 1], (true, 0));
+    let untag = MappingChange::ChangeTags { id: MappingId(1), set: BTreeMap::new(), remove: vec!["k".into()] };
+    check_change(untag.into(), &[29, 5, 1, 0, 1, 1, b'k'], (true, 7));
 }
 
 #[test]

@@ -92,12 +92,22 @@ impl Discard {
         report.truncate(report.len() - 1);
         report.push_str(r#","payload":"#);
         let mut out = report.into_bytes();
-        match &self.window {
-            Some(window) => out.extend_from_slice(&window.event),
-            None => out.extend_from_slice(&crate::event::event(&self.records, None)),
-        }
+        out.extend_from_slice(&self.payload());
         out.push(b'}');
         out.into()
+    }
+
+    /// Returns the JSON object for an on-failure destination that is a bucket. As in Lambda, its `payload` is a string
+    /// that contains the function's event.
+    pub fn object(&self, context: ReportContext<'_>) -> Bytes {
+        let mut report = self.report(context);
+        report["payload"] = String::from_utf8_lossy(&self.payload()).into();
+        report.to_string().into()
+    }
+
+    /// Returns the event that the function did not process.
+    fn payload(&self) -> Bytes {
+        self.window.as_ref().map_or_else(|| crate::event::event(&self.records, None), |window| window.event.clone())
     }
 
     fn report(&self, context: ReportContext<'_>) -> Json {

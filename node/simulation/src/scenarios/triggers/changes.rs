@@ -203,6 +203,8 @@ fn function(name: &str, now_ms: u64) -> Change {
         is_traced: false,
         logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
         dead_letter: None,
+        layers: Vec::new(),
+        has_empty_environment: false,
     };
     let spec = Box::new(FunctionSpec { name: name.into(), configuration, is_arm: false, tags: [].into() });
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: now_ms };

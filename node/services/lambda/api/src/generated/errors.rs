@@ -171,6 +171,11 @@ pub const PRECONDITION_FAILED: Exception = Exception {
     name: "PreconditionFailedException",
     status: 412, spelling: Spelling::Lower, has_type: true,
 };
+/// `ProvisionedConcurrencyConfigNotFoundException`.
+pub const PROVISIONED_CONCURRENCY_CONFIG_NOT_FOUND: Exception = Exception {
+    name: "ProvisionedConcurrencyConfigNotFoundException",
+    status: 404, spelling: Spelling::Lower, has_type: true,
+};
 /// `PublicPolicyException`.
 pub const PUBLIC_POLICY: Exception = Exception {
     name: "PublicPolicyException",

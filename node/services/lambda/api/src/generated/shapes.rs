@@ -7,7 +7,7 @@
 use stator_aws::reader::{Member, Shape, StringRule, Structure};
 
 pub static ADD_PERMISSION_REQUEST: Structure = Structure { name: "AddPermissionRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::required("StatementId", &STATEMENT_ID),
     Member::required("Action", &ACTION),
     Member::required("Principal", &PRINCIPAL),
@@ -26,14 +26,14 @@ pub static ALIAS_ROUTING_CONFIGURATION: Structure = Structure { name: "AliasRout
 pub static CREATE_ALIAS_REQUEST: Structure = Structure { name: "CreateAliasRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
     Member::required("Name", &ALIAS),
-    Member::required("FunctionVersion", &VERSION),
+    Member::required("FunctionVersion", &VERSION_WITH_LATEST_PUBLISHED),
     Member::optional("Description", &DESCRIPTION),
     Member::optional("RoutingConfig", &Shape::Structure(&ALIAS_ROUTING_CONFIGURATION)),
 ] };
 pub static CREATE_EVENT_SOURCE_MAPPING_REQUEST: Structure = Structure {
     name: "CreateEventSourceMappingRequest", members: &[
     Member::optional("EventSourceArn", &ARN),
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Enabled", &Shape::Boolean),
     Member::optional("BatchSize", &BATCH_SIZE),
     Member::optional("FilterCriteria", &Shape::Structure(&FILTER_CRITERIA)),
@@ -90,6 +90,8 @@ pub static CREATE_FUNCTION_REQUEST: Structure = Structure { name: "CreateFunctio
     Member::not_yet("TenancyConfig"),
     Member::not_yet("CapacityProviderConfig"),
     Member::not_yet("DurableConfig"),
+    Member::not_yet("RuntimeConfig"),
+    Member::not_yet("AcceleratorConfig"),
 ] };
 pub static DEAD_LETTER_CONFIG: Structure = Structure { name: "DeadLetterConfig", members: &[
     Member::optional("TargetArn", &RESOURCE_ARN),
@@ -119,10 +121,10 @@ pub static FILTER_CRITERIA: Structure = Structure { name: "FilterCriteria", memb
 ] };
 pub static FUNCTION_CODE: Structure = Structure { name: "FunctionCode", members: &[
     Member::optional("ZipFile", &Shape::Binary),
-    Member::not_yet("S3Bucket"),
-    Member::not_yet("S3Key"),
-    Member::not_yet("S3ObjectVersion"),
-    Member::not_yet("S3ObjectStorageMode"),
+    Member::optional("S3Bucket", &S3_BUCKET),
+    Member::optional("S3Key", &S3_KEY),
+    Member::optional("S3ObjectVersion", &S3_OBJECT_VERSION),
+    Member::optional("S3ObjectStorageMode", &S3_OBJECT_STORAGE_MODE),
     Member::not_yet("ImageUri"),
     Member::not_yet("SourceKMSKeyArn"),
 ] };
@@ -132,14 +134,33 @@ pub static GET_ALIAS_REQUEST: Structure = Structure { name: "GetAliasRequest", m
     Member::required("Name", &ALIAS),
 ] };
 pub static GET_EVENT_SOURCE_MAPPING_REQUEST: Structure = Structure { name: "GetEventSourceMappingRequest", members: &[
-    Member::required("UUID", &Shape::TEXT),
+    Member::required("UUID", &UUID_STRING),
+] };
+pub static GET_FUNCTION_CONCURRENCY_REQUEST: Structure = Structure { name: "GetFunctionConcurrencyRequest", members: &[
+    Member::required("FunctionName", &FUNCTION_NAME),
+] };
+pub static GET_FUNCTION_RECURSION_CONFIG_REQUEST: Structure = Structure {
+    name: "GetFunctionRecursionConfigRequest", members: &[
+    Member::required("FunctionName", &UNQUALIFIED_FUNCTION_NAME),
 ] };
 pub static GET_FUNCTION_REQUEST: Structure = Structure { name: "GetFunctionRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
 ] };
-pub static INVOCATION_REQUEST: Structure = Structure { name: "InvocationRequest", members: &[
+pub static GET_LAYER_VERSION_BY_ARN_REQUEST: Structure = Structure { name: "GetLayerVersionByArnRequest", members: &[
+    Member::required("Arn", &LAYER_VERSION_ARN),
+] };
+pub static GET_LAYER_VERSION_REQUEST: Structure = Structure { name: "GetLayerVersionRequest", members: &[
+    Member::required("LayerName", &LAYER_NAME_OR_ARN),
+    Member::required("VersionNumber", &LAYER_VERSION_NUMBER),
+] };
+pub static GET_PROVISIONED_CONCURRENCY_CONFIG_REQUEST: Structure = Structure {
+    name: "GetProvisionedConcurrencyConfigRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("Qualifier", &QUALIFIER),
+] };
+pub static INVOCATION_REQUEST: Structure = Structure { name: "InvocationRequest", members: &[
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("InvocationType", &INVOCATION_TYPE),
     Member::optional("LogType", &LOG_TYPE),
     Member::optional("ClientContext", &CLIENT_CONTEXT),
@@ -147,22 +168,38 @@ pub static INVOCATION_REQUEST: Structure = Structure { name: "InvocationRequest"
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
     Member::not_yet("TenantId"),
 ] };
+pub static INVOKE_WITH_RESPONSE_STREAM_REQUEST: Structure = Structure {
+    name: "InvokeWithResponseStreamRequest", members: &[
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
+    Member::optional("LogType", &LOG_TYPE),
+    Member::optional("ClientContext", &CLIENT_CONTEXT),
+    Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
+    Member::not_yet("TenantId"),
+    Member::optional("InvocationType", &RESPONSE_STREAMING_INVOCATION_TYPE),
+] };
+pub static LAYER_VERSION_CONTENT_INPUT: Structure = Structure { name: "LayerVersionContentInput", members: &[
+    Member::optional("S3Bucket", &S3_BUCKET),
+    Member::optional("S3Key", &S3_KEY),
+    Member::optional("S3ObjectVersion", &S3_OBJECT_VERSION),
+    Member::optional("S3ObjectStorageMode", &S3_OBJECT_STORAGE_MODE),
+    Member::optional("ZipFile", &Shape::Binary),
+] };
 pub static LIST_ALIASES_REQUEST: Structure = Structure { name: "ListAliasesRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
-    Member::optional("FunctionVersion", &VERSION),
+    Member::optional("FunctionVersion", &VERSION_WITH_LATEST_PUBLISHED),
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_LIST_ITEMS),
 ] };
 pub static LIST_EVENT_SOURCE_MAPPINGS_REQUEST: Structure = Structure {
     name: "ListEventSourceMappingsRequest", members: &[
     Member::optional("EventSourceArn", &ARN),
-    Member::optional("FunctionName", &FUNCTION_NAME),
+    Member::optional("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_LIST_ITEMS),
 ] };
 pub static LIST_FUNCTION_EVENT_INVOKE_CONFIGS_REQUEST: Structure = Structure {
     name: "ListFunctionEventInvokeConfigsRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_FUNCTION_EVENT_INVOKE_CONFIG_LIST_ITEMS),
 ] };
@@ -171,11 +208,30 @@ pub static LIST_FUNCTIONS_REQUEST: Structure = Structure { name: "ListFunctionsR
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_LIST_ITEMS),
 ] };
+pub static LIST_LAYER_VERSIONS_REQUEST: Structure = Structure { name: "ListLayerVersionsRequest", members: &[
+    Member::optional("CompatibleArchitecture", &ARCHITECTURE),
+    Member::optional("CompatibleRuntime", &RUNTIME),
+    Member::required("LayerName", &LAYER_NAME_OR_ARN),
+    Member::optional("Marker", &Shape::TEXT),
+    Member::optional("MaxItems", &MAX_LAYER_LIST_ITEMS),
+] };
+pub static LIST_LAYERS_REQUEST: Structure = Structure { name: "ListLayersRequest", members: &[
+    Member::optional("CompatibleArchitecture", &ARCHITECTURE),
+    Member::optional("CompatibleRuntime", &RUNTIME),
+    Member::optional("Marker", &Shape::TEXT),
+    Member::optional("MaxItems", &MAX_LAYER_LIST_ITEMS),
+] };
+pub static LIST_PROVISIONED_CONCURRENCY_CONFIGS_REQUEST: Structure = Structure {
+    name: "ListProvisionedConcurrencyConfigsRequest", members: &[
+    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::optional("Marker", &Shape::TEXT),
+    Member::optional("MaxItems", &MAX_PROVISIONED_CONCURRENCY_CONFIG_LIST_ITEMS),
+] };
 pub static LIST_TAGS_REQUEST: Structure = Structure { name: "ListTagsRequest", members: &[
     Member::required("Resource", &TAGGABLE_RESOURCE),
 ] };
 pub static LIST_VERSIONS_BY_FUNCTION_REQUEST: Structure = Structure { name: "ListVersionsByFunctionRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_LIST_ITEMS),
 ] };
@@ -195,6 +251,14 @@ pub static ON_FAILURE: Structure = Structure { name: "OnFailure", members: &[
 pub static ON_SUCCESS: Structure = Structure { name: "OnSuccess", members: &[
     Member::optional("Destination", &DESTINATION_ARN),
 ] };
+pub static PUBLISH_LAYER_VERSION_REQUEST: Structure = Structure { name: "PublishLayerVersionRequest", members: &[
+    Member::required("LayerName", &LAYER_NAME_OR_ARN),
+    Member::optional("Description", &DESCRIPTION),
+    Member::required("Content", &Shape::Structure(&LAYER_VERSION_CONTENT_INPUT)),
+    Member::optional("CompatibleArchitectures", &COMPATIBLE_ARCHITECTURES),
+    Member::optional("CompatibleRuntimes", &COMPATIBLE_RUNTIMES),
+    Member::optional("LicenseInfo", &LICENSE_INFO),
+] };
 pub static PUBLISH_VERSION_REQUEST: Structure = Structure { name: "PublishVersionRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
     Member::optional("CodeSha256", &Shape::TEXT),
@@ -208,7 +272,7 @@ pub static PUT_FUNCTION_CONCURRENCY_REQUEST: Structure = Structure { name: "PutF
 ] };
 pub static PUT_FUNCTION_EVENT_INVOKE_CONFIG_REQUEST: Structure = Structure {
     name: "PutFunctionEventInvokeConfigRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
     Member::optional("MaximumRetryAttempts", &MAXIMUM_RETRY_ATTEMPTS),
     Member::optional("MaximumEventAgeInSeconds", &MAXIMUM_EVENT_AGE_IN_SECONDS),
@@ -216,17 +280,23 @@ pub static PUT_FUNCTION_EVENT_INVOKE_CONFIG_REQUEST: Structure = Structure {
 ] };
 pub static PUT_FUNCTION_RECURSION_CONFIG_REQUEST: Structure = Structure {
     name: "PutFunctionRecursionConfigRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &UNQUALIFIED_FUNCTION_NAME),
     Member::required("RecursiveLoop", &RECURSIVE_LOOP),
+] };
+pub static PUT_PROVISIONED_CONCURRENCY_CONFIG_REQUEST: Structure = Structure {
+    name: "PutProvisionedConcurrencyConfigRequest", members: &[
+    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("Qualifier", &QUALIFIER),
+    Member::required("ProvisionedConcurrentExecutions", &POSITIVE_INTEGER),
 ] };
 pub static PUT_RUNTIME_MANAGEMENT_CONFIG_REQUEST: Structure = Structure {
     name: "PutRuntimeManagementConfigRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
     Member::required("UpdateRuntimeOn", &UPDATE_RUNTIME_ON),
 ] };
 pub static REMOVE_PERMISSION_REQUEST: Structure = Structure { name: "RemovePermissionRequest", members: &[
-    Member::required("FunctionName", &FUNCTION_NAME),
+    Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::required("StatementId", &NAMESPACED_STATEMENT_ID),
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
     Member::optional("RevisionId", &Shape::TEXT),
@@ -251,15 +321,15 @@ pub static UNTAG_RESOURCE_REQUEST: Structure = Structure { name: "UntagResourceR
 pub static UPDATE_ALIAS_REQUEST: Structure = Structure { name: "UpdateAliasRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
     Member::required("Name", &ALIAS),
-    Member::optional("FunctionVersion", &VERSION),
+    Member::optional("FunctionVersion", &VERSION_WITH_LATEST_PUBLISHED),
     Member::optional("Description", &DESCRIPTION),
     Member::optional("RoutingConfig", &Shape::Structure(&ALIAS_ROUTING_CONFIGURATION)),
     Member::optional("RevisionId", &Shape::TEXT),
 ] };
 pub static UPDATE_EVENT_SOURCE_MAPPING_REQUEST: Structure = Structure {
     name: "UpdateEventSourceMappingRequest", members: &[
-    Member::required("UUID", &Shape::TEXT),
-    Member::optional("FunctionName", &FUNCTION_NAME),
+    Member::required("UUID", &UUID_STRING),
+    Member::optional("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Enabled", &Shape::Boolean),
     Member::optional("BatchSize", &BATCH_SIZE),
     Member::optional("FilterCriteria", &Shape::Structure(&FILTER_CRITERIA)),
@@ -284,10 +354,10 @@ pub static UPDATE_EVENT_SOURCE_MAPPING_REQUEST: Structure = Structure {
 pub static UPDATE_FUNCTION_CODE_REQUEST: Structure = Structure { name: "UpdateFunctionCodeRequest", members: &[
     Member::required("FunctionName", &FUNCTION_NAME),
     Member::optional("ZipFile", &Shape::Binary),
-    Member::not_yet("S3Bucket"),
-    Member::not_yet("S3Key"),
-    Member::not_yet("S3ObjectVersion"),
-    Member::not_yet("S3ObjectStorageMode"),
+    Member::optional("S3Bucket", &S3_BUCKET),
+    Member::optional("S3Key", &S3_KEY),
+    Member::optional("S3ObjectVersion", &S3_OBJECT_VERSION),
+    Member::optional("S3ObjectStorageMode", &S3_OBJECT_STORAGE_MODE),
     Member::not_yet("ImageUri"),
     Member::optional("Architectures", &ARCHITECTURES_LIST),
     Member::optional("Publish", &Shape::Boolean),
@@ -319,6 +389,8 @@ pub static UPDATE_FUNCTION_CONFIGURATION_REQUEST: Structure = Structure {
     Member::optional("LoggingConfig", &Shape::Structure(&LOGGING_CONFIG)),
     Member::not_yet("CapacityProviderConfig"),
     Member::not_yet("DurableConfig"),
+    Member::not_yet("RuntimeConfig"),
+    Member::not_yet("AcceleratorConfig"),
 ] };
 pub static VPC_CONFIG: Structure = Structure { name: "VpcConfig", members: &[
     Member::optional("SubnetIds", &SUBNET_IDS),
@@ -360,6 +432,8 @@ pub static ARN: Shape = Shape::String(StringRule::Pattern {
 });
 pub static BATCH_SIZE: Shape = Shape::Integer { min: Some(1), max: Some(10000) };
 pub static CLIENT_CONTEXT: Shape = Shape::String(StringRule::Length(0, 3583));
+pub static COMPATIBLE_ARCHITECTURES: Shape = Shape::List { of: &ARCHITECTURE, min: 0, max: 2 };
+pub static COMPATIBLE_RUNTIMES: Shape = Shape::List { of: &RUNTIME, min: 0, max: 15 };
 pub static DESCRIPTION: Shape = Shape::String(StringRule::Length(0, 256));
 pub static DESTINATION_ARN: Shape = Shape::String(StringRule::Pattern {
     regex: concat!(
@@ -381,7 +455,9 @@ pub static ENVIRONMENT_VARIABLES: Shape = Shape::Map {
     min: 0, max: usize::MAX,
 };
 pub static EPHEMERAL_STORAGE_SIZE: Shape = Shape::Integer { min: Some(512), max: Some(32768) };
-pub static EVENT_SOURCE_MAPPING_METRIC: Shape = Shape::String(StringRule::Enum(&["EventCount"]));
+pub static EVENT_SOURCE_MAPPING_METRIC: Shape = Shape::String(StringRule::Enum(&[
+    "EventCount", "ErrorCount", "KafkaMetrics",
+]));
 pub static EVENT_SOURCE_MAPPING_METRIC_LIST: Shape = Shape::List { of: &EVENT_SOURCE_MAPPING_METRIC, min: 0, max: 3 };
 pub static EVENT_SOURCE_POSITION: Shape = Shape::String(StringRule::Enum(&["TRIM_HORIZON", "LATEST", "AT_TIMESTAMP"]));
 pub static EVENT_SOURCE_TOKEN: Shape = Shape::String(StringRule::Pattern {
@@ -428,7 +504,30 @@ pub static KMS_KEY_ARN: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::matcher!(10000, "^(?:(arn:(aws[a-zA-Z\\-]*)?:[a-z0-9\\-\\.]+:.*)|())$"),
     min: 0, max: 10000,
 });
-pub static LAYER_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
+pub static LAYER_LIST: Shape = Shape::List { of: &LAYER_VERSION_ARN, min: 0, max: usize::MAX };
+pub static LAYER_NAME_OR_ARN: Shape = Shape::String(StringRule::Pattern {
+    regex: concat!(
+        "(arn:(aws[a-zA-Z-]*)?:lambda:(eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-\\d{",
+        "1}:\\d{12}:layer:[a-zA-Z0-9-_]{1,140}|[a-zA-Z0-9-_]{1,140})",
+    ),
+    matches: crate::layer_names::is_layer,
+    min: 1, max: 2048,
+});
+pub static LAYER_VERSION_ARN: Shape = Shape::String(StringRule::Pattern {
+    regex: concat!(
+        "((arn:(aws[a-zA-Z-]*)?:lambda:(eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-\\d",
+        "{1}:\\d{12}:layer:[a-zA-Z0-9-_]+:[0-9]+)|(arn:[a-zA-Z0-9-]+:lambda:::awslayer:[a-",
+        "zA-Z0-9-_]+))",
+    ),
+    matches: crate::layer_names::is_layer_version,
+    min: 1, max: 2048,
+});
+pub static LAYER_VERSION_NUMBER: Shape = Shape::Long { min: None, max: None };
+pub static LICENSE_INFO: Shape = Shape::String(StringRule::Pattern {
+    regex: ".*",
+    matches: stator_aws::matcher!(512, "^(?:.*)$"),
+    min: 0, max: 512,
+});
 pub static LOCAL_MOUNT_PATH: Shape = Shape::String(StringRule::Pattern {
     regex: "/mnt/[a-zA-Z0-9-_.]+",
     matches: stator_aws::matcher!(160, "^(?:/mnt/[a-zA-Z0-9\\-_\\.]+)$"),
@@ -442,13 +541,24 @@ pub static LOG_GROUP: Shape = Shape::String(StringRule::Pattern {
 });
 pub static LOG_TYPE: Shape = Shape::String(StringRule::Enum(&["None", "Tail"]));
 pub static MAX_FUNCTION_EVENT_INVOKE_CONFIG_LIST_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(50) };
+pub static MAX_LAYER_LIST_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(50) };
 pub static MAX_LIST_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(10000) };
+pub static MAX_PROVISIONED_CONCURRENCY_CONFIG_LIST_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(50) };
 pub static MAXIMUM_BATCHING_WINDOW_IN_SECONDS: Shape = Shape::Integer { min: Some(0), max: Some(300) };
 pub static MAXIMUM_EVENT_AGE_IN_SECONDS: Shape = Shape::Integer { min: Some(60), max: Some(21600) };
 pub static MAXIMUM_RECORD_AGE_IN_SECONDS: Shape = Shape::Integer { min: Some(-1), max: Some(604800) };
 pub static MAXIMUM_RETRY_ATTEMPTS: Shape = Shape::Integer { min: Some(0), max: Some(2) };
 pub static MAXIMUM_RETRY_ATTEMPTS_EVENT_SOURCE_MAPPING: Shape = Shape::Integer { min: Some(-1), max: Some(10000) };
 pub static MEMORY_SIZE: Shape = Shape::Integer { min: Some(128), max: Some(32768) };
+pub static NAMESPACED_FUNCTION_NAME: Shape = Shape::String(StringRule::Pattern {
+    regex: concat!(
+        "(arn:(aws[a-zA-Z-]*)?:lambda:)?((eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-",
+        "\\d{1}:)?(\\d{12}:)?(function:)?([a-zA-Z0-9-_\\.]+)(:(\\$LATEST(\\.PUBLISHED)?|[a-zA-",
+        "Z0-9-_]+))?",
+    ),
+    matches: crate::names::is_namespaced_function,
+    min: 1, max: 256,
+});
 pub static NAMESPACED_STATEMENT_ID: Shape = Shape::String(StringRule::Pattern {
     regex: "([a-zA-Z0-9-_.]+)",
     matches: stator_aws::matcher!(100, "^(?:([a-zA-Z0-9\\-_\\.]+))$"),
@@ -466,6 +576,7 @@ pub static PATTERN: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::matcher!(4096, "^(?:[\\s\\S]*)$"),
     min: 0, max: 4096,
 });
+pub static POSITIVE_INTEGER: Shape = Shape::Integer { min: Some(1), max: None };
 pub static PRINCIPAL: Shape = Shape::String(StringRule::Pattern {
     regex: "[^\\s]+",
     matches: stator_aws::matcher!(2048, "^(?:[^\\s]+)$"),
@@ -476,6 +587,11 @@ pub static PRINCIPAL_ORG_ID: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::matcher!(34, "^(?:o-[a-z0-9]{10,32})$"),
     min: 12, max: 34,
 });
+pub static QUALIFIER: Shape = Shape::String(StringRule::Pattern {
+    regex: "(|[a-zA-Z0-9$_-]+)",
+    matches: stator_aws::matcher!(128, "^(?:(|[a-zA-Z0-9\\$_\\-]+))$"),
+    min: 1, max: 128,
+});
 pub static RECURSIVE_LOOP: Shape = Shape::String(StringRule::Enum(&["Allow", "Terminate"]));
 pub static RESERVED_CONCURRENT_EXECUTIONS: Shape = Shape::Integer { min: Some(0), max: None };
 pub static RESOURCE_ARN: Shape = Shape::String(StringRule::Pattern {
@@ -483,6 +599,7 @@ pub static RESOURCE_ARN: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::matcher!(10000, "^(?:(arn:(aws[a-zA-Z\\-]*)?:[a-z0-9\\-\\.]+:.*)|())$"),
     min: 0, max: 10000,
 });
+pub static RESPONSE_STREAMING_INVOCATION_TYPE: Shape = Shape::String(StringRule::Enum(&["RequestResponse", "DryRun"]));
 pub static ROLE_ARN: Shape = Shape::String(StringRule::Pattern {
     regex: "arn:(aws[a-zA-Z-]*)?:iam::\\d{12}:role/?[a-zA-Z_0-9+=,.@\\-_/]+",
     matches: stator_aws::matcher!(10000, "^(?:arn:(aws[a-zA-Z\\-]*)?:iam::[\\d]{12}:role/?[a-zA-Z_0-9\\+=,\\.@\\-_/]+)$"),
@@ -497,7 +614,28 @@ pub static RUNTIME: Shape = Shape::String(StringRule::Enum(&[
     "provided", "provided.al2", "provided.al2023", "nodejs26.x", "python3.15", "java8.al2023", "java11.al2023",
     "java17.al2023", "custom", "provided.wasm",
 ]));
-pub static SECURITY_GROUP_IDS: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: 5 };
+pub static S3_BUCKET: Shape = Shape::String(StringRule::Pattern {
+    regex: "[0-9A-Za-z\\.\\-_]*(?<!\\.)",
+    matches: stator_aws::matcher!(63, "^(?:[0-9A-Za-z\\.\\-_]*)$", "\\.$"),
+    min: 3, max: 63,
+});
+pub static S3_KEY: Shape = Shape::String(StringRule::Pattern {
+    regex: ".*",
+    matches: stator_aws::matcher!(1024, "^(?:.*)$"),
+    min: 1, max: 1024,
+});
+pub static S3_OBJECT_STORAGE_MODE: Shape = Shape::String(StringRule::Enum(&["COPY", "REFERENCE"]));
+pub static S3_OBJECT_VERSION: Shape = Shape::String(StringRule::Pattern {
+    regex: ".*",
+    matches: stator_aws::matcher!(1024, "^(?:.*)$"),
+    min: 1, max: 1024,
+});
+pub static SECURITY_GROUP_ID: Shape = Shape::String(StringRule::Pattern {
+    regex: "sg-[0-9a-zA-Z]*",
+    matches: stator_aws::matcher!(1024, "^(?:sg-[0-9a-zA-Z]*)$"),
+    min: 0, max: 1024,
+});
+pub static SECURITY_GROUP_IDS: Shape = Shape::List { of: &SECURITY_GROUP_ID, min: 0, max: 5 };
 pub static SNAP_START_APPLY_ON: Shape = Shape::String(StringRule::Enum(&["PublishedVersions", "None"]));
 pub static SOURCE_OWNER: Shape = Shape::String(StringRule::Pattern {
     regex: "\\d{12}",
@@ -509,7 +647,12 @@ pub static STATEMENT_ID: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::matcher!(100, "^(?:([a-zA-Z0-9\\-_]+))$"),
     min: 1, max: 100,
 });
-pub static SUBNET_IDS: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: 16 };
+pub static SUBNET_ID: Shape = Shape::String(StringRule::Pattern {
+    regex: "subnet-[0-9a-z]*",
+    matches: stator_aws::matcher!(1024, "^(?:subnet-[0-9a-z]*)$"),
+    min: 0, max: 1024,
+});
+pub static SUBNET_IDS: Shape = Shape::List { of: &SUBNET_ID, min: 0, max: 16 };
 pub static SYSTEM_LOG_LEVEL: Shape = Shape::String(StringRule::Enum(&["DEBUG", "INFO", "WARN"]));
 pub static TAG_KEY: Shape = Shape::String(StringRule::Pattern {
     regex: "([\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]*)",
@@ -522,15 +665,34 @@ pub static TAG_VALUE: Shape = Shape::String(StringRule::Pattern {
     matches: stator_aws::tags::is_tag_text,
     min: 0, max: 256,
 });
-pub static TAGGABLE_RESOURCE: Shape = Shape::String(StringRule::Length(1, 10000));
+pub static TAGGABLE_RESOURCE: Shape = Shape::String(StringRule::Pattern {
+    regex: concat!(
+        "arn:(aws[a-zA-Z-]*):lambda:(eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-\\d{1}",
+        ":\\d{12}:(function:[a-zA-Z0-9-_]+(:(\\$LATEST|[a-zA-Z0-9-_]+))?|code-signing-confi",
+        "g:csc-[a-z0-9]{17}|event-source-mapping:[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F",
+        "]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}|(capacity-provider|network-connector):[a-zA-",
+        "Z0-9-_]{1,64})",
+    ),
+    matches: crate::names::is_taggable,
+    min: 1, max: 10000,
+});
 pub static TAGS: Shape = Shape::Map { keys: &TAG_KEY, of: &TAG_VALUE, min: 0, max: usize::MAX };
 pub static TIMEOUT: Shape = Shape::Integer { min: Some(1), max: Some(5400) };
 pub static TRACING_MODE: Shape = Shape::String(StringRule::Enum(&["Active", "PassThrough"]));
 pub static TUMBLING_WINDOW_IN_SECONDS: Shape = Shape::Integer { min: Some(0), max: Some(900) };
+pub static UUID_STRING: Shape = Shape::String(StringRule::Length(36, 36));
+pub static UNQUALIFIED_FUNCTION_NAME: Shape = Shape::String(StringRule::Pattern {
+    regex: concat!(
+        "(arn:(aws[a-zA-Z-]*)?:lambda:)?((eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-",
+        "\\d{1}:)?(\\d{12}:)?(function:)?([a-zA-Z0-9-_]+)",
+    ),
+    matches: crate::names::is_unqualified_function,
+    min: 1, max: 140,
+});
 pub static UPDATE_RUNTIME_ON: Shape = Shape::String(StringRule::Enum(&["Auto", "Manual", "FunctionUpdate"]));
-pub static VERSION: Shape = Shape::String(StringRule::Pattern {
-    regex: "(\\$LATEST|[0-9]+)",
-    matches: stator_aws::matcher!(1024, "^(?:(\\$LATEST|[0-9]+))$"),
+pub static VERSION_WITH_LATEST_PUBLISHED: Shape = Shape::String(StringRule::Pattern {
+    regex: "(\\$LATEST(\\.PUBLISHED)?|[0-9]+)",
+    matches: stator_aws::matcher!(1024, "^(?:(\\$LATEST(\\.PUBLISHED)?|[0-9]+))$"),
     min: 1, max: 1024,
 });
 
@@ -548,20 +710,32 @@ fn patterns_compile() {
         &FUNCTION_NAME,
         &HANDLER,
         &KMS_KEY_ARN,
+        &LAYER_NAME_OR_ARN,
+        &LAYER_VERSION_ARN,
+        &LICENSE_INFO,
         &LOCAL_MOUNT_PATH,
         &LOG_GROUP,
+        &NAMESPACED_FUNCTION_NAME,
         &NAMESPACED_STATEMENT_ID,
         &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER,
         &PATTERN,
         &PRINCIPAL,
         &PRINCIPAL_ORG_ID,
+        &QUALIFIER,
         &RESOURCE_ARN,
         &ROLE_ARN,
+        &S3_BUCKET,
+        &S3_KEY,
+        &S3_OBJECT_VERSION,
+        &SECURITY_GROUP_ID,
         &SOURCE_OWNER,
         &STATEMENT_ID,
+        &SUBNET_ID,
         &TAG_KEY,
         &TAG_VALUE,
-        &VERSION,
+        &TAGGABLE_RESOURCE,
+        &UNQUALIFIED_FUNCTION_NAME,
+        &VERSION_WITH_LATEST_PUBLISHED,
     ] {
         if let Shape::String(StringRule::Pattern { matches, .. }) = shape { matches(""); }
     }

@@ -176,7 +176,13 @@ stator_aws::structures! {
     Filter(read, write) { pattern: Option<String> = "Pattern", }
     FilterCriteria(read, write) { filters: Option<Vec<Filter>> = "Filters", }
     FilterCriteriaError(write) { error_code: Option<String> = "ErrorCode", message: Option<String> = "Message", }
-    FunctionCode(read) { zip_file: Option<Blob> = "ZipFile", }
+    FunctionCode(read) {
+        s3_bucket: Option<String> = "S3Bucket",
+        s3_key: Option<String> = "S3Key",
+        s3_object_storage_mode: Option<String> = "S3ObjectStorageMode",
+        s3_object_version: Option<String> = "S3ObjectVersion",
+        zip_file: Option<Blob> = "ZipFile",
+    }
     FunctionCodeLocation(write) {
         error: Option<FunctionCodeLocationError> = "Error",
         image_uri: Option<String> = "ImageUri",
@@ -247,6 +253,8 @@ stator_aws::structures! {
     GetAliasRequest(read) { function_name: String = "FunctionName", name: String = "Name", }
     GetEventSourceMappingRequest(read) { uuid: String = "UUID", }
     GetFunctionCodeSigningConfigResponse(write) { function_name: String = "FunctionName", }
+    GetFunctionConcurrencyRequest(read) { function_name: String = "FunctionName", }
+    GetFunctionRecursionConfigRequest(read) { function_name: String = "FunctionName", }
     GetFunctionRecursionConfigResponse(write) { recursive_loop: Option<String> = "RecursiveLoop", }
     GetFunctionRequest(read) { function_name: String = "FunctionName", qualifier: Option<String> = "Qualifier", }
     GetFunctionResponse(write) {
@@ -256,7 +264,32 @@ stator_aws::structures! {
         tags: Option<BTreeMap<String, String>> = "Tags",
         tags_error: Option<TagsError> = "TagsError",
     }
+    GetLayerVersionByArnRequest(read) { arn: String = "Arn", }
+    GetLayerVersionRequest(read) { layer_name: String = "LayerName", version_number: i64 = "VersionNumber", }
+    GetLayerVersionResponse(write) {
+        compatible_architectures: Option<Vec<String>> = "CompatibleArchitectures",
+        compatible_runtimes: Option<Vec<String>> = "CompatibleRuntimes",
+        content: Option<LayerVersionContentOutput> = "Content",
+        created_date: Option<String> = "CreatedDate",
+        description: Option<String> = "Description",
+        layer_arn: Option<String> = "LayerArn",
+        layer_version_arn: Option<String> = "LayerVersionArn",
+        license_info: Option<String> = "LicenseInfo",
+        version: Option<i64> = "Version",
+    }
     GetPolicyResponse(write) { policy: Option<String> = "Policy", revision_id: Option<String> = "RevisionId", }
+    GetProvisionedConcurrencyConfigRequest(read) {
+        function_name: String = "FunctionName",
+        qualifier: String = "Qualifier",
+    }
+    GetProvisionedConcurrencyConfigResponse(write) {
+        allocated_provisioned_concurrent_executions: Option<u64> = "AllocatedProvisionedConcurrentExecutions",
+        available_provisioned_concurrent_executions: Option<u64> = "AvailableProvisionedConcurrentExecutions",
+        last_modified: Option<String> = "LastModified",
+        requested_provisioned_concurrent_executions: Option<u64> = "RequestedProvisionedConcurrentExecutions",
+        status: Option<String> = "Status",
+        status_reason: Option<String> = "StatusReason",
+    }
     GetRuntimeManagementConfigResponse(write) {
         function_arn: Option<String> = "FunctionArn",
         runtime_version_arn: Option<String> = "RuntimeVersionArn",
@@ -288,6 +321,13 @@ stator_aws::structures! {
         status_code: Option<i64>,
     }
     InvokeAsyncResponse(write) { status: Option<i64>, }
+    InvokeWithResponseStreamRequest(read) {
+        client_context: Option<String> = "ClientContext",
+        function_name: String = "FunctionName",
+        invocation_type: Option<String> = "InvocationType",
+        log_type: Option<String> = "LogType",
+        qualifier: Option<String> = "Qualifier",
+    }
     KafkaSchemaRegistryAccessConfig(write) { r#type: Option<String> = "Type", uri: Option<String> = "URI", }
     KafkaSchemaRegistryConfig(write) {
         access_configs: Option<Vec<KafkaSchemaRegistryAccessConfig>> = "AccessConfigs",
@@ -306,6 +346,35 @@ stator_aws::structures! {
         code_size: Option<u64> = "CodeSize",
         signing_job_arn: Option<String> = "SigningJobArn",
         signing_profile_version_arn: Option<String> = "SigningProfileVersionArn",
+    }
+    LayerVersionContentInput(read) {
+        s3_bucket: Option<String> = "S3Bucket",
+        s3_key: Option<String> = "S3Key",
+        s3_object_storage_mode: Option<String> = "S3ObjectStorageMode",
+        s3_object_version: Option<String> = "S3ObjectVersion",
+        zip_file: Option<Blob> = "ZipFile",
+    }
+    LayerVersionContentOutput(write) {
+        code_sha256: Option<String> = "CodeSha256",
+        code_size: Option<u64> = "CodeSize",
+        location: Option<String> = "Location",
+        resolved_s3_object: Option<ResolvedS3Object> = "ResolvedS3Object",
+        signing_job_arn: Option<String> = "SigningJobArn",
+        signing_profile_version_arn: Option<String> = "SigningProfileVersionArn",
+    }
+    LayerVersionsListItem(write) {
+        compatible_architectures: Option<Vec<String>> = "CompatibleArchitectures",
+        compatible_runtimes: Option<Vec<String>> = "CompatibleRuntimes",
+        created_date: Option<String> = "CreatedDate",
+        description: Option<String> = "Description",
+        layer_version_arn: Option<String> = "LayerVersionArn",
+        license_info: Option<String> = "LicenseInfo",
+        version: Option<i64> = "Version",
+    }
+    LayersListItem(write) {
+        latest_matching_version: Option<LayerVersionsListItem> = "LatestMatchingVersion",
+        layer_arn: Option<String> = "LayerArn",
+        layer_name: Option<String> = "LayerName",
     }
     ListAliasesRequest(read) {
         function_name: String = "FunctionName",
@@ -345,6 +414,37 @@ stator_aws::structures! {
         functions: Option<Vec<FunctionConfiguration>> = "Functions",
         next_marker: Option<String> = "NextMarker",
     }
+    ListLayerVersionsRequest(read) {
+        compatible_architecture: Option<String> = "CompatibleArchitecture",
+        compatible_runtime: Option<String> = "CompatibleRuntime",
+        layer_name: String = "LayerName",
+        marker: Option<String> = "Marker",
+        max_items: Option<u64> = "MaxItems",
+    }
+    ListLayerVersionsResponse(write) {
+        layer_versions: Option<Vec<LayerVersionsListItem>> = "LayerVersions",
+        next_marker: Option<String> = "NextMarker",
+    }
+    ListLayersRequest(read) {
+        compatible_architecture: Option<String> = "CompatibleArchitecture",
+        compatible_runtime: Option<String> = "CompatibleRuntime",
+        marker: Option<String> = "Marker",
+        max_items: Option<u64> = "MaxItems",
+    }
+    ListLayersResponse(write) {
+        layers: Option<Vec<LayersListItem>> = "Layers",
+        next_marker: Option<String> = "NextMarker",
+    }
+    ListProvisionedConcurrencyConfigsRequest(read) {
+        function_name: String = "FunctionName",
+        marker: Option<String> = "Marker",
+        max_items: Option<u64> = "MaxItems",
+    }
+    ListProvisionedConcurrencyConfigsResponse(write) {
+        next_marker: Option<String> = "NextMarker",
+        provisioned_concurrency_configs: Option<Vec<ProvisionedConcurrencyConfigListItem>>
+            = "ProvisionedConcurrencyConfigs",
+    }
     ListTagsRequest(read) { resource: String = "Resource", }
     ListTagsResponse(write) { tags: Option<BTreeMap<String, String>> = "Tags", }
     ListVersionsByFunctionRequest(read) {
@@ -365,10 +465,27 @@ stator_aws::structures! {
     MappingDestinationConfig(read) { on_failure: Option<OnFailure> = "OnFailure", }
     OnFailure(read, write) { destination: Option<String> = "Destination", }
     OnSuccess(read, write) { destination: Option<String> = "Destination", }
+    ProvisionedConcurrencyConfigListItem(write) {
+        allocated_provisioned_concurrent_executions: Option<u64> = "AllocatedProvisionedConcurrentExecutions",
+        available_provisioned_concurrent_executions: Option<u64> = "AvailableProvisionedConcurrentExecutions",
+        function_arn: Option<String> = "FunctionArn",
+        last_modified: Option<String> = "LastModified",
+        requested_provisioned_concurrent_executions: Option<u64> = "RequestedProvisionedConcurrentExecutions",
+        status: Option<String> = "Status",
+        status_reason: Option<String> = "StatusReason",
+    }
     ProvisionedPollerConfig(write) {
         maximum_pollers: Option<u64> = "MaximumPollers",
         minimum_pollers: Option<u64> = "MinimumPollers",
         poller_group_name: Option<String> = "PollerGroupName",
+    }
+    PublishLayerVersionRequest(read) {
+        compatible_architectures: Option<Vec<String>> = "CompatibleArchitectures",
+        compatible_runtimes: Option<Vec<String>> = "CompatibleRuntimes",
+        content: LayerVersionContentInput = "Content",
+        description: Option<String> = "Description",
+        layer_name: String = "LayerName",
+        license_info: Option<String> = "LicenseInfo",
     }
     PublishVersionRequest(read) {
         code_sha256: Option<String> = "CodeSha256",
@@ -390,6 +507,11 @@ stator_aws::structures! {
     PutFunctionRecursionConfigRequest(read) {
         function_name: String = "FunctionName",
         recursive_loop: String = "RecursiveLoop",
+    }
+    PutProvisionedConcurrencyConfigRequest(read) {
+        function_name: String = "FunctionName",
+        provisioned_concurrent_executions: u64 = "ProvisionedConcurrentExecutions",
+        qualifier: String = "Qualifier",
     }
     PutRuntimeManagementConfigRequest(read) {
         function_name: String = "FunctionName",
@@ -462,6 +584,10 @@ stator_aws::structures! {
         function_name: String = "FunctionName",
         publish: Option<bool> = "Publish",
         revision_id: Option<String> = "RevisionId",
+        s3_bucket: Option<String> = "S3Bucket",
+        s3_key: Option<String> = "S3Key",
+        s3_object_storage_mode: Option<String> = "S3ObjectStorageMode",
+        s3_object_version: Option<String> = "S3ObjectVersion",
         zip_file: Option<Blob> = "ZipFile",
     }
     UpdateFunctionConfigurationRequest(read) {
@@ -534,8 +660,39 @@ impl Input for GetEventSourceMappingRequest {
     const LOCATIONS: &'static [(&'static str, Location)] = &[("UUID", Location::Path("UUID"))];
     const HAS_JSON_BODY: bool = false;
 }
+impl Input for GetFunctionConcurrencyRequest {
+    const STRUCTURE: &'static Structure = &shapes::GET_FUNCTION_CONCURRENCY_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[("FunctionName", Location::Path("FunctionName"))];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for GetFunctionRecursionConfigRequest {
+    const STRUCTURE: &'static Structure = &shapes::GET_FUNCTION_RECURSION_CONFIG_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[("FunctionName", Location::Path("FunctionName"))];
+    const HAS_JSON_BODY: bool = false;
+}
 impl Input for GetFunctionRequest {
     const STRUCTURE: &'static Structure = &shapes::GET_FUNCTION_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("FunctionName", Location::Path("FunctionName")),
+        ("Qualifier", Location::Query("Qualifier")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for GetLayerVersionByArnRequest {
+    const STRUCTURE: &'static Structure = &shapes::GET_LAYER_VERSION_BY_ARN_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[("Arn", Location::Query("Arn"))];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for GetLayerVersionRequest {
+    const STRUCTURE: &'static Structure = &shapes::GET_LAYER_VERSION_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("LayerName", Location::Path("LayerName")),
+        ("VersionNumber", Location::Path("VersionNumber")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for GetProvisionedConcurrencyConfigRequest {
+    const STRUCTURE: &'static Structure = &shapes::GET_PROVISIONED_CONCURRENCY_CONFIG_REQUEST;
     const LOCATIONS: &'static [(&'static str, Location)] = &[
         ("FunctionName", Location::Path("FunctionName")),
         ("Qualifier", Location::Query("Qualifier")),
@@ -552,6 +709,18 @@ impl Input for InvocationRequest {
         ("DurableExecutionName", Location::Header("x-amz-durable-execution-name")),
         ("Qualifier", Location::Query("Qualifier")),
         ("TenantId", Location::Header("x-amz-tenant-id")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for InvokeWithResponseStreamRequest {
+    const STRUCTURE: &'static Structure = &shapes::INVOKE_WITH_RESPONSE_STREAM_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("FunctionName", Location::Path("FunctionName")),
+        ("LogType", Location::Header("x-amz-log-type")),
+        ("ClientContext", Location::Header("x-amz-client-context")),
+        ("Qualifier", Location::Query("Qualifier")),
+        ("TenantId", Location::Header("x-amz-tenant-id")),
+        ("InvocationType", Location::Header("x-amz-invocation-type")),
     ];
     const HAS_JSON_BODY: bool = false;
 }
@@ -593,6 +762,36 @@ impl Input for ListFunctionsRequest {
     ];
     const HAS_JSON_BODY: bool = false;
 }
+impl Input for ListLayerVersionsRequest {
+    const STRUCTURE: &'static Structure = &shapes::LIST_LAYER_VERSIONS_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("CompatibleArchitecture", Location::Query("CompatibleArchitecture")),
+        ("CompatibleRuntime", Location::Query("CompatibleRuntime")),
+        ("LayerName", Location::Path("LayerName")),
+        ("Marker", Location::Query("Marker")),
+        ("MaxItems", Location::Query("MaxItems")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for ListLayersRequest {
+    const STRUCTURE: &'static Structure = &shapes::LIST_LAYERS_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("CompatibleArchitecture", Location::Query("CompatibleArchitecture")),
+        ("CompatibleRuntime", Location::Query("CompatibleRuntime")),
+        ("Marker", Location::Query("Marker")),
+        ("MaxItems", Location::Query("MaxItems")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
+impl Input for ListProvisionedConcurrencyConfigsRequest {
+    const STRUCTURE: &'static Structure = &shapes::LIST_PROVISIONED_CONCURRENCY_CONFIGS_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("FunctionName", Location::Path("FunctionName")),
+        ("Marker", Location::Query("Marker")),
+        ("MaxItems", Location::Query("MaxItems")),
+    ];
+    const HAS_JSON_BODY: bool = false;
+}
 impl Input for ListTagsRequest {
     const STRUCTURE: &'static Structure = &shapes::LIST_TAGS_REQUEST;
     const LOCATIONS: &'static [(&'static str, Location)] = &[("Resource", Location::Path("Resource"))];
@@ -606,6 +805,10 @@ impl Input for ListVersionsByFunctionRequest {
         ("MaxItems", Location::Query("MaxItems")),
     ];
     const HAS_JSON_BODY: bool = false;
+}
+impl Input for PublishLayerVersionRequest {
+    const STRUCTURE: &'static Structure = &shapes::PUBLISH_LAYER_VERSION_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[("LayerName", Location::Path("LayerName"))];
 }
 impl Input for PublishVersionRequest {
     const STRUCTURE: &'static Structure = &shapes::PUBLISH_VERSION_REQUEST;
@@ -625,6 +828,13 @@ impl Input for PutFunctionEventInvokeConfigRequest {
 impl Input for PutFunctionRecursionConfigRequest {
     const STRUCTURE: &'static Structure = &shapes::PUT_FUNCTION_RECURSION_CONFIG_REQUEST;
     const LOCATIONS: &'static [(&'static str, Location)] = &[("FunctionName", Location::Path("FunctionName"))];
+}
+impl Input for PutProvisionedConcurrencyConfigRequest {
+    const STRUCTURE: &'static Structure = &shapes::PUT_PROVISIONED_CONCURRENCY_CONFIG_REQUEST;
+    const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("FunctionName", Location::Path("FunctionName")),
+        ("Qualifier", Location::Query("Qualifier")),
+    ];
 }
 impl Input for PutRuntimeManagementConfigRequest {
     const STRUCTURE: &'static Structure = &shapes::PUT_RUNTIME_MANAGEMENT_CONFIG_REQUEST;
@@ -684,7 +894,9 @@ impl Output for GetAccountSettingsResponse {}
 impl Output for GetFunctionCodeSigningConfigResponse {}
 impl Output for GetFunctionRecursionConfigResponse {}
 impl Output for GetFunctionResponse {}
+impl Output for GetLayerVersionResponse {}
 impl Output for GetPolicyResponse {}
+impl Output for GetProvisionedConcurrencyConfigResponse {}
 impl Output for GetRuntimeManagementConfigResponse {}
 impl Output for InvocationResponse {
     fn into_response(self, status: u16) -> Response {
@@ -709,5 +921,8 @@ impl Output for ListAliasesResponse {}
 impl Output for ListEventSourceMappingsResponse {}
 impl Output for ListFunctionEventInvokeConfigsResponse {}
 impl Output for ListFunctionsResponse {}
+impl Output for ListLayerVersionsResponse {}
+impl Output for ListLayersResponse {}
+impl Output for ListProvisionedConcurrencyConfigsResponse {}
 impl Output for ListTagsResponse {}
 impl Output for ListVersionsByFunctionResponse {}

@@ -1,7 +1,7 @@
 //! CreateAlias, GetAlias, UpdateAlias, DeleteAlias and ListAliases.
 
 use super::{ChangeRequest, page, revision_text, version, version_text};
-use crate::{FunctionReference, LambdaError, function_arn, generated::*};
+use crate::{FunctionReference, LambdaError, function_arn, generated::*, names::LATEST_PUBLISHED};
 use stator_aws::arn::Owner;
 use stator_lambda_state::{Alias, AliasUpdate, Function, FunctionChangeKind, FunctionRefusal};
 
@@ -10,7 +10,7 @@ pub fn create_alias(input: &CreateAliasRequest) -> Result<ChangeRequest, LambdaE
     let function = FunctionReference::whole(&input.function_name)?;
     let kind = FunctionChangeKind::CreateAlias {
         alias: input.name.clone(),
-        version: version(&input.function_version),
+        version: target_version(&input.function_version)?,
         description: input.description.clone().unwrap_or_default(),
         additional: input.routing_config.as_ref().map(additional_version).transpose()?.flatten(),
     };
@@ -21,12 +21,20 @@ pub fn create_alias(input: &CreateAliasRequest) -> Result<ChangeRequest, LambdaE
 pub fn update_alias(input: &UpdateAliasRequest) -> Result<ChangeRequest, LambdaError> {
     let function = FunctionReference::whole(&input.function_name)?;
     let update = AliasUpdate {
-        version: input.function_version.as_deref().map(version),
+        version: input.function_version.as_deref().map(target_version).transpose()?,
         description: input.description.clone(),
         additional: input.routing_config.as_ref().map(additional_version).transpose()?,
     };
     let kind = FunctionChangeKind::UpdateAlias { alias: input.name.clone(), update };
     Ok(ChangeRequest::new(function, kind).if_revision(input.revision_id.as_deref()))
+}
+
+/// Parses the `FunctionVersion` that an alias will point to. Returns `None` for `$LATEST`.
+fn target_version(text: &str) -> Result<Option<u64>, LambdaError> {
+    if text == LATEST_PUBLISHED {
+        return Err(LambdaError::unsupported(&format!("FunctionVersion with the value {text}")));
+    }
+    Ok(version(text))
 }
 
 /// Returns the version that `RoutingConfig` lists, with its weight.

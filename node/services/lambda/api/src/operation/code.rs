@@ -1,7 +1,10 @@
-//! Function code: the zip file in a request, the UpdateFunctionCode operation, and the tokens for downloading code.
+//! Function code: the source of a zip file, the UpdateFunctionCode operation, and the tokens for downloading code.
 
 use super::ChangeRequest;
-use crate::{FunctionReference, LambdaError, generated::UpdateFunctionCodeRequest};
+use crate::{
+    FunctionReference, LambdaError,
+    generated::{FunctionCode, UpdateFunctionCodeRequest},
+};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
@@ -9,16 +12,54 @@ use sha2::Sha256;
 use stator_catalog::{Catalog, ClusterKeys, TrustedAuthorities};
 use stator_lambda_state::{FunctionChangeKind, UploadedCode};
 
-/// Maximum size in bytes of a zip file that is uploaded in a request (50 MB).
-pub(super) const ZIP_BYTES_MAX: usize = 50 << 20;
+/// Maximum size in bytes of a zip file (50 MB). Lambda has this limit only for a zip file in a request.
+pub const ZIP_BYTES_MAX: usize = 50 << 20;
+
+/// The location of the zip file of a function or layer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ZipSource {
+    /// The request's `ZipFile`, decoded from base64.
+    Request(Bytes),
+    /// An object in a bucket.
+    Bucket(CodeObject),
+}
+
+/// An object that holds a zip file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CodeObject {
+    /// The request's `S3Bucket`.
+    pub bucket: String,
+    /// The request's `S3Key`.
+    pub key: String,
+    /// The request's `S3ObjectVersion`. `None` means the current version.
+    pub version: Option<String>,
+}
+
+impl ZipSource {
+    /// Validates the members of a request that specify its code. They must name exactly one source.
+    pub(super) fn new(code: FunctionCode) -> Result<ZipSource, LambdaError> {
+        if code.s3_object_storage_mode.as_deref() == Some("REFERENCE") {
+            return Err(LambdaError::unsupported("S3ObjectStorageMode with the value REFERENCE"));
+        }
+        match (code.zip_file, code.s3_bucket, code.s3_key, code.s3_object_version) {
+            (None, None, None, None) => Err(LambdaError::invalid("Please provide a source for function code.")),
+            (Some(zip), None, None, None) => check_zip_size(&zip).map(|()| ZipSource::Request(zip)),
+            (Some(_), ..) => Err(LambdaError::invalid(
+                "Please do not provide other FunctionCode parameters when providing a ZipFile.",
+            )),
+            (None, Some(bucket), Some(key), version) => Ok(ZipSource::Bucket(CodeObject { bucket, key, version })),
+            (None, ..) => Err(LambdaError::invalid("Please provide both S3Bucket and S3Key for code in a bucket.")),
+        }
+    }
+}
 
 /// A validated UpdateFunctionCode request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateFunctionCode {
     /// The function that the request refers to.
     pub function: FunctionReference,
-    /// The uploaded zip file, decoded from base64.
-    pub zip: Bytes,
+    /// The new code.
+    pub zip: ZipSource,
     /// Whether the request is only validated, without changing the function (`DryRun`).
     pub is_dry_run: bool,
     /// Whether the new code is published as a version.
@@ -32,7 +73,13 @@ impl UpdateFunctionCode {
     pub fn new(input: UpdateFunctionCodeRequest) -> Result<UpdateFunctionCode, LambdaError> {
         Ok(UpdateFunctionCode {
             function: FunctionReference::whole(&input.function_name)?,
-            zip: check_zip(input.zip_file)?,
+            zip: ZipSource::new(FunctionCode {
+                zip_file: input.zip_file,
+                s3_bucket: input.s3_bucket,
+                s3_key: input.s3_key,
+                s3_object_version: input.s3_object_version,
+                s3_object_storage_mode: input.s3_object_storage_mode,
+            })?,
             is_dry_run: input.dry_run.unwrap_or_default(),
             publish: input.publish.unwrap_or_default(),
             is_arm: input.architectures.as_deref().map(is_arm),
@@ -47,16 +94,15 @@ impl UpdateFunctionCode {
     }
 }
 
-/// Checks that a request has a `ZipFile` of an allowed size.
-pub(super) fn check_zip(zip: Option<Bytes>) -> Result<Bytes, LambdaError> {
-    let zip = zip.ok_or_else(|| LambdaError::invalid("Please provide a source for function code."))?;
+/// Rejects a zip file that is empty or larger than [`ZIP_BYTES_MAX`].
+pub fn check_zip_size(zip: &[u8]) -> Result<(), LambdaError> {
     if zip.is_empty() {
         return Err(LambdaError::invalid("Uploaded file must be a non-empty zip"));
     }
     if zip.len() > ZIP_BYTES_MAX {
         return Err(LambdaError::invalid(format!("Zipped size must be smaller than {ZIP_BYTES_MAX} bytes")));
     }
-    Ok(zip)
+    Ok(())
 }
 
 pub(super) fn is_arm(architectures: &[String]) -> bool {

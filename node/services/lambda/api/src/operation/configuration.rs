@@ -1,6 +1,6 @@
 //! Validates the configuration of a function, for CreateFunction and UpdateFunctionConfiguration.
 
-use super::{ChangeRequest, destination::check_destination, to_u32};
+use super::{ChangeRequest, destination::check_destination, layers::read_layers, to_u32};
 use crate::{FunctionReference, LambdaError, generated};
 use stator_aws::arn::Owner;
 use stator_catalog::Secret;
@@ -17,7 +17,7 @@ const EPHEMERAL_MB_MAX: u64 = 10_240;
 const DEFAULT_TIMEOUT_S: u32 = 3;
 const DEFAULT_MEMORY_MB: u32 = 128;
 const DEFAULT_EPHEMERAL_MB: u32 = 512;
-/// Maximum total size in bytes of the names and values of a function's environment variables.
+/// Maximum size in bytes of a function's environment variables, written as a JSON object without white space.
 const ENVIRONMENT_BYTES_MAX: usize = 4_096;
 /// Environment variables that the runtime sets and that users may not override.
 const RESERVED_VARIABLES: [&str; 17] = [
@@ -79,6 +79,7 @@ pub(super) fn read_update(
         is_traced: input.tracing_config.and_then(|tracing| tracing.mode).map(|mode| mode == "Active"),
         logging: input.logging_config.map(read_logging).transpose()?,
         dead_letter,
+        layers: input.layers.map(|arns| read_layers(&arns, owner)).transpose()?,
     })
 }
 
@@ -98,10 +99,12 @@ pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, 
         timeout_s: update.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S),
         memory_mb: update.memory_mb.unwrap_or(DEFAULT_MEMORY_MB),
         ephemeral_mb: update.ephemeral_mb.unwrap_or(DEFAULT_EPHEMERAL_MB),
+        has_empty_environment: update.environment.as_ref().is_some_and(|variables| variables.0.is_empty()),
         environment: update.environment.filter(|variables| !variables.0.is_empty()),
         is_traced: update.is_traced.unwrap_or_default(),
         logging: update.logging.unwrap_or(logging),
         dead_letter: update.dead_letter.filter(|arn| !arn.is_empty()),
+        layers: update.layers.unwrap_or_default(),
     })
 }
 
@@ -112,7 +115,6 @@ fn reject_unsupported_members(input: &generated::UpdateFunctionConfigurationRequ
     let snap_start = input.snap_start.as_ref().and_then(|snap_start| snap_start.apply_on.as_deref());
     let features = [
         ("VpcConfig", vpc.is_some_and(|vpc| is_listed(&vpc.subnet_ids) || is_listed(&vpc.security_group_ids))),
-        ("Layers", is_listed(&input.layers)),
         ("FileSystemConfigs", input.file_system_configs.as_ref().is_some_and(|configs| !configs.is_empty())),
         ("KMSKeyArn", input.kms_key_arn.as_ref().is_some_and(|arn| !arn.is_empty())),
         ("SnapStart", snap_start == Some("PublishedVersions")),
@@ -144,7 +146,8 @@ fn read_environment(environment: generated::Environment) -> Result<Secret<BTreeM
         )));
     }
     let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if bytes > ENVIRONMENT_BYTES_MAX {
+    // Check the plain size first, so that a huge request is not copied.
+    if bytes > ENVIRONMENT_BYTES_MAX || serde_json::json!(variables).to_string().len() > ENVIRONMENT_BYTES_MAX {
         return Err(LambdaError::invalid(
             "Lambda was unable to configure your environment variables because the environment variables you have \
              provided exceeded the 4KB limit.",

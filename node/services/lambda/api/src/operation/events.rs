@@ -1,7 +1,11 @@
 //! The FunctionEventInvokeConfig operations (Put, Update, Get, Delete and List), which configure retries and
 //! destinations for asynchronous invocations.
 
-use super::{ChangeRequest, destination::check_destination, page, to_u32};
+use super::{
+    ChangeRequest, Destination,
+    destination::{ON_FAILURE, check_destination},
+    page, to_u32,
+};
 use crate::{FunctionReference, LambdaError, function_arn, generated::*};
 use stator_aws::{arn::Owner, model::Timestamp};
 use stator_lambda_state::{EventInvokeConfig, EventInvokeConfigUpdate, Function, FunctionChangeKind, FunctionRefusal};
@@ -19,7 +23,10 @@ pub fn configure_events(
     let on_success = destinations.on_success.map(|target| target.destination.unwrap_or_default());
     let on_failure = destinations.on_failure.map(|target| target.destination.unwrap_or_default());
     check_destination("DestinationConfig.OnSuccess", on_success.as_deref(), owner)?;
-    check_destination("DestinationConfig.OnFailure", on_failure.as_deref(), owner)?;
+    check_destination(ON_FAILURE, on_failure.as_deref(), owner)?;
+    if [&on_success, &on_failure].into_iter().flatten().any(|arn| is_same_function(arn, &function, owner)) {
+        return Err(LambdaError::invalid("You can't specify the function as a destination for itself."));
+    }
     let retries_max = input.maximum_retry_attempts.map(to_u32);
     let age_s_max = input.maximum_event_age_in_seconds.map(to_u32);
     if replaces && retries_max.is_none() && age_s_max.is_none() && on_success.is_none() && on_failure.is_none() {
@@ -28,6 +35,12 @@ pub fn configure_events(
     let update = EventInvokeConfigUpdate { retries_max, age_s_max, on_success, on_failure, replaces };
     let qualifier = function.qualifier_or_latest().to_owned();
     Ok(ChangeRequest::new(function, FunctionChangeKind::PutEventInvokeConfig { qualifier, update }))
+}
+
+/// Returns whether a destination's ARN names the same function and qualifier as `function`.
+fn is_same_function(arn: &str, function: &FunctionReference, owner: &Owner) -> bool {
+    let Some(Destination::Function(other)) = Destination::parse(arn, owner) else { return false };
+    other.name == function.name && other.qualifier_or_latest() == function.qualifier_or_latest()
 }
 
 /// Returns the catalog change for a DeleteFunctionEventInvokeConfig request.

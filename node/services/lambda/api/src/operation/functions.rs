@@ -1,8 +1,9 @@
 //! CreateFunction, GetFunction, ListFunctions and DeleteFunction.
 
-use super::{ChangeRequest, VersionView, code, configuration, get_concurrency, page, versions::sortable};
-use crate::{FunctionReference, LambdaError, generated::*};
-use bytes::Bytes;
+use super::{
+    ChangeRequest, VersionView, ZipSource, code, configuration, get_concurrency, page, version, versions::sortable,
+};
+use crate::{FunctionReference, LambdaError, generated::*, names::LATEST_PUBLISHED};
 use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_lambda_state::{FunctionChangeKind, FunctionSpec, LATEST, LambdaCatalog, UploadedCode};
@@ -12,8 +13,8 @@ use stator_lambda_state::{FunctionChangeKind, FunctionSpec, LATEST, LambdaCatalo
 pub struct CreateFunction {
     /// The function to create.
     pub function: FunctionReference,
-    /// The uploaded zip file, decoded from base64.
-    pub zip: Bytes,
+    /// The function's code.
+    pub zip: ZipSource,
     /// The function's settings. The caller must check the runtime and the dead-letter target.
     pub spec: FunctionSpec,
     /// Whether the function is also published as its first version.
@@ -27,7 +28,7 @@ impl CreateFunction {
         if input.package_type.as_deref() == Some("Image") {
             return Err(LambdaError::unsupported("PackageType with the value Image"));
         }
-        let zip = code::check_zip(input.code.zip_file)?;
+        let zip = ZipSource::new(input.code)?;
         let mut update = copy_members! { input => UpdateFunctionConfigurationRequest:
             runtime handler description timeout memory_size environment ephemeral_storage tracing_config
             dead_letter_config snap_start logging_config vpc_config layers file_system_configs kms_key_arn
@@ -56,9 +57,12 @@ pub fn delete_function(function: FunctionReference) -> Result<ChangeRequest, Lam
         Some(LATEST) => {
             return Err(LambdaError::invalid("$LATEST version cannot be deleted without deleting the function."));
         }
-        Some(qualifier) => Some(qualifier.parse().map_err(|_| {
-            LambdaError::invalid("Deletion of aliases is not currently supported through this operation.")
-        })?),
+        Some(qualifier) if qualifier == LATEST_PUBLISHED || qualifier.bytes().all(|byte| byte.is_ascii_digit()) => {
+            version(qualifier)
+        }
+        Some(_) => {
+            return Err(LambdaError::invalid("Deletion of aliases is not currently supported through this operation."));
+        }
     };
     Ok(ChangeRequest::new(function, FunctionChangeKind::Delete { version }))
 }
@@ -70,7 +74,11 @@ pub fn get_function(view: &VersionView<'_>, location: String, owner: &Owner) -> 
         configuration: Some(view.describe(owner)),
         code: Some(FunctionCodeLocation { repository_type, location: Some(location), ..Default::default() }),
         tags: (!function.tags.is_empty()).then(|| function.tags.clone()),
-        concurrency: function.reserved_concurrency.map(|_| get_concurrency(function)),
+        // Lambda reports reserved concurrency only for the unqualified function.
+        concurrency: function
+            .reserved_concurrency
+            .filter(|_| view.qualifier.is_none())
+            .map(|_| get_concurrency(function)),
         tags_error: None,
     }
 }
@@ -84,9 +92,13 @@ pub fn list_functions(input: ListFunctionsRequest, catalog: &Catalog, owner: &Ow
         let versions = versions.map(|(&number, version)| {
             (format!("{} {}", function.name, sortable(number)), VersionView::published(function, number, version))
         });
-        std::iter::once((function.name.clone(), VersionView::latest(function))).chain(versions)
+        let qualifier = input.function_version.is_some().then(|| LATEST.to_owned());
+        let latest = VersionView::latest(function).with_qualifier(qualifier);
+        std::iter::once((function.name.clone(), latest)).chain(versions)
     });
-    let rows = rows.map(|(key, view)| (key, view.describe(owner)));
+    // Omit the members that only GetFunction returns (Lambda API Reference, "ListFunctions").
+    let summary = |full| FunctionConfiguration { state: None, last_update_status: None, ..full };
+    let rows = rows.map(|(key, view)| (key, summary(view.describe_for_list(owner))));
     let (functions, next_marker) = page(rows, input.marker, input.max_items);
     ListFunctionsResponse { functions, next_marker }
 }

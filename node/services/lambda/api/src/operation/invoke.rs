@@ -1,6 +1,9 @@
 //! The Invoke operation. The body is the payload, so all other parameters are in the URL or in headers.
 
-use crate::{FunctionReference, LambdaError, generated::InvocationRequest};
+use crate::{
+    FunctionReference, LambdaError,
+    generated::{InvocationRequest, InvokeWithResponseStreamRequest},
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use stator_aws::{model::Input, rest::HttpRequest};
 
@@ -20,7 +23,7 @@ pub enum InvocationType {
     DryRun,
 }
 
-/// A validated Invoke or InvokeAsync request. The payload stays in the request body.
+/// A validated Invoke, InvokeAsync or InvokeWithResponseStream request. The payload stays in the request body.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Invoke {
     /// The function to invoke.
@@ -36,13 +39,24 @@ pub struct Invoke {
 impl Invoke {
     /// Parses and validates an Invoke request, including its payload.
     pub fn parse(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
-        let input = InvocationRequest::from_http(request)?;
+        Invoke::new(InvocationRequest::from_http(request)?, request.body)
+    }
+
+    /// Parses and validates an InvokeWithResponseStream request, whose invocation type cannot be `Event`.
+    pub fn parse_streamed(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
+        let InvokeWithResponseStreamRequest { function_name, qualifier, invocation_type, log_type, client_context } =
+            InvokeWithResponseStreamRequest::from_http(request)?;
+        let input = InvocationRequest { function_name, qualifier, invocation_type, log_type, client_context };
+        Invoke::new(input, request.body)
+    }
+
+    fn new(input: InvocationRequest, payload: &[u8]) -> Result<Invoke, LambdaError> {
         let invocation_type = match input.invocation_type.as_deref() {
             Some("Event") => InvocationType::Event,
             Some("DryRun") => InvocationType::DryRun,
             _ => InvocationType::RequestResponse,
         };
-        check_payload(request.body, invocation_type)?;
+        check_payload(payload, invocation_type)?;
         let client_context = input.client_context.as_deref().filter(|context| !context.is_empty()).map(read_context);
         Ok(Invoke {
             function: FunctionReference::with_qualifier(&input.function_name, input.qualifier.as_deref())?,

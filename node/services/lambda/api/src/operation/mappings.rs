@@ -2,7 +2,7 @@
 //! stream.
 
 use super::{destination, page, to_u32};
-use crate::{FunctionReference, LambdaError, generated::*};
+use crate::{FunctionReference, LambdaError, generated::*, mapping_arn};
 use stator_aws::{
     arn::Owner,
     model::{Input, Timestamp},
@@ -10,7 +10,7 @@ use stator_aws::{
 };
 use stator_catalog::{Catalog, CatalogRefusal, MappingId, StartingPosition};
 use stator_dynamodb_api::operation::streams::{StreamReference, label_text};
-use stator_lambda_state::{Destination, LambdaCatalog, Mapping, MappingChange, MappingSettings};
+use stator_lambda_state::{Destination, LambdaCatalog, Mapping, MappingChange, MappingSettings, check_tags};
 use stator_trigger::filter::PATTERNS_MAX;
 
 /// The validated settings in a request. A setting that is `None` keeps its current or default value.
@@ -26,6 +26,10 @@ impl SettingsUpdate {
             return Err(LambdaError::invalid(
                 "MaximumRecordAgeInSeconds must be -1, or between 60 and 604800, for streams.",
             ));
+        }
+        let mut metrics = input.metrics_config.iter().flat_map(|config| config.metrics.iter().flatten());
+        if let Some(metric) = metrics.find(|metric| *metric != "EventCount") {
+            return Err(LambdaError::invalid(format!("The metric {metric} is only for Kafka. Use EventCount.")));
         }
         let on_failure = input.destination_config.take().map(|config| on_failure(config, owner)).transpose()?;
         let filters = input.filter_criteria.take().map(filters).transpose()?;
@@ -64,9 +68,10 @@ impl SettingsUpdate {
 
 fn on_failure(config: MappingDestinationConfig, owner: &Owner) -> Result<Option<Destination>, LambdaError> {
     let arn = config.on_failure.and_then(|target| target.destination).unwrap_or_default();
-    Ok(destination::check_destination("DestinationConfig.OnFailure", Some(&arn), owner)?.map(|parsed| match parsed {
+    Ok(destination::check_destination(destination::ON_FAILURE, Some(&arn), owner)?.map(|parsed| match parsed {
         destination::Destination::Function(_) => Destination::Function(arn),
         destination::Destination::Table(table) => Destination::Table(table),
+        destination::Destination::Bucket(bucket) => Destination::Bucket(bucket),
     }))
 }
 
@@ -123,6 +128,8 @@ pub fn create_mapping(
         }
     };
     let function = reference(&input.function_name)?;
+    let tags = input.tags.clone().unwrap_or_default();
+    check_tags(tags.len())?;
     let update = copy_members! { input => UpdateEventSourceMappingRequest:
         batch_size maximum_batching_window_in_seconds parallelization_factor maximum_retry_attempts
         maximum_record_age_in_seconds bisect_batch_on_function_error tumbling_window_in_seconds function_response_types
@@ -139,7 +146,7 @@ pub fn create_mapping(
         starting,
         settings,
         enabled: input.enabled.unwrap_or(true),
-        tags: input.tags.clone().unwrap_or_default(),
+        tags,
     })
 }
 
@@ -206,13 +213,14 @@ pub fn describe_mapping(mapping: &Mapping, owner: &Owner) -> EventSourceMappingC
     let destination = settings.on_failure.as_ref().map(|destination| match destination {
         Destination::Function(arn) => arn.clone(),
         Destination::Table(table) => owner.table_arn(table),
+        Destination::Bucket(bucket) => format!("{}{bucket}", destination::BUCKET_ARN_PREFIX),
     });
     let response_type = settings.reports_failures.then(|| "ReportBatchItemFailures".to_owned());
     let filters = settings.filters.iter().map(|pattern| Filter { pattern: Some(pattern.clone()) });
     let metrics = || EventSourceMappingMetricsConfig { metrics: Some(vec!["EventCount".to_owned()]) };
     EventSourceMappingConfiguration {
         uuid: Some(mapping.id.to_string()),
-        event_source_mapping_arn: Some(owner.arn("lambda", format_args!("event-source-mapping:{}", mapping.id))),
+        event_source_mapping_arn: Some(mapping_arn(owner, mapping.id)),
         event_source_arn: Some(source_arn(mapping, owner)),
         function_arn: Some(settings.function.clone()),
         starting_position: Some(mapping.starting.name().to_owned()),

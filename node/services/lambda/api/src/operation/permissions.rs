@@ -4,8 +4,11 @@
 use super::{ChangeRequest, revision_text};
 use crate::{FunctionReference, LambdaError, generated::*, names::is_account};
 use serde_json::{Value, json};
-use stator_aws::arn::Owner;
+use stator_aws::arn::{Arn, Owner};
 use stator_lambda_state::{Function, FunctionChangeKind, FunctionRefusal, LATEST};
+
+/// The domains of service principals, such as `s3.amazonaws.com` and `alexa-appkit.amazon.com`.
+const SERVICE_DOMAINS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazon.com"];
 
 /// Returns the key under which a policy is stored: the version or alias, or an empty string for the function itself.
 fn policy_qualifier(function: &FunctionReference) -> Result<String, LambdaError> {
@@ -27,7 +30,7 @@ pub fn add_permission(
     let mut statement = json!({
         "Sid": input.statement_id,
         "Effect": "Allow",
-        "Principal": principal(&input.principal),
+        "Principal": principal(&input.principal)?,
         "Action": input.action,
         "Resource": function.arn(owner),
     });
@@ -50,15 +53,21 @@ pub fn add_permission(
     Ok((ChangeRequest::new(function, kind).if_revision(input.revision_id.as_deref()), response))
 }
 
-/// Renders the `Principal` element of a statement from `*`, an account id, an ARN or a service name.
-fn principal(given: &str) -> Value {
+/// Renders the `Principal` element of a statement from `*`, an account id, the ARN of an IAM identity or the name of an
+/// AWS service. Rejects any other text.
+fn principal(given: &str) -> Result<Value, LambdaError> {
+    let is_identity = |arn: Arn<'_>| matches!(arn.service, "iam" | "sts") && is_account(arn.account_id);
     if given == "*" {
-        return json!("*");
+        Ok(json!("*"))
+    } else if is_account(given) {
+        Ok(json!({ "AWS": format!("arn:aws:iam::{given}:root") }))
+    } else if Arn::parse(given).is_some_and(is_identity) {
+        Ok(json!({ "AWS": given }))
+    } else if SERVICE_DOMAINS.iter().any(|domain| given.strip_suffix(domain).is_some_and(|name| !name.is_empty())) {
+        Ok(json!({ "Service": given }))
+    } else {
+        Err(LambdaError::invalid("The provided principal was invalid. Please check the principal and try again."))
     }
-    if is_account(given) {
-        return json!({ "AWS": format!("arn:aws:iam::{given}:root") });
-    }
-    if given.starts_with("arn:") { json!({ "AWS": given }) } else { json!({ "Service": given }) }
 }
 
 /// Validates a RemovePermission request.

@@ -9,12 +9,29 @@ use stator_lambda_state::{CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, Function, Fun
 /// Validates a PutFunctionConcurrency request.
 pub fn put_concurrency(input: PutFunctionConcurrencyRequest) -> Result<ChangeRequest, LambdaError> {
     let kind = FunctionChangeKind::ReserveConcurrency(Some(to_u32(input.reserved_concurrent_executions)));
-    Ok(ChangeRequest::new(FunctionReference::whole(&input.function_name)?, kind))
+    Ok(ChangeRequest::new(concurrency_function(&input.function_name)?, kind))
+}
+
+/// Validates a GetFunctionConcurrency or DeleteFunctionConcurrency request and returns its function.
+pub fn read_concurrency_function(input: GetFunctionConcurrencyRequest) -> Result<FunctionReference, LambdaError> {
+    concurrency_function(&input.function_name)
+}
+
+/// Rejects every qualifier, even `$LATEST`, because all versions of a function share its reserved concurrency.
+fn concurrency_function(function_name: &str) -> Result<FunctionReference, LambdaError> {
+    let function = FunctionReference::with_qualifier(function_name, None)?;
+    if function.qualifier.is_some() {
+        return Err(LambdaError::invalid(
+            "This operation is permitted on Lambda functions only. Aliases and versions do not support this operation. \
+             Please specify either a function name or an unqualified function ARN.",
+        ));
+    }
+    Ok(function)
 }
 
 /// Validates a DeleteFunctionConcurrency request.
-pub fn delete_concurrency(function: FunctionReference) -> Result<ChangeRequest, LambdaError> {
-    Ok(ChangeRequest::new(function.unqualified()?, FunctionChangeKind::ReserveConcurrency(None)))
+pub fn delete_concurrency(input: GetFunctionConcurrencyRequest) -> Result<ChangeRequest, LambdaError> {
+    Ok(ChangeRequest::new(read_concurrency_function(input)?, FunctionChangeKind::ReserveConcurrency(None)))
 }
 
 /// Describes a function's reserved concurrency.
@@ -51,7 +68,7 @@ pub fn get_runtime_management(function: &FunctionReference, owner: &Owner) -> Ge
 
 /// Returns the account's limits and usage. `code_bytes_max` overrides the default limit on code storage.
 pub fn get_account_settings(catalog: &Catalog, code_bytes_max: Option<u64>) -> GetAccountSettingsResponse {
-    let reserved: u32 = catalog.functions().iter().filter_map(|function| function.reserved_concurrency).sum();
+    let reserved = catalog.provisioned_concurrency().claimed(catalog.functions());
     GetAccountSettingsResponse {
         account_limit: Some(AccountLimit {
             total_code_size: Some(code_bytes_max.unwrap_or(CODE_STORAGE_BYTES_MAX)),
@@ -61,7 +78,7 @@ pub fn get_account_settings(catalog: &Catalog, code_bytes_max: Option<u64>) -> G
             unreserved_concurrent_executions: Some(CONCURRENCY_MAX.saturating_sub(reserved).into()),
         }),
         account_usage: Some(AccountUsage {
-            total_code_size: Some(catalog.functions().iter().map(|function| function.code_bytes()).sum()),
+            total_code_size: Some(catalog.code_bytes()),
             function_count: Some(catalog.functions().iter().len() as u64),
         }),
     }

@@ -1,6 +1,7 @@
 //! Tests that valid Lambda requests are accepted and that invalid ones are rejected with Lambda's error messages.
 
 mod mappings;
+mod requests;
 
 use super::*;
 use crate::{Operation, generated::ListAliasesRequest};
@@ -94,9 +95,10 @@ fn create_function_applies_defaults_and_list_functions_paginates() {
     let mut catalog = cluster();
     let input = create(&body(r#","Environment":{"Variables":{"AB":"c"}},"Tags":{"team":"x"},"Publish":true"#))
         .expect("the request should be valid");
-    assert_eq!(input.zip, "zip");
+    assert_eq!(input.zip, ZipSource::Request("zip".into()));
     let function = step(&mut catalog, input.change(code(1), None), 0x1234);
     let actual = to_value(VersionView::published_or_latest(&function, true).describe(&owner()));
+    let runtime_id = "42f2b28d8258c41a63374ac4365007738900f66a9b62a7eb1a2041a2e091d41b";
     let expected = json!({
         "FunctionName": "f",
         "FunctionArn": "arn:aws:lambda:us-east-1:000000000000:function:f:1",
@@ -120,6 +122,7 @@ fn create_function_applies_defaults_and_list_functions_paginates() {
         "SnapStart": { "ApplyOn": "None", "OptimizationStatus": "Off" },
         "LoggingConfig": { "LogFormat": "Text", "LogGroup": "/aws/lambda/f" },
         "Environment": { "Variables": { "AB": "c" } },
+        "RuntimeVersionConfig": { "RuntimeVersionArn": format!("arn:aws:lambda:us-east-1::runtime:{runtime_id}") },
     });
     assert_eq!(actual, expected);
 
@@ -130,6 +133,10 @@ fn create_function_applies_defaults_and_list_functions_paginates() {
     assert_eq!(list("GET /2015-03-31/functions")["Functions"].as_array().map(Vec::len), Some(1));
     let all = list("GET /2015-03-31/functions?FunctionVersion=ALL&MaxItems=1");
     assert_eq!(all["Functions"][0]["Version"], "$LATEST");
+    assert_eq!(all["Functions"][0]["FunctionArn"], "arn:aws:lambda:us-east-1:000000000000:function:f:$LATEST");
+    for member in ["State", "LastUpdateStatus", "RuntimeVersionConfig"] {
+        assert_eq!(all["Functions"][0].get(member), None, "only GetFunction should return {member}");
+    }
     let marker = all["NextMarker"].as_str().expect("there should be a second page");
     let rest = list(&format!("GET /2015-03-31/functions/?FunctionVersion=ALL&Marker={marker}"));
     assert_eq!(rest["Functions"][0]["Version"], "1");
@@ -161,7 +168,7 @@ fn unsupported_or_invalid_parameter_is_rejected_and_named_in_the_error() {
         (r#","EphemeralStorage":{"Size":10241}"#, invalid, "EphemeralStorage.Size"),
         (r#","Runtime":"java21""#, invalid, "java21"),
         (r#","PackageType":"Image""#, invalid, "Image"),
-        (r#","Layers":["arn:aws:lambda:us-east-1:000000000000:layer:l:1"]"#, invalid, "Layers"),
+        (r#","Layers":["arn:aws:lambda:us-east-1:000000000000:layer:l"]"#, "ValidationException", "layers"),
         (r#","VpcConfig":{"SubnetIds":["subnet-1"]}"#, invalid, "VpcConfig"),
         (r#","SnapStart":{"ApplyOn":"PublishedVersions"}"#, invalid, "SnapStart"),
         (r#","DeadLetterConfig":{"TargetArn":"arn:aws:sqs:us-east-1:000000000000:q"}"#, invalid, "arn:aws:sqs"),
@@ -171,7 +178,11 @@ fn unsupported_or_invalid_parameter_is_rejected_and_named_in_the_error() {
             "Reserved keys used in this request: AWS_REGION",
         ),
         (variables.as_str(), invalid, "4KB"),
-        (r#","Code":{"S3Bucket":"b","S3Key":"k"}"#, "ValidationException", "S3Bucket"),
+        (r#","Code":{"S3Bucket":"b","S3Key":"k"}"#, "ValidationException", "code.s3Bucket"),
+        (r#","Code":{"S3Bucket":"bucket"}"#, invalid, "both S3Bucket and S3Key"),
+        (r#","Code":{"ZipFile":"AA==","S3Key":"k"}"#, invalid, "when providing a ZipFile"),
+        (r#","Code":{"S3Bucket":"bucket","S3Key":"k","S3ObjectStorageMode":"REFERENCE"}"#, invalid, "REFERENCE"),
+        (r#","RuntimeConfig":{}"#, "ValidationException", "RuntimeConfig"),
         (r#","Code":{"ImageUri":"b"}"#, "ValidationException", "ImageUri"),
         (r#","Code":{}"#, invalid, "Please provide a source for function code."),
         (r#","Handler":null"#, invalid, "Runtime and Handler are mandatory"),
@@ -291,7 +302,7 @@ fn request_fields_are_checked_against_the_regular_expressions_of_the_aws_api_mod
         };
         assert!(add(good).is_ok() && add(bad).is_err(), "{member}");
     }
-    for (version, is_valid) in [("$LATEST", true), ("7", true), ("$latest", false), ("$LATEST.PUBLISHED", false)] {
+    for (version, is_valid) in [("$LATEST", true), ("7", true), ("$latest", false), ("$LATEST.PUBLISHED", true)] {
         let head = format!("GET /2015-03-31/functions/f/aliases?FunctionVersion={version}");
         assert_eq!(read_input::<ListAliasesRequest>(&head, "").is_ok(), is_valid, "{version}");
     }

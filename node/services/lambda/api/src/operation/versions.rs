@@ -1,8 +1,9 @@
 //! PublishVersion, ListVersionsByFunction, and the description of a function version in responses.
 
-use super::{ChangeRequest, page, revision_text, version_text};
+use super::{ChangeRequest, layers::describe_function_layers, page, revision_text, version_text};
 use crate::{FunctionReference, LambdaError, function_arn, generated::*};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use sha2::{Digest, Sha256};
 use stator_aws::{arn::Owner, date_time};
 use stator_lambda_state::{Function, FunctionChangeKind, FunctionVersion, LATEST, ResolvedQualifier};
 
@@ -25,12 +26,12 @@ pub fn list_versions(
     function: &Function,
     owner: &Owner,
 ) -> ListVersionsByFunctionResponse {
-    let latest = VersionView { qualifier: Some(LATEST.to_owned()), ..VersionView::latest(function) };
+    let latest = VersionView::latest(function).with_qualifier(Some(LATEST.to_owned()));
     let published = function.versions.iter();
     let published = published.map(|(&number, of)| (sortable(number), VersionView::published(function, number, of)));
     let all = std::iter::once((LATEST.to_owned(), latest)).chain(published);
     let (versions, next_marker) =
-        page(all.map(|(key, view)| (key, view.describe(owner))), input.marker, input.max_items);
+        page(all.map(|(key, view)| (key, view.describe_for_list(owner))), input.marker, input.max_items);
     ListVersionsByFunctionResponse { versions, next_marker }
 }
 
@@ -48,7 +49,7 @@ pub struct VersionView<'a> {
     /// The version's code and configuration.
     pub version: &'a FunctionVersion,
     /// The qualifier to append to the function's ARN, if any.
-    qualifier: Option<String>,
+    pub(super) qualifier: Option<String>,
 }
 
 impl<'a> VersionView<'a> {
@@ -59,6 +60,10 @@ impl<'a> VersionView<'a> {
 
     pub(super) fn published(function: &'a Function, number: u64, version: &'a FunctionVersion) -> VersionView<'a> {
         VersionView { function, number: Some(number), version, qualifier: Some(number.to_string()) }
+    }
+
+    pub(super) fn with_qualifier(self, qualifier: Option<String>) -> VersionView<'a> {
+        VersionView { qualifier, ..self }
     }
 
     /// Returns the most recently published version if `publish` is set, and `$LATEST` otherwise.
@@ -82,11 +87,22 @@ impl<'a> VersionView<'a> {
 
     /// Describes the version for a response.
     pub fn describe(&self, owner: &Owner) -> FunctionConfiguration {
+        // Derive the id from the runtime's name, because each node runs the interpreter that is installed on it.
+        let hash = Sha256::digest(self.version.configuration.runtime.as_bytes());
+        let id: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let runtime_version_arn = Some(format!("arn:aws:lambda:{}::runtime:{id}", owner.region));
+        let runtime_version_config = Some(RuntimeVersionConfig { runtime_version_arn, error: None });
+        FunctionConfiguration { runtime_version_config, ..self.describe_for_list(owner) }
+    }
+
+    /// Describes the version as an entry of a list, which has no `RuntimeVersionConfig`.
+    pub(super) fn describe_for_list(&self, owner: &Owner) -> FunctionConfiguration {
         let FunctionVersion { configuration, code, is_arm, modified_ms, revision } = self.version;
         let (name, logging) = (&self.function.name, &configuration.logging);
         let text = |text: &str| Some(text.to_owned());
         let level = |level: &Option<String>| text(level.as_deref().unwrap_or("INFO")).filter(|_| logging.is_json);
-        let variables = configuration.environment.as_ref().map(|variables| Some(variables.0.clone()));
+        let variables = configuration.environment.as_ref().map(|variables| variables.0.clone());
+        let variables = variables.or_else(|| configuration.has_empty_environment.then(Default::default));
         let tracing_mode = if configuration.is_traced { "Active" } else { "PassThrough" };
         FunctionConfiguration {
             function_name: text(name),
@@ -115,7 +131,8 @@ impl<'a> VersionView<'a> {
                 application_log_level: level(&logging.application_level),
                 system_log_level: level(&logging.system_level),
             }),
-            environment: variables.map(|variables| EnvironmentResponse { variables, error: None }),
+            environment: variables.map(|variables| EnvironmentResponse { variables: Some(variables), error: None }),
+            layers: describe_function_layers(&configuration.layers, owner),
             dead_letter_config: configuration
                 .dead_letter
                 .as_ref()

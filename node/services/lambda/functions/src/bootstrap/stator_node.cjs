@@ -4,6 +4,7 @@
 const fs = require('fs');
 const http = require('http');
 const path = require('path');
+const stream = require('stream');
 const util = require('util');
 
 const API = process.env.AWS_LAMBDA_RUNTIME_API;
@@ -12,17 +13,20 @@ const [host, port] = [API.slice(0, API.lastIndexOf(':')), API.slice(API.lastInde
 // A single keep-alive connection. While idle, it does not keep the event loop alive.
 const agent = new http.Agent({ keepAlive: true, maxSockets: 1 });
 
-let requestId;
+// The property that marks a streaming handler. Libraries test for it, so it has the same name as in Lambda.
+const STREAMING = Symbol.for('aws.lambda.runtime.handler.streaming');
+// Maximum size of an error object in an HTTP trailer, before base64. The server accepts 16 KB of trailers.
+const TRAILER_ERROR_BYTES_MAX = 8192;
 
-function request(method, where, body = '', headers = {}) {
-  return new Promise((resolve, reject) => {
-    const length = Buffer.byteLength(body);
-    const options = {
-      agent, host, port, method,
-      path: `/2018-06-01/runtime/${where}`,
-      headers: { ...headers, 'Content-Length': length },
-    };
-    const sent = http.request(options, (response) => {
+let requestId;
+// The response of the running invocation, if its handler streams.
+let responseStream;
+
+// Starts a request. Returns it, for writing the body, and a promise of its response.
+function startRequest(method, where, headers) {
+  const sent = http.request({ agent, host, port, method, path: `/2018-06-01/runtime/${where}`, headers });
+  const answered = new Promise((resolve, reject) => {
+    sent.on('response', (response) => {
       const chunks = [];
       response.on('data', (chunk) => chunks.push(chunk));
       response.on('end', () =>
@@ -31,16 +35,91 @@ function request(method, where, body = '', headers = {}) {
     });
     sent.on('socket', (socket) => socket.setNoDelay(true));
     sent.on('error', reject);
-    sent.end(body);
   });
+  return { sent, answered };
+}
+
+function request(method, where, body = '', headers = {}) {
+  const { sent, answered } = startRequest(method, where, { ...headers, 'Content-Length': Buffer.byteLength(body) });
+  sent.end(body);
+  return answered;
+}
+
+function errorTypeHeader(error) {
+  return error.errorType.slice(0, 256).replace(/[^\x20-\x7e]/g, '?');
 }
 
 function postError(where, error) {
   return request('POST', where, JSON.stringify(error), {
     'Content-Type': 'application/json',
-    'Lambda-Runtime-Function-Error-Type': error.errorType.replace(/[^\x20-\x7e]/g, '?'),
+    'Lambda-Runtime-Function-Error-Type': errorTypeHeader(error),
   });
 }
+
+function errorTrailers(error) {
+  let body = Buffer.from(JSON.stringify(error));
+  if (body.length > TRAILER_ERROR_BYTES_MAX) {
+    const errorMessage = error.errorMessage.slice(0, 1024);
+    body = Buffer.from(JSON.stringify({ errorType: errorTypeHeader(error), errorMessage, trace: [] }));
+  }
+  return {
+    'Lambda-Runtime-Function-Error-Type': errorTypeHeader(error),
+    'Lambda-Runtime-Function-Error-Body': body.toString('base64'),
+  };
+}
+
+// The stream to which a streaming handler writes. Its request starts with the first write.
+class ResponseStream extends stream.Writable {
+  #contentType = 'application/octet-stream';
+  #request;
+  #completed;
+
+  setContentType(contentType) {
+    if (this.#request) throw new Fault('Runtime.InvalidStreamingOperation', 'Set the content type before writing');
+    this.#contentType = contentType;
+  }
+
+  _write(chunk, encoding, done) {
+    if (this.#completed) done();
+    else this.#start().sent.write(chunk, done);
+  }
+
+  #start() {
+    this.#request ??= startRequest('POST', `invocation/${requestId}/response`, {
+      'Content-Type': this.#contentType,
+      'Lambda-Runtime-Function-Response-Mode': 'streaming',
+      'Transfer-Encoding': 'chunked',
+      Trailer: 'Lambda-Runtime-Function-Error-Type, Lambda-Runtime-Function-Error-Body',
+    });
+    return this.#request;
+  }
+
+  // Ends the invocation, with an error object if it failed. Only the first call has an effect.
+  complete(error) {
+    if (this.#completed) return this.#completed;
+    if (error && !this.#request) {
+      this.#completed = postError(`invocation/${requestId}/error`, error);
+    } else {
+      const { sent, answered } = this.#start();
+      if (error) sent.addTrailers(errorTrailers(error));
+      sent.end();
+      this.#completed = answered;
+    }
+    return this.#completed;
+  }
+}
+
+globalThis.awslambda = {
+  streamifyResponse: (handler) => Object.assign(handler, { [STREAMING]: 'response' }),
+  HttpResponseStream: {
+    // Writes the status code and headers of an HTTP response as JSON, with eight zero bytes as the delimiter.
+    from(response, metadata) {
+      response.setContentType('application/vnd.awslambda.http-integration-response');
+      response.write(Buffer.concat([Buffer.from(JSON.stringify(metadata)), Buffer.alloc(8)]));
+      return response;
+    },
+  },
+};
 
 // Write synchronously, so that no output is lost on exit or arrives after the response.
 function write(text) {
@@ -173,12 +252,33 @@ function call(handler, event, context) {
   });
 }
 
+// Calls a streaming handler. The invocation ends once the handler has returned and ended the stream, or on an error.
+async function callStreaming(handler, given) {
+  const response = new ResponseStream();
+  responseStream = response;
+  const finished = stream.promises.finished(response);
+  const run = async () => handler(JSON.parse(given.body), response, contextOf(given.headers));
+  let failure;
+  try {
+    await Promise.all([run(), finished]);
+  } catch (error) {
+    failure = errorOf(error);
+    log('Invoke Error ', failure);
+    // Send the bytes that the handler wrote before it failed.
+    response.end();
+    await finished.catch(() => {});
+  }
+  await response.complete(failure);
+}
+
 async function work(handler) {
   requestId = undefined;
+  responseStream = undefined;
   const given = await request('GET', 'invocation/next');
   requestId = given.headers['lambda-runtime-aws-request-id'];
   if (requestId === undefined) process.exit(1);
   process.env._X_AMZN_TRACE_ID = given.headers['lambda-runtime-trace-id'] || '';
+  if (handler[STREAMING]) return callStreaming(handler, given);
   let answer;
   try {
     const value = await call(handler, JSON.parse(given.body), contextOf(given.headers));
@@ -205,7 +305,8 @@ async function crash(what, error) {
   const object = errorOf(error);
   log(what, object);
   try {
-    await postError(requestId ? `invocation/${requestId}/error` : 'init/error', object);
+    if (responseStream) await responseStream.complete(object);
+    else await postError(requestId ? `invocation/${requestId}/error` : 'init/error', object);
   } finally {
     process.exit(129);
   }

@@ -3,7 +3,7 @@
 
 use super::{
     helper::{Step, StepError},
-    plan::{Plan, SYSTEM_FOLDERS},
+    plan::{Plan, system_paths},
 };
 use landlock::{
     ABI, Access, AccessFs, AccessNet, BitFlags, CompatLevel, Compatible, NetPort, PathBeneath, PathFd, Ruleset,
@@ -41,8 +41,8 @@ fn rules(plan: &Plan) -> Result<RulesetCreated, RulesetError> {
         created = allow(created, Path::new("/"), read)?;
         created = allow(created, Path::new("/tmp"), write)?;
     } else {
-        for folder in SYSTEM_FOLDERS {
-            created = allow(created, Path::new(folder), read)?;
+        for path in system_paths() {
+            created = allow(created, &path, read)?;
         }
         for bind in &plan.binds {
             created = allow(created, &bind.source, read)?;

@@ -2,7 +2,7 @@
 
 use super::{
     helper::{Step, StepError},
-    plan::{INNER_USER, Plan, SYSTEM_FOLDERS},
+    plan::{INNER_USER, Plan, system_paths},
 };
 use rustix::io::Errno;
 use rustix::mount::{
@@ -26,8 +26,8 @@ pub(super) fn enter(plan: &Plan) -> Result<(), StepError> {
     let root = plan.root.as_path();
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).step("mounts")?;
     mount("tmpfs", root, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"size=1m,mode=755")).step("mounts")?;
-    for folder in SYSTEM_FOLDERS {
-        mirror_system_path(root, Path::new(folder)).step("system folders")?;
+    for path in system_paths() {
+        mirror_system_path(root, &path).step("system folders")?;
     }
     // Mount `/tmp` before the bind mounts, because an interpreter may be installed under `/tmp`.
     mount_scratch(root, plan.scratch_bytes).step("scratch")?;

@@ -37,6 +37,20 @@ pub(crate) const SYSTEM_FOLDERS: [&str; 21] = [
     "/etc/protocols",
 ];
 
+/// The entries of `/etc/java-N-openjdk` that a distribution's JVM links to. The folder `management` is left out,
+/// because it holds JMX passwords.
+const JAVA_SETTINGS: [&str; 3] = ["security", "logging.properties", "net.properties"];
+
+/// Returns the host paths that every function may read: [`SYSTEM_FOLDERS`] and the settings of installed JVMs. Some may
+/// not exist.
+pub(crate) fn system_paths() -> Vec<PathBuf> {
+    let is_java = |name: &str| name.starts_with("java") && name.ends_with("-openjdk");
+    let entries = std::fs::read_dir("/etc").into_iter().flatten().flatten();
+    let folders = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_java));
+    let java = folders.flat_map(|folder| JAVA_SETTINGS.map(|name| folder.path().join(name)));
+    SYSTEM_FOLDERS.into_iter().map(PathBuf::from).chain(java).collect()
+}
+
 /// The sandbox's enabled isolation features. A field is `false` if this machine does not support the feature or a test
 /// disables it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -79,7 +93,7 @@ pub(crate) struct Plan {
     pub directory: PathBuf,
     /// An empty folder on which the function's root is mounted. The mount is visible only in the function's namespace.
     pub root: PathBuf,
-    /// Paths that the function may read in addition to [`SYSTEM_FOLDERS`].
+    /// Paths that the function may read in addition to [`system_paths`].
     pub binds: Vec<Bind>,
     /// Folders and files that are hidden from the function, even inside a bind mount. Requires namespaces.
     pub hidden: Vec<PathBuf>,

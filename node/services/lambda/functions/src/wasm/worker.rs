@@ -10,6 +10,7 @@ use crate::{
     instance::{Instance, MemoryUsage},
     log::InstanceLog,
     pool::Lease,
+    runtime_api::RESPONSE_MAX,
 };
 use stator_environment::Environment;
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
@@ -108,7 +109,7 @@ impl Worker {
             // error.
             Some(Stop::Exit(_)) if is_error_object(&host.response) => Ok(EventResult::Error(host.response.into())),
             Some(Stop::Exit(code)) => Err(Exit::Code(*code)),
-            Some(Stop::TooLarge) => Ok(EventResult::TooLarge),
+            Some(Stop::TooLarge) => Ok(EventResult::TooLarge(RESPONSE_MAX)),
             Some(Stop::Cancelled) => Err(Exit::Signal(libc::SIGKILL)),
             None if host.memory.refused => Err(Exit::Signal(libc::SIGKILL)),
             None => {

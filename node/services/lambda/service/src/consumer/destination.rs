@@ -1,7 +1,11 @@
 //! Reports discarded records to the on-failure destination of an event source mapping.
 
 use super::{Triggers, function_name};
-use crate::{InvokeError, InvokeOutcome, denies_put_item};
+use crate::{
+    InvokeError, InvokeOutcome,
+    bucket_destination::{put_record, record_key},
+    denies_put_item,
+};
 use bytes::Bytes;
 use futures::future::join_all;
 use stator_catalog::TableDescription;
@@ -11,6 +15,7 @@ use stator_commands::{
     Refusal,
     items::{Put, WriteOptions},
 };
+use stator_environment::ObjectError;
 use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
 use stator_lambda_state::{Destination, LambdaCatalog, Mapping};
 use stator_trigger::{Discard, Source, discard};
@@ -33,6 +38,8 @@ pub(super) enum ReportError {
     Denied,
     #[error("{0}")]
     Refused(#[from] Refusal),
+    #[error("cannot write to the destination bucket: {0}")]
+    Bucket(#[from] ObjectError),
 }
 
 pub(super) struct DiscardReporter<'a> {
@@ -58,6 +65,11 @@ impl<'a> DiscardReporter<'a> {
         };
         match &self.mapping.settings.on_failure {
             None => Ok(()),
+            // A bucket cannot be part of a recursive loop, so it gets every report.
+            Some(Destination::Bucket(bucket)) => {
+                let key = record_key(&format!("{}/{}", self.mapping.id, discard.shard), context.now_ms, &request_id);
+                Ok(put_record(&*self.triggers.buckets, bucket, &key, discard.object(context)).await?)
+            }
             // The on-failure destination's own writes may have caused these stream records, so reporting them to it
             // could loop forever.
             Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::RecursiveLoop.into()),

@@ -7,15 +7,29 @@ use stator_catalog::{Change, Outcome};
 use stator_functions::missing_runtime;
 use stator_lambda_api::{
     LambdaError,
-    operation::{ChangeRequest, CreateFunction, Destination, UpdateFunctionCode, VersionView},
+    operation::{
+        ChangeRequest, CreateFunction, Destination, UpdateFunctionCode, VersionView, check_size_with_layers,
+        delete_function, read_function,
+    },
     package,
 };
-use stator_lambda_state::{Function, FunctionRefusal, Functions, LambdaCatalog};
-use std::{mem, sync::Arc};
+use stator_lambda_state::{Function, FunctionRefusal, Functions, LAYERS_FORMAT, LambdaCatalog};
+use std::sync::Arc;
+
+/// Maximum number of attempts to apply an update while other updates keep changing the function.
+pub(super) const UPDATE_ATTEMPTS_MAX: usize = 8;
+
+/// Returns the error for an update that has used all its attempts.
+pub(super) fn concurrent_update_error() -> LambdaError {
+    let text = "The operation cannot be performed at this time. Other updates of the function are in progress.";
+    FunctionRefusal::Conflict(text.to_owned()).into()
+}
 
 impl ControlCall<'_> {
     pub(super) async fn create_function(&self) -> Body {
         let mut input = CreateFunction::new(self.input()?, &self.owner)?;
+        // Do not reject an empty `Environment` during an upgrade, because it affects only responses.
+        input.spec.configuration.has_empty_environment &= self.functions.tables.catalog().format() >= LAYERS_FORMAT;
         input.function.check(&self.owner)?;
         self.check_runtime(&input.spec.configuration.runtime).await?;
         if self.functions.tables.catalog().functions().get(&input.function.name).is_some() {
@@ -25,23 +39,61 @@ impl ControlCall<'_> {
         if let Some(arn) = &input.spec.configuration.dead_letter {
             self.check_destination(arn).await?;
         }
-        self.check_package(input.zip.clone()).await?;
-        let code = self.functions.code.write(mem::take(&mut input.zip), self.deadline).await?;
+        let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
+        let unpacked_bytes = self.check_package(zip.clone()).await?;
+        self.check_layers(&input.spec.configuration.layers, unpacked_bytes).await?;
+        let code = self.functions.code.write(zip, self.deadline).await?;
         let publish = input.publish;
         self.change_version(input.change(code, self.functions.settings.code_bytes_max), publish).await
     }
 
     pub(super) async fn update_code(&self) -> Body {
-        let mut input = UpdateFunctionCode::new(self.input()?)?;
+        let input = UpdateFunctionCode::new(self.input()?)?;
         input.function.check(&self.owner)?;
         let known = self.functions.resolve(&input.function, self.deadline).await?;
-        self.check_package(input.zip.clone()).await?;
+        let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
+        let unpacked_bytes = self.check_package(zip.clone()).await?;
+        check_size_with_layers(unpacked_bytes, &known.latest.configuration.layers)?;
         if input.is_dry_run {
             return Ok(VersionView::latest(&known).describe(&self.owner).to_json());
         }
-        let code = self.functions.code.write(mem::take(&mut input.zip), self.deadline).await?;
+        let code = self.functions.code.write(zip, self.deadline).await?;
         let publish = input.publish;
-        self.change_version(input.change(code, self.functions.settings.code_bytes_max), publish).await
+        let request = input.change(code, self.functions.settings.code_bytes_max);
+        for _ in 0..UPDATE_ATTEMPTS_MAX {
+            // Check the size again, because the layers may have changed while the code was stored.
+            let function = self.find(&request.function).await?;
+            check_size_with_layers(unpacked_bytes, &function.latest.configuration.layers)?;
+            if let Some(body) = self.change_at_revision(&request, function.latest.revision, publish).await? {
+                return Ok(body);
+            }
+        }
+        Err(concurrent_update_error())
+    }
+
+    /// Like [`Self::change_version`], for a change that was checked against this `revision` of `$LATEST`. Returns
+    /// `None` and changes nothing if another update came first.
+    pub(super) async fn change_at_revision(
+        &self,
+        request: &ChangeRequest,
+        revision: u128,
+        publish: bool,
+    ) -> Result<Option<Vec<u8>>, LambdaError> {
+        let request = request.at_revision(revision)?;
+        match self.change_version(request, publish).await {
+            Err(LambdaError::Refused(FunctionRefusal::RevisionMismatch)) => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    }
+
+    pub(super) async fn delete_function(&self) -> Body {
+        let reference = read_function(self.request)?;
+        reference.check(&self.owner)?;
+        match self.apply(delete_function(reference)?).await {
+            // In Lambda, deleting a missing version of an existing function is not an error.
+            Err(LambdaError::Refused(FunctionRefusal::NoSuchFunction { qualifier: Some(_), .. })) => Ok(Vec::new()),
+            outcome => outcome,
+        }
     }
 
     /// Applies a change, and describes the published version if `publish` is set, or else `$LATEST`.
@@ -91,7 +143,8 @@ impl ControlCall<'_> {
     async fn check_destination(&self, arn: &str) -> Result<(), LambdaError> {
         let refused = |why: &str| Err(LambdaError::invalid(format!("The destination ARN {arn} is invalid: {why}")));
         match Destination::parse(arn, &self.owner) {
-            None => refused("it names neither a function nor a table of this cluster"),
+            None => refused("it names no function, table or bucket of this cluster"),
+            Some(Destination::Bucket(name)) => self.functions.check_destination_bucket(&name, self.deadline).await,
             Some(Destination::Function(reference)) => match self.functions.resolve(&reference, self.deadline).await {
                 Err(LambdaError::Refused(_)) => refused("there is no such function"),
                 other => other.map(drop),
@@ -106,9 +159,11 @@ impl ControlCall<'_> {
         }
     }
 
-    /// Validates a zip file on the blocking thread pool, so that other requests are not delayed.
-    async fn check_package(&self, zip: Bytes) -> Result<(), LambdaError> {
-        let checked = self.functions.environment.blocking(move || package::check(&zip)).await;
+    /// Validates a zip file on the blocking thread pool, so that other requests are not delayed. Returns its unpacked
+    /// size in bytes.
+    pub(super) async fn check_package(&self, zip: Bytes) -> Result<u64, LambdaError> {
+        let allows_links = self.functions.tables.catalog().format() >= LAYERS_FORMAT;
+        let checked = self.functions.environment.blocking(move || package::check(&zip, allows_links)).await;
         checked.unwrap_or_else(|| Err(LambdaError::internal()))
     }
 }

@@ -8,7 +8,7 @@ use stator_lambda_api::{
     LambdaError,
     operation::{create_mapping, create_mapping_error, describe_mapping, read_mapping_id, update_mapping},
 };
-use stator_lambda_state::{LambdaCatalog, MappingChange, Mappings};
+use stator_lambda_state::{Destination, LambdaCatalog, MappingChange, Mappings};
 
 impl ControlCall<'_> {
     pub(super) async fn create_mapping(&self) -> Body {
@@ -33,8 +33,27 @@ impl ControlCall<'_> {
         Ok(describe_mapping(mapping, &self.owner).to_json())
     }
 
+    /// Checks the destination bucket that a change sets. An unchanged bucket is not checked, so that a mapping can be
+    /// disabled while its bucket is unavailable.
+    async fn check_new_bucket(&self, change: &MappingChange) -> Result<(), LambdaError> {
+        let (MappingChange::Create { id, settings, .. } | MappingChange::Update { id, settings, .. }) = change else {
+            return Ok(());
+        };
+        let Some(Destination::Bucket(bucket)) = &settings.on_failure else { return Ok(()) };
+        let catalog = self.functions.tables.catalog();
+        if catalog.mappings().get(*id).is_some_and(|known| known.settings.on_failure == settings.on_failure) {
+            return Ok(());
+        }
+        self.functions.check_destination_bucket(bucket, self.deadline).await
+    }
+
     /// Applies a mapping change through the catalog leader, and describes the updated mapping.
-    async fn change_mapping(&self, change: MappingChange, refused: impl FnOnce(CatalogRefusal) -> LambdaError) -> Body {
+    pub(super) async fn change_mapping(
+        &self,
+        change: MappingChange,
+        refused: impl FnOnce(CatalogRefusal) -> LambdaError,
+    ) -> Body {
+        self.check_new_bucket(&change).await?;
         let outcome = match self.functions.tables.change(Change::from(change), self.deadline).await {
             Ok(outcome) => outcome,
             // The outcome is unknown: the change may still be applied.

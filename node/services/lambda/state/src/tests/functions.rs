@@ -1,7 +1,9 @@
 //! Tests Lambda functions, their versions and aliases, and system tables.
 
+mod layers;
 mod limits;
 mod members;
+mod provisioned;
 
 use super::*;
 
@@ -18,6 +20,8 @@ fn configuration() -> FunctionConfiguration {
         is_traced: false,
         logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
         dead_letter: None,
+        layers: Vec::new(),
+        has_empty_environment: false,
     }
 }
 

@@ -136,7 +136,12 @@ pub fn write_record(record: &StreamRecord, source: &RecordSource<'_>, out: &mut 
     render::string(&owner.region, object.member("awsRegion"));
     let mut change = Object::begin(object.member("dynamodb"));
     // AWS truncates this timestamp to whole seconds.
-    render::integer(record.created_ms / 1_000, change.member("ApproximateCreationDateTime"));
+    let created = change.member("ApproximateCreationDateTime");
+    render::integer(record.created_ms / 1_000, created);
+    if source.arn.is_some() {
+        // Lambda events have a floating-point number here, so a Python function gets a `float`.
+        created.extend_from_slice(b".0");
+    }
     render::item(&record.keys, change.member("Keys"))?;
     for (name, image) in [("NewImage", &record.new_image), ("OldImage", &record.old_image)] {
         if let Some(image) = image {

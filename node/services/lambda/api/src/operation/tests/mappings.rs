@@ -169,6 +169,8 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
     }
     for body in [
         source(r#","MaximumRecordAgeInSeconds":59"#),
+        source(r#","MetricsConfig":{"Metrics":["KafkaMetrics"]}"#),
+        source(&format!(r#","Tags":{}"#, Value::from_iter((0..51).map(|number| (number.to_string(), ""))))),
         source(r#","TumblingWindowInSeconds":10,"ParallelizationFactor":2"#),
         source(r#","DestinationConfig":{"OnSuccess":{}}"#),
         source(r#","KMSKeyArn":"arn:aws:kms:us-east-1:000000000000:key/k""#),
@@ -196,5 +198,7 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
     assert!(catalog.mappings().get(id).is_none());
     let update = read_input(&gone.replace("GET", "PUT"), "").expect("the request should be valid");
     assert_eq!(error_parts(update_mapping(update, &catalog, &owner())).0, 404);
-    assert_eq!(error_parts(parse_request("GET /2015-03-31/event-source-mappings/x", "", read_mapping_id)).0, 404);
+    let get = |id: &str| parse_request(&format!("GET /2015-03-31/event-source-mappings/{id}"), "", read_mapping_id);
+    assert_eq!(error_parts(get(&"x".repeat(36))).0, 404);
+    assert_eq!(error_parts(get("x")).1, "ValidationException");
 }

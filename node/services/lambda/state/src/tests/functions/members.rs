@@ -323,3 +323,19 @@ fn changing_recursion_concurrency_or_tags_leaves_other_fields_unchanged() {
     expected.tags = numbered_tags(2..49, "old").into_iter().chain(numbered_tags(49..52, "new")).collect();
     changed(Kind::ChangeTags { set: numbered_tags(49..52, "new"), remove: vec!["0".into(), "1".into()] }, &expected);
 }
+
+#[test]
+fn first_permission_checks_the_revision_of_its_function_version_or_alias_from_format_7() {
+    let mut catalog = published();
+    for format in [6, 7] {
+        set_format(&mut catalog, format);
+        for (qualifier, present) in [("", 3), ("2", 5), ("a", 9)] {
+            for expected in [3, 5, 9] {
+                let (kind, expected_revision) = (add_permission(qualifier, "one"), Some(expected));
+                let change = FunctionChange { function: "f".into(), kind, revision: 30, expected_revision };
+                let outcome = step_at(&mut catalog.clone(), Change::from(change), 1_000);
+                assert_eq!(outcome.is_ok(), format < 7 || expected == present, "{format} {qualifier} {expected}");
+            }
+        }
+    }
+}

@@ -378,7 +378,7 @@ fn events_and_discard_reports_match_the_lambda_format() {
             "eventID": null, "eventName": "MODIFY", "eventVersion": "1.1", "eventSource": "aws:dynamodb",
             "awsRegion": "us-east-1",
             "dynamodb": {
-                "ApproximateCreationDateTime": 1_700_000_000, "Keys": {"pk": {"S": "a"}},
+                "ApproximateCreationDateTime": 1_700_000_000.0, "Keys": {"pk": {"S": "a"}},
                 "NewImage": {"pk": {"S": "a"}, "v": {"S": "2"}}, "OldImage": {"pk": {"S": "a"}, "v": {"S": "1"}},
                 "SequenceNumber": "100000000000000000007", "SizeBytes": 11, "StreamViewType": "NEW_AND_OLD_IMAGES"
             },

@@ -1,0 +1,256 @@
+//! The queue in which invocations wait for an instance while the node is full.
+//!
+//! Only the first invocation in the queue asks the pool for an instance, so small functions cannot starve a large one.
+//! Synchronous and background invocations are two classes that take turns, so neither starves the other. Within a
+//! class, invocations start in order of arrival.
+
+use crate::{
+    RunnerSettings,
+    deployment::{RunError, WaitOptions},
+    metrics::Metrics,
+};
+use parking_lot::Mutex;
+use stator_environment::Environment;
+use std::{pin::pin, sync::Arc, time::Duration};
+use tokio::sync::Notify;
+
+pub(crate) struct WaitQueue {
+    /// Held by the first invocation. Only the oldest of each class waits for it, so the classes alternate.
+    first: tokio::sync::Mutex<()>,
+    synchronous: Class,
+    background: Class,
+    /// The limit for each class.
+    size_max: Size,
+    environment: Environment,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Default)]
+struct Class {
+    /// Held by the oldest invocation. Tokio's mutex is fair, so the others get it in order of arrival.
+    oldest: tokio::sync::Mutex<()>,
+    size: Mutex<Size>,
+}
+
+#[derive(Default)]
+struct Size {
+    invocations: usize,
+    /// The total size of the invocations' payloads.
+    bytes: usize,
+}
+
+/// Counts an invocation as queued until it is dropped.
+struct Entry<'q> {
+    queue: &'q WaitQueue,
+    class: &'q Class,
+    bytes: usize,
+    since: Duration,
+    outcome: &'static str,
+}
+
+impl WaitQueue {
+    pub fn new(settings: &RunnerSettings, environment: Environment, metrics: Arc<Metrics>) -> WaitQueue {
+        let size_max = Size { invocations: settings.queued_max, bytes: settings.queued_bytes_max };
+        let (synchronous, background) = (Class::default(), Class::default());
+        WaitQueue { first: tokio::sync::Mutex::new(()), synchronous, background, size_max, environment, metrics }
+    }
+
+    pub fn len(&self) -> usize {
+        [&self.synchronous, &self.background].into_iter().map(|class| class.size.lock().invocations).sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Queues an invocation whose payload has `bytes` bytes. Once it is the first, calls `acquire`, and again after
+    /// each notification of `available`, until the result is not [`RunError::NoCapacity`]. Until it is the first, calls
+    /// `take_provisioned` instead, because the invocations of other functions cannot use a provisioned instance.
+    ///
+    /// # Errors
+    /// `NoCapacity` if the invocation's class is full, the deadline passes or the wait is cancelled.
+    pub async fn wait<T, F: Future<Output = Result<T, RunError>>>(
+        &self,
+        options: &WaitOptions,
+        bytes: usize,
+        available: &Notify,
+        acquire: impl Fn() -> F,
+        take_provisioned: impl Fn() -> Option<T>,
+    ) -> Result<T, RunError> {
+        let class = if options.is_background { &self.background } else { &self.synchronous };
+        let mut entry = self.enter(class, bytes).ok_or(RunError::NoCapacity)?;
+        let waiting = async {
+            let mut locking = pin!(async {
+                let oldest = class.oldest.lock().await;
+                (self.first.lock().await, oldest)
+            });
+            let _first = loop {
+                let notified = available.notified();
+                if let Some(instance) = take_provisioned() {
+                    return Ok(instance);
+                }
+                tokio::select! {
+                    biased;
+                    first = &mut locking => break first,
+                    () = notified => {}
+                }
+            };
+            loop {
+                // Subscribe before the attempt, so that an instance that becomes free in between is not missed.
+                let notified = available.notified();
+                match acquire().await {
+                    Err(RunError::NoCapacity) => notified.await,
+                    result => return result,
+                }
+            }
+        };
+        let (outcome, result) = tokio::select! {
+            biased;
+            () = options.cancelled.cancelled() => ("cancelled", Err(RunError::NoCapacity)),
+            result = self.environment.timeout(options.deadline.saturating_sub(entry.since), waiting) => match result {
+                Some(Ok(acquired)) => ("admitted", Ok(acquired)),
+                Some(Err(error)) => ("closed", Err(error)),
+                None => ("timeout", Err(RunError::NoCapacity)),
+            },
+        };
+        entry.outcome = outcome;
+        result
+    }
+
+    fn enter<'q>(&'q self, class: &'q Class, bytes: usize) -> Option<Entry<'q>> {
+        let mut size = class.size.lock();
+        if size.invocations >= self.size_max.invocations || size.bytes + bytes > self.size_max.bytes {
+            self.metrics.record_wait("full", Duration::ZERO);
+            return None;
+        }
+        size.invocations += 1;
+        size.bytes += bytes;
+        self.metrics.queued_bytes.inc_by(bytes as i64);
+        self.metrics.queued_invocations.inc();
+        Some(Entry { queue: self, class, bytes, since: self.environment.clock.elapsed(), outcome: "cancelled" })
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let (queue, mut size) = (self.queue, self.class.size.lock());
+        size.invocations -= 1;
+        size.bytes -= self.bytes;
+        drop(size);
+        queue.metrics.queued_bytes.dec_by(self.bytes as i64);
+        queue.metrics.queued_invocations.dec();
+        let (outcome, waited) = (self.outcome, queue.environment.clock.elapsed().saturating_sub(self.since));
+        queue.metrics.record_wait(outcome, waited);
+        tracing::debug!(outcome, ?waited, "an invocation left the queue for function instances");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prometheus_client::registry::Registry;
+    use std::{
+        pin::Pin,
+        task::{Context, Poll, Waker},
+    };
+    use tokio_util::sync::CancellationToken;
+
+    /// A queue for three invocations and 100 bytes, in front of a pool that is a list of numbers.
+    struct Fixture {
+        queue: WaitQueue,
+        free: Mutex<Vec<u32>>,
+        available: Notify,
+    }
+
+    impl Fixture {
+        fn new() -> Fixture {
+            let settings = RunnerSettings { queued_max: 3, queued_bytes_max: 100, ..RunnerSettings::new("/".into()) };
+            let metrics = Arc::new(Metrics::new(&mut Registry::default()));
+            let queue = WaitQueue::new(&settings, Environment::system(), metrics);
+            Fixture { queue, free: Mutex::default(), available: Notify::new() }
+        }
+
+        fn options(&self, seconds: u64) -> WaitOptions {
+            let deadline = self.queue.environment.clock.elapsed() + Duration::from_secs(seconds);
+            WaitOptions { deadline, cancelled: CancellationToken::new(), is_background: false }
+        }
+
+        async fn wait(&self, options: &WaitOptions, bytes: usize) -> Option<u32> {
+            let acquire = || std::future::ready(self.free.lock().pop().ok_or(RunError::NoCapacity));
+            self.queue.wait(options, bytes, &self.available, acquire, || None).await.ok()
+        }
+
+        fn release(&self, instance: u32) {
+            self.free.lock().push(instance);
+            self.available.notify_waiters();
+        }
+    }
+
+    fn poll<F: Future>(future: &mut Pin<&mut F>) -> Poll<F::Output> {
+        future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[tokio::test]
+    async fn invocations_get_instances_in_order_of_arrival_and_cancelled_ones_are_skipped() {
+        let fixture = Fixture::new();
+        let (options, cancelled) = (fixture.options(3_600), fixture.options(3_600));
+        let mut first = pin!(fixture.wait(&options, 1));
+        let mut second = pin!(fixture.wait(&cancelled, 1));
+        let mut third = pin!(fixture.wait(&options, 1));
+        assert_eq!([poll(&mut first), poll(&mut second), poll(&mut third)], [Poll::Pending; 3]);
+        fixture.release(1);
+        assert_eq!([poll(&mut third), poll(&mut second)], [Poll::Pending; 2]);
+        assert_eq!(first.await, Some(1));
+        fixture.release(2);
+        cancelled.cancelled.cancel();
+        assert_eq!((second.await, third.await), (None, Some(2)));
+        assert!(fixture.queue.is_empty());
+    }
+
+    #[tokio::test]
+    async fn background_invocations_enter_a_queue_full_of_synchronous_ones_and_get_every_second_instance() {
+        let fixture = Fixture::new();
+        let synchronous = fixture.options(3_600);
+        let background = WaitOptions { is_background: true, ..fixture.options(3_600) };
+        let arrivals = [&synchronous, &synchronous, &synchronous, &background, &background];
+        let mut waits = arrivals.map(|options| Box::pin(fixture.wait(options, 1)));
+        assert!(waits.iter_mut().all(|wait| poll(&mut wait.as_mut()).is_pending()));
+        let mut admitted = Vec::new();
+        for instance in 0..5 {
+            fixture.release(instance);
+            for (at, wait) in waits.iter_mut().enumerate() {
+                if !admitted.contains(&at) && poll(&mut wait.as_mut()).is_ready() {
+                    admitted.push(at);
+                }
+            }
+        }
+        assert_eq!(admitted, [0, 3, 1, 4, 2]);
+    }
+
+    #[tokio::test]
+    async fn invocation_behind_the_first_takes_its_provisioned_instance_once_that_is_idle() {
+        let (fixture, provisioned) = (Fixture::new(), Mutex::new(None));
+        let (options, full) = (fixture.options(3_600), || std::future::ready(Err(RunError::NoCapacity)));
+        let mut first = pin!(fixture.wait(&options, 1));
+        let mut second = pin!(fixture.queue.wait(&options, 1, &fixture.available, full, || provisioned.lock().take()));
+        assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
+        *provisioned.lock() = Some(7);
+        fixture.available.notify_waiters();
+        assert_eq!((poll(&mut first), second.await.ok()), (Poll::Pending, Some(7)));
+    }
+
+    #[tokio::test]
+    async fn invocation_is_throttled_after_its_deadline_or_if_the_queue_is_full_by_bytes_or_by_count() {
+        let fixture = Fixture::new();
+        assert_eq!(fixture.wait(&fixture.options(0), 100).await, None);
+        let options = fixture.options(3_600);
+        let enter = |bytes| fixture.queue.enter(&fixture.queue.synchronous, bytes).unwrap();
+        let _large = enter(60);
+        assert_eq!(poll(&mut pin!(fixture.wait(&options, 41))), Poll::Ready(None));
+        assert_eq!(poll(&mut pin!(fixture.wait(&options, 40))), Poll::Pending);
+        let _small = [enter(1), enter(1)];
+        assert_eq!(poll(&mut pin!(fixture.wait(&options, 1))), Poll::Ready(None));
+        let metrics = &fixture.queue.metrics;
+        assert_eq!((metrics.queued_invocations.get(), metrics.queued_bytes.get()), (3, 62));
+    }
+}

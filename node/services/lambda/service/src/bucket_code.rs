@@ -1,0 +1,87 @@
+//! Reads the zip file of a function or layer from one of the node's buckets (`--buckets`).
+//!
+//! As in ImportTable, the node reads with its own credentials, and only from the buckets that the operator allows. The
+//! caller stores a copy of the zip file, so later changes to the object have no effect.
+
+use crate::Functions;
+use bytes::Bytes;
+use stator_aws::Error;
+use stator_cluster::Deadline;
+use stator_environment::{Bucket, ObjectError};
+use stator_lambda_api::{
+    LambdaError,
+    operation::{CodeObject, ZIP_BYTES_MAX, ZipSource, check_zip_size},
+};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Maximum number of zip files from buckets that a node holds in memory, each of at most [`ZIP_BYTES_MAX`] bytes. They
+/// need their own limit, because the gateway reserves memory only for the body of a request.
+pub(crate) const BUCKET_ZIPS_MAX: usize = 2;
+
+/// A zip file that counts toward [`BUCKET_ZIPS_MAX`] until it is dropped.
+struct BucketZip {
+    zip: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for BucketZip {
+    fn as_ref(&self) -> &[u8] {
+        &self.zip
+    }
+}
+
+impl Functions {
+    /// Returns the zip file that a request contains or refers to. It has 1 to [`ZIP_BYTES_MAX`] bytes, but its contents
+    /// are not validated. Drop it soon, because other reads from buckets wait for its memory.
+    ///
+    /// # Errors
+    /// `InvalidParameterValueException` if the object is missing, empty or too large, `AccessDeniedException` if the
+    /// node may not read it, and `ServiceException` if the store fails or the deadline passes.
+    pub(crate) async fn read_zip(&self, source: &ZipSource, deadline: Deadline) -> Result<Bytes, LambdaError> {
+        let object = match source {
+            ZipSource::Request(zip) => return Ok(zip.clone()),
+            ZipSource::Bucket(object) => object,
+        };
+        let time_left = deadline.0.saturating_sub(self.environment.clock.elapsed());
+        let read = self.environment.timeout(time_left, self.read_object(object)).await;
+        let zip = read.unwrap_or_else(|| Err(ObjectError::Unavailable("the read timed out".to_owned())));
+        let zip = zip.map_err(|error| read_error(object, error))?;
+        // Log every read, because the audit log omits the nested `Code` and `Content` members that name the object.
+        tracing::info!(bucket = object.bucket, key = object.key, bytes = zip.len(), "read code from a bucket");
+        check_zip_size(&zip)?;
+        Ok(zip)
+    }
+
+    async fn read_object(&self, object: &CodeObject) -> Result<Bytes, ObjectError> {
+        let store = self.buckets.open(&Bucket { name: object.bucket.clone(), ..Bucket::default() })?;
+        let permit = self.bucket_zips.clone().acquire_owned().await;
+        let permit = permit.map_err(|closed| ObjectError::Unavailable(closed.to_string()))?;
+        // Read with a single request, so that the bytes cannot come from two versions of the object. The extra byte
+        // reveals an object that is too large.
+        let range = 0..ZIP_BYTES_MAX as u64 + 1;
+        let zip = match &object.version {
+            None => store.get(&object.key, range, None).await?,
+            Some(version) => store.get_version(&object.key, version, range).await?,
+        };
+        Ok(Bytes::from_owner(BucketZip { zip, _permit: permit }))
+    }
+}
+
+/// Converts a store's error to Lambda's, whose message names the error code of S3.
+fn read_error(object: &CodeObject, error: ObjectError) -> LambdaError {
+    let text = |code: &str, message: &str| {
+        format!("Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}")
+    };
+    match error {
+        ObjectError::NotFound(_) if object.version.is_some() => {
+            LambdaError::invalid(text("NoSuchVersion", "The specified version does not exist."))
+        }
+        ObjectError::NotFound(_) => LambdaError::invalid(text("NoSuchKey", "The specified key does not exist.")),
+        ObjectError::NoSuchBucket(reason) => LambdaError::invalid(text("NoSuchBucket", &reason)),
+        ObjectError::Denied(reason) => Error::AccessDenied(text("AccessDenied", &reason)).into(),
+        ObjectError::Unavailable(_) | ObjectError::Changed(_) | ObjectError::AlreadyExists(_) => {
+            tracing::warn!(bucket = object.bucket, key = object.key, %error, "cannot read code from a bucket");
+            LambdaError::Service(format!("Cannot read {} from the bucket {}: {error}", object.key, object.bucket))
+        }
+    }
+}

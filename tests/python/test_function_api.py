@@ -1,0 +1,170 @@
+"""The Lambda API's control plane: code from a bucket, tags of mappings, and the members of responses."""
+
+import json
+import re
+
+import pytest
+
+import cluster as clusters
+from cluster import wait_until
+from conftest import drop_table
+from test_functions import ROLE, create_function, functions, invoke, lambda_client, name, refused, zipped  # noqa: F401
+from test_triggers import STREAM, create_table
+
+INVALID = "InvalidParameterValueException"
+SETTINGS = {"Role": ROLE, "Runtime": "python3.12", "Handler": "app.handle", "Timeout": 30}
+# Fails unless the creation time of every record is a float.
+TYPE_CHECK_CODE = """
+def handle(event, context):
+    assert all(type(record["dynamodb"]["ApproximateCreationDateTime"]) is float for record in event["Records"])
+"""
+
+
+def returning(value):
+    return zipped(app=f"def handle(event, context):\n    return {value!r}\n")
+
+
+@pytest.fixture
+def functions_with_s3(s3_proxy, tmp_path):
+    cluster = clusters.start(s3_proxy.serve(clusters.one_node(tmp_path)))
+    yield lambda_client(cluster)
+    cluster.kill()
+
+
+def test_code_is_copied_from_the_requested_version_of_an_s3_object(functions_with_s3, s3, s3_proxy, name):
+    functions, bucket = functions_with_s3, s3.bucket()
+    s3.client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    first = s3.client.put_object(Bucket=bucket, Key="a b/f.zip", Body=returning("one"))["VersionId"]
+    s3.client.put_object(Bucket=bucket, Key="a b/f.zip", Body=returning("two"))
+    code = {"S3Bucket": bucket, "S3Key": "a b/f.zip"}
+    functions.create_function(FunctionName=name, Code=code | {"S3ObjectVersion": first}, Publish=True, **SETTINGS)
+    functions.update_function_code(FunctionName=name, **code)
+
+    def update_error(**more):
+        return refused(functions.update_function_code, FunctionName=name, **(code | more))
+
+    for more, s3_code in [({"S3Key": "missing"}, "NoSuchKey"), ({"S3Bucket": "no-such-bucket"}, "NoSuchBucket")]:
+        _, error_code, message = update_error(**more)
+        assert error_code == INVALID and s3_code in message
+    for fault, error_code in [("refuse", "AccessDeniedException"), ("error", "ServiceException")]:
+        with s3_proxy.fault(fault, path=f"/{bucket}/"):
+            assert update_error()[1] == error_code
+    s3.client.delete_object(Bucket=bucket, Key="a b/f.zip", VersionId=first)
+    assert [invoke(functions, name, Qualifier=each)[1] for each in ("1", "$LATEST")] == ["one", "two"]
+
+
+def assert_code_is_refused(functions, name, code):
+    """Asserts that no operation takes code from this object. The function `name` must exist."""
+    for call, arguments in [
+        (functions.create_function, {"FunctionName": f"{name}-other", "Code": code} | SETTINGS),
+        (functions.update_function_code, {"FunctionName": name} | code),
+        (functions.publish_layer_version, {"LayerName": name, "Content": code}),
+    ]:
+        assert refused(call, **arguments)[1] in ("AccessDeniedException", INVALID), code
+
+
+# Spellings of the key `archive/f.zip` that some servers or file systems accept.
+ARCHIVE_KEYS = ["archive/f.zip", "/archive/f.zip", "archive//f.zip", "./archive/f.zip", "code/../archive/f.zip"]
+
+
+def test_code_cannot_be_read_from_the_backup_archive_in_s3(s3, s3_proxy, tmp_path, name):
+    bucket = s3.bucket()
+    s3.client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    nodes = clusters.started_nodes(tmp_path, 1, "--archive", f"s3://{bucket}/archive")
+    cluster = clusters.start(s3_proxy.serve(nodes))
+    try:
+        functions = lambda_client(cluster)
+        s3.client.put_object(Bucket=bucket, Key="code/f.zip", Body=returning("public"))
+        version = s3.client.put_object(Bucket=bucket, Key="archive/f.zip", Body=returning("secret"))["VersionId"]
+        functions.create_function(FunctionName=name, Code={"S3Bucket": bucket, "S3Key": "code/f.zip"}, **SETTINGS)
+        for key in ARCHIVE_KEYS:
+            for more in ({}, {"S3ObjectVersion": version}):
+                assert_code_is_refused(functions, name, {"S3Bucket": bucket, "S3Key": key} | more)
+    finally:
+        cluster.kill()
+
+
+def test_code_cannot_be_read_from_the_backup_archive_or_outside_of_a_folder_of_buckets(tmp_path, name):
+    bucket = tmp_path / "buckets" / "shared"
+    settings = ["--buckets", str(bucket.parent), "--archive", str(bucket / "archive")]
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, *settings))
+    try:
+        functions, outside = lambda_client(cluster), tmp_path / "f.zip"
+        for path in (bucket / "code" / "f.zip", bucket / "archive" / "f.zip", outside):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(returning(path.parent.name))
+        (bucket / "link.zip").symlink_to(outside)
+        (bucket / "link").symlink_to(bucket / "archive")
+        (bucket.parent / "alias").symlink_to(bucket / "archive")
+        functions.create_function(FunctionName=name, Code={"S3Bucket": "shared", "S3Key": "code/f.zip"}, **SETTINGS)
+        for key in [*ARCHIVE_KEYS, "link.zip", "link/f.zip", "../../f.zip", str(outside)]:
+            assert_code_is_refused(functions, name, {"S3Bucket": "shared", "S3Key": key})
+        assert_code_is_refused(functions, name, {"S3Bucket": "alias", "S3Key": "f.zip"})
+    finally:
+        cluster.kill()
+
+
+@pytest.fixture
+def mapping(client, table_name, functions, create_function, name):
+    create_table(client, table_name, StreamSpecification=STREAM)
+    create_function(name, TYPE_CHECK_CODE)
+    stream = client.describe_table(TableName=table_name)["Table"]["LatestStreamArn"]
+    created = functions.create_event_source_mapping(
+        FunctionName=name, EventSourceArn=stream, StartingPosition="TRIM_HORIZON", Tags={"a": "1"}
+    )
+    wait_until(lambda: functions.get_event_source_mapping(UUID=created["UUID"])["State"] == "Enabled", 60)
+    yield created
+    functions.delete_event_source_mapping(UUID=created["UUID"])
+    drop_table(client, table_name)
+
+
+def test_tags_of_a_mapping_can_be_changed_without_updating_the_mapping(functions, mapping):
+    arn = mapping["EventSourceMappingArn"]
+    assert functions.list_tags(Resource=arn)["Tags"] == {"a": "1"}
+    functions.tag_resource(Resource=arn, Tags={"b": "2"})
+    functions.untag_resource(Resource=arn, TagKeys=["a"])
+    assert functions.list_tags(Resource=arn)["Tags"] == {"b": "2"}
+    assert functions.get_event_source_mapping(UUID=mapping["UUID"])["State"] == "Enabled"
+    assert refused(functions.tag_resource, Resource=arn, Tags={f"k{n}": "" for n in range(50)})[1] == INVALID
+    assert refused(functions.untag_resource, Resource=arn, TagKeys=[])[1] == "ValidationException"
+    missing = arn.replace(mapping["UUID"], "00000000-0000-4000-8000-000000000000")
+    assert refused(functions.list_tags, Resource=missing)[0] == 404
+    assert refused(functions.tag_resource, Resource=missing, Tags={"a": "1"})[0] == 404
+
+
+def test_creation_time_in_a_stream_event_is_a_float(client, table_name, functions, mapping):
+    client.put_item(TableName=table_name, Item={"pk": {"S": "a"}})
+    wait_until(lambda: functions.get_event_source_mapping(UUID=mapping["UUID"])["LastProcessingResult"] == "OK", 90)
+
+
+def test_delete_function_succeeds_for_a_missing_version_but_not_for_a_missing_function(
+    functions, create_function, name
+):
+    assert refused(functions.delete_function, FunctionName=name, Qualifier="1233")[0] == 404
+    create_function(name)
+    for _ in range(2):
+        functions.delete_function(FunctionName=name, Qualifier="1233")
+    assert functions.get_function_configuration(FunctionName=name)["Version"] == "$LATEST"
+
+
+def test_configuration_has_the_runtime_version_and_an_empty_environment(functions, create_function, name):
+    created = create_function(name, Environment={"Variables": {}})
+    updated = functions.update_function_configuration(FunctionName=name, Timeout=9)
+    for configuration in (created, updated, functions.get_function(FunctionName=name)["Configuration"]):
+        assert configuration["Environment"] == {"Variables": {}}
+        arn = configuration["RuntimeVersionConfig"]["RuntimeVersionArn"]
+        assert re.fullmatch(r"arn:aws:lambda:[a-z0-9-]+::runtime:[0-9a-f]{64}", arn)
+    # Terraform sends this request when the `environment` block is removed.
+    assert "Environment" not in functions.update_function_configuration(
+        FunctionName=name, Environment={"Variables": {}}
+    )
+
+
+def test_add_permission_on_an_alias_checks_its_revision(functions, create_function, name):
+    function_revision = create_function(name, Publish=True)["RevisionId"]
+    alias = functions.create_alias(FunctionName=name, Name="live", FunctionVersion="1")
+    target = {"FunctionName": name, "Qualifier": "live"}
+    statement = target | {"StatementId": "s", "Action": "lambda:InvokeFunction", "Principal": "s3.amazonaws.com"}
+    assert refused(functions.add_permission, **statement, RevisionId=function_revision)[0] == 412
+    functions.add_permission(**statement, RevisionId=alias["RevisionId"])
+    assert json.loads(functions.get_policy(**target)["Policy"])["Statement"][0]["Resource"] == alias["AliasArn"]
