@@ -16,7 +16,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 25] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -33,6 +33,7 @@ pub const TARGETS: [Target; 24] = [
     Target { name: "dax", run: client::dax },
     Target { name: "accelerator", run: client::accelerator },
     Target { name: "import", run: stator_import::fuzz::read_any },
+    Target { name: "migrate", run: stator_migrate::fuzz::parse_any },
     Target { name: "batch", run: disk::batch },
     Target { name: "row", run: disk::row },
     Target { name: "key", run: disk::key },

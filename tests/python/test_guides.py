@@ -77,7 +77,8 @@ def test_from_aws_guide_migrates_all_items(reader, s3):
         with table.batch_writer() as writer:
             for item in table_items:
                 writer.put_item(Item=item)
-    reader.terminal("AWS's side").update(CREDENTIALS, AWS_DEFAULT_REGION="eu-central-1", AWS_ENDPOINT_URL=s3.endpoint)
+    region = {"AWS_REGION": "eu-central-1", "AWS_DEFAULT_REGION": "eu-central-1"}
+    reader.terminal("AWS's side").update(CREDENTIALS | region, AWS_ENDPOINT_URL=s3.endpoint)
     reader.follow("docs/guides/from-aws.md")
     stator = boto3.resource(
         "dynamodb", endpoint_url=reader.localised("http://127.0.0.1:8000"), region_name="eu-central-1", **keys

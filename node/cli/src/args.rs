@@ -161,6 +161,8 @@ pub enum Command {
     },
     /// Import local CSV, JSON Lines, DynamoDB JSON or Ion files into a table
     Import(crate::commands::import::ImportArgs),
+    /// Copy a table from AWS or another DynamoDB endpoint, and follow its changes until the cut-over
+    Migrate(Box<crate::commands::migrate::MigrateArgs>),
     /// Check all data of a stopped node and report any problems
     Check(crate::commands::check::CheckArgs),
     /// Benchmark Stator, or other systems for comparison
@@ -168,7 +170,7 @@ pub enum Command {
 }
 
 /// Selects the running local node that a command talks to.
-#[derive(Args, Debug)]
+#[derive(Args, Default, Debug)]
 pub struct Target {
     /// Data directory of a node running on this machine [default: the one used by `stator dev`]
     #[arg(long, env = "STATOR_DATA", value_name = "DIR", global = true)]

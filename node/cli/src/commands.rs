@@ -16,6 +16,7 @@ mod join_secret;
 mod keys;
 mod logs;
 mod meter;
+pub mod migrate;
 mod nodes;
 mod recover;
 mod regions;
@@ -71,6 +72,7 @@ fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
             run_client(tail::run(target, tail::TailOptions { table, from, limit }))
         }
         Command::Import(arguments) => return run_client(import::run(arguments)),
+        Command::Migrate(arguments) => return run_client(migrate::run(*arguments)),
         Command::Check(arguments) => return check::run(&arguments),
         Command::Bench(arguments) => return Ok(stator_client::bench::run(*arguments)),
     }?;

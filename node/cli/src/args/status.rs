@@ -5,7 +5,7 @@ use clap::Args;
 use stator_server::settings::variable;
 
 /// Selects the running node that a command talks to, either local or remote.
-#[derive(Args, Debug)]
+#[derive(Args, Default, Debug)]
 pub struct AnyTarget {
     #[command(flatten)]
     pub local: Target,

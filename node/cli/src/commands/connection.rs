@@ -3,7 +3,7 @@
 pub mod dynamodb;
 mod remote;
 
-pub use remote::metrics;
+pub use remote::{REGION, metrics};
 
 use crate::args::{AnyTarget, Target, status::endpoint_from_env};
 use stator_admin::client::{self, CALL_TIMEOUT, Channel, client, endpoint, open_socket};

@@ -6,6 +6,9 @@ mod progress;
 mod table;
 mod writer;
 
+pub use files::export_summary;
+pub use progress::state_folder;
+
 use super::connection::dynamodb::DynamoDb;
 use crate::{args::AnyTarget, output};
 use clap::{Args, ValueEnum};
@@ -29,7 +32,7 @@ const EXAMPLES: &str = "Examples:
 To resume an interrupted import, run the same command again.
 Exit status: 0 all records were imported, 3 some were rejected (and listed), 1 the import failed or a file is damaged.";
 
-#[derive(Args, Debug)]
+#[derive(Args, Default, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArgs {
     /// Files or directories to import
@@ -91,24 +94,40 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
 
 pub async fn run(arguments: ImportArgs) -> Result<ExitCode, ServerError> {
     let files = files::find(&arguments.files)?;
-    let mut client = DynamoDb::for_target(&arguments.target).await?;
-    let table = Table::find_or_create(&mut client, &arguments.table, &arguments.key).await?;
-    let mut progress = Progress::start(&arguments, &table, &files);
-    let mut writer = Writer::new(&client, &table);
-    while let Some(file) = files.get(progress.checkpoint.file) {
-        let imported = import_file(file, &arguments, &mut writer, &mut progress).await;
-        if let Some(reason) = imported.inspect_err(|_| progress.interrupted())? {
-            return Err(damaged_file_error(file, &reason, &table, &progress.checkpoint));
-        }
-    }
-    table.check_not_replaced(&mut client).await?;
-    let checkpoint = progress.finish();
-    output::line(&format!("{} written to {}", items_were(checkpoint.items), table.name));
+    let checkpoint = import(&arguments, &files, DynamoDb::for_target(&arguments.target).await?).await?;
+    output::line(&format!("{} written to {}", items_were(checkpoint.items), arguments.table));
     if checkpoint.errors > 0 {
         output::line(&format!("{}: some records were not imported", text::counted(checkpoint.errors, "errors")));
         return Ok(ExitCode::from(3));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Imports files into an existing table, and returns the number of items. Fails if any record is rejected.
+pub async fn import_all(paths: Vec<PathBuf>, table: &str, client: DynamoDb) -> Result<u64, ServerError> {
+    let arguments = ImportArgs { files: paths, table: table.to_owned(), ..ImportArgs::default() };
+    match import(&arguments, &files::find(&arguments.files)?, client).await? {
+        Checkpoint { errors: 0, items, .. } => Ok(items),
+        Checkpoint { errors, .. } => Err(ServerError::Administration(format!(
+            "{}, listed above. Fix the cause, and run the same command again",
+            text::counted(errors, "errors")
+        ))),
+    }
+}
+
+/// Imports the files, or resumes their import. Returns the final counts.
+async fn import(arguments: &ImportArgs, files: &[File], mut client: DynamoDb) -> Result<Checkpoint, ServerError> {
+    let table = Table::find_or_create(&mut client, &arguments.table, &arguments.key).await?;
+    let mut progress = Progress::start(arguments, &table, files);
+    let mut writer = Writer::new(&client, &table);
+    while let Some(file) = files.get(progress.checkpoint.file) {
+        let imported = import_file(file, arguments, &mut writer, &mut progress).await;
+        if let Some(reason) = imported.inspect_err(|_| progress.interrupted())? {
+            return Err(damaged_file_error(file, &reason, &table, &progress.checkpoint));
+        }
+    }
+    table.check_not_replaced(&mut client).await?;
+    Ok(progress.finish())
 }
 
 /// Formats a count with its verb, such as "1 item was" or "2 items were".

@@ -27,7 +27,7 @@ use tonic::{Status, body::Body};
 use tower::{BoxError, ServiceExt, service_fn};
 
 /// The default signing region. No cluster can have this name, so a node never takes it for a linked region.
-pub(super) const REGION: &str = "any_region";
+pub const REGION: &str = "any_region";
 
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 

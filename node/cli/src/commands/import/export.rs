@@ -17,7 +17,7 @@ pub struct Export {
     /// The directory that contains the export's manifests.
     pub folder: PathBuf,
     /// Only the files below this folder belong to the export.
-    data: PathBuf,
+    pub data: PathBuf,
     manifest: Manifest,
 }
 

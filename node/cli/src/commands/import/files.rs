@@ -50,6 +50,19 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<File>, ServerError> {
     Ok(files)
 }
 
+/// Returns the content of `manifest-summary.json` of the export at or below `path`, or `None` if there is no export.
+pub fn export_summary(path: &Path) -> Result<Option<Vec<u8>>, ServerError> {
+    let (files, Some(export)) = walk(path)? else { return Ok(None) };
+    if let Some(other) = files.iter().find(|file| !file.path.starts_with(&export.data)) {
+        return Err(ServerError::Usage(format!(
+            "{} is not part of the export: move it elsewhere",
+            other.path.display()
+        )));
+    }
+    let summary = export.folder.join("manifest-summary.json");
+    fs::read(&summary).map(Some).map_err(ServerError::io(format!("cannot read {}", summary.display())))
+}
+
 /// Returns the files at or below a path, and the DynamoDB table export that they contain, if any.
 fn walk(root: &Path) -> Result<(Vec<File>, Option<Export>), ServerError> {
     let (mut files, mut export) = (Vec::new(), Export::of_data_folder(root)?);

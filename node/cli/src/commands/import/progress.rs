@@ -105,7 +105,8 @@ impl Progress {
     }
 }
 
-fn state_folder() -> Option<PathBuf> {
+/// Returns the directory in which programs keep their state, according to the XDG Base Directory Specification.
+pub fn state_folder() -> Option<PathBuf> {
     let chosen = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     chosen.or_else(|| env::home_dir().map(|home| home.join(".local/state")))
 }

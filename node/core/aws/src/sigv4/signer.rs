@@ -3,14 +3,12 @@
 use super::{ALGORITHM, SignedRequest, SigningKey, TERMINATOR, canonical, claims::Form, date};
 use std::fmt;
 
-/// The service name used in signatures. Stator's own clients call only DynamoDB.
-pub(super) const SERVICE: &str = "dynamodb";
-
-/// Signs DynamoDB requests with one access key for one region. Caches the signing key of the current day.
+/// Signs requests with one access key for one region and service. Caches the signing key of the current day.
 pub struct Signer {
     access_key: String,
     secret: String,
     region: String,
+    service: &'static str,
     session_token: Option<String>,
     today: Option<(String, SigningKey)>,
 }
@@ -34,15 +32,21 @@ pub struct SignerHeaders {
 }
 
 impl Signer {
-    /// Creates a signer for an access key and region, without a session token.
+    /// Creates a signer for DynamoDB with an access key and region, without a session token.
     pub fn new(access_key: impl Into<String>, secret: impl Into<String>, region: impl Into<String>) -> Signer {
         Signer {
             access_key: access_key.into(),
             secret: secret.into(),
             region: region.into(),
+            service: "dynamodb",
             session_token: None,
             today: None,
         }
+    }
+
+    /// Signs for another service, such as `sts`.
+    pub fn with_service(self, service: &'static str) -> Signer {
+        Signer { service, today: None, ..self }
     }
 
     /// Sets the session token of temporary credentials. The token is signed as `x-amz-security-token`, and the caller
@@ -67,11 +71,12 @@ impl Signer {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
 
         if self.today.as_ref().is_none_or(|(of, _)| of != day) {
-            self.today = SigningKey::of_day(&self.secret, day, &self.region).map(|key| (day.to_owned(), key));
+            let key = SigningKey::of_day(&self.secret, day, &self.region, self.service);
+            self.today = key.map(|key| (day.to_owned(), key));
         }
         let (_, key) =
             self.today.as_ref().expect("signing key derivation cannot fail, because the scope has five parts");
-        let scope = format!("{day}/{}/{SERVICE}/{TERMINATOR}", self.region);
+        let scope = format!("{day}/{}/{}/{TERMINATOR}", self.region, self.service);
         let request = SignedRequest { headers: &headers, ..*request };
         let signature = key.sign(&canonical::string_to_sign(&request, &names, &scope, &date, Form::Header));
         let authorization = format!(

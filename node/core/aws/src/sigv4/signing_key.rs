@@ -1,6 +1,6 @@
 //! SigV4 signing keys, and a bounded cache for them.
 
-use super::{ALGORITHM, TERMINATOR, canonical::Hexadecimal, signer::SERVICE};
+use super::{ALGORITHM, TERMINATOR, canonical::Hexadecimal};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -32,9 +32,9 @@ impl SigningKey {
         Some(SigningKey(key))
     }
 
-    /// Derives the DynamoDB signing key of `secret` for a day (`YYYYMMDD`) and region.
-    pub(super) fn of_day(secret: &str, day: &str, region: &str) -> Option<SigningKey> {
-        SigningKey::derive(&format!("-/{day}/{region}/{SERVICE}/{TERMINATOR}"), secret)
+    /// Derives the signing key of `secret` for a day (`YYYYMMDD`), region and service.
+    pub(super) fn of_day(secret: &str, day: &str, region: &str, service: &str) -> Option<SigningKey> {
+        SigningKey::derive(&format!("-/{day}/{region}/{service}/{TERMINATOR}"), secret)
     }
 
     /// Returns the signature of `string_to_sign` in lowercase hexadecimal.

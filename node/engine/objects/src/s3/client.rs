@@ -18,13 +18,14 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Idle connections are dropped after this time, because S3 closes them after 20 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-const IDLE_CONNECTIONS_MAX: usize = 16;
+const IDLE_CONNECTIONS_MAX: usize = 64;
 
+/// A pool of HTTP and HTTPS connections. Its clones share the connections.
 #[derive(Clone, Debug)]
-pub(super) struct Connector(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+pub struct PooledConnector(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
 
-impl Connector {
-    pub fn new(mut tls: rustls::ClientConfig) -> Connector {
+impl PooledConnector {
+    pub fn new(mut tls: rustls::ClientConfig) -> PooledConnector {
         let mut plain = connect::HttpConnector::new();
         plain.enforce_http(false);
         plain.set_nodelay(true);
@@ -36,18 +37,18 @@ impl Connector {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-        Connector(builder.build(secure.wrap_connector(plain)))
+        PooledConnector(builder.build(secure.wrap_connector(plain)))
     }
 }
 
-impl HttpConnector for Connector {
+impl HttpConnector for PooledConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait::async_trait]
-impl HttpService for Connector {
+impl HttpService for PooledConnector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let response = self.0.request(request).await.map_err(|error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)

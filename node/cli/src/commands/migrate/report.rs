@@ -1,0 +1,104 @@
+//! The output of `stator migrate`.
+
+use crate::output;
+use stator_admin_common::text;
+use stator_migrate::{Difference, HttpsClient, Migration, Phase, Report, Status};
+use std::time::Duration;
+
+/// Maximum number of differing keys that `--verify` prints.
+const PRINTED_KEYS_MAX: usize = 100;
+
+pub const OUTLAST_WARNING: &str = "warning: this migration may outlast the 24 hours for which the source's stream \
+                                   keeps changes, and would then fail. Raise --read-capacity and --segments, or copy \
+                                   from an export with --export";
+
+pub fn print_plan(migration: &Migration<HttpsClient>, settings_not_copied: &[String]) {
+    let ([source, target], verb) = (migration.arns(), if migration.is_resumed { "Resuming" } else { "Starting" });
+    output::line(&format!("{verb} the migration of {source} to {target}"));
+    output::line(&format!("Read capacity: up to {} per second", text::counted(migration.read_capacity(), "units")));
+    output::line(&format!("Checkpoint: {}", text::path(migration.checkpoint_path())));
+    output::line("Not copied; set these up at the cut-over:");
+    settings_not_copied.iter().for_each(|setting| output::line(&format!("  {setting}")));
+}
+
+fn duration(duration: Duration) -> String {
+    text::duration(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub fn with_error(text: String, error: Option<&str>) -> String {
+    match error {
+        Some(error) => format!("{text}; retrying {error}"),
+        None => text,
+    }
+}
+
+pub fn status_line(status: &Status) -> String {
+    let (items, changes) =
+        (text::counted(status.copied_items, "items"), text::counted(status.applied_records, "changes"));
+    let text = match status.phase {
+        Phase::Copying { expected_items, remaining: Some(remaining) } => {
+            format!("copying: {items} of about {}, {} left", text::count(expected_items), duration(remaining))
+        }
+        Phase::Copying { .. } | Phase::Copied => format!("copying: {items}"),
+        Phase::Following { lag } => format!("following: {changes} applied, lag {}", duration(lag)),
+        Phase::Idle { idle } => format!("following: {changes} applied, no new ones for {}", duration(idle)),
+    };
+    with_error(text, status.recent_error.as_deref())
+}
+
+/// Describes the state in which the migration ended.
+pub fn summary(status: &Status) -> String {
+    let (items, changes) =
+        (text::counted(status.copied_items, "items"), text::counted(status.applied_records, "changes"));
+    let resume = "Run the same command again to resume";
+    match status.phase {
+        Phase::Copying { .. } => format!("Stopped after {items}: the copy is incomplete. {resume}"),
+        Phase::Copied => format!("Copied {items}. Changes since the copy began may be missing: check with --verify"),
+        Phase::Following { lag } => {
+            format!("Copied {items} and applied {changes}, but stopped with a lag of {}. {resume}", duration(lag))
+        }
+        Phase::Idle { idle } => format!(
+            "Copied {items} and applied {changes}. The stream had no new ones for {}: check with --verify",
+            duration(idle)
+        ),
+    }
+}
+
+pub fn print_differences(report: &Report) {
+    if report.differences.is_empty() {
+        return output::line(&format!("The tables are equal: {}", text::counted(report.source_items, "items")));
+    }
+    for (key, difference) in report.differences.iter().take(PRINTED_KEYS_MAX) {
+        let label = match difference {
+            Difference::OnlyInSource => "only in the source",
+            Difference::OnlyInTarget => "only in the target",
+            Difference::Attributes => "different attributes",
+        };
+        output::line(&format!("{label}: {key}"));
+    }
+    output::line(&format!(
+        "The tables differ in {}; the source has {} and the target {}. Stop all writes, resume the migration until \
+         the stream is idle, and verify again. If they still differ, delete the target table and start over",
+        text::counted(report.differences.len() as u64 + report.unlisted_differences, "items"),
+        text::count(report.source_items),
+        text::count(report.target_items),
+    ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_line_shows_lag_and_retried_error() {
+        let status = Status {
+            phase: Phase::Following { lag: Duration::from_secs(90) },
+            copied_items: 1,
+            applied_records: 2_000,
+            may_outlast_stream: false,
+            recent_error: Some("GetRecords on the source: timed out".to_owned()),
+        };
+        let expected = "following: 2,000 changes applied, lag 1m 30s; retrying GetRecords on the source: timed out";
+        assert_eq!(status_line(&status), expected);
+    }
+}

@@ -1,0 +1,188 @@
+use super::*;
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpListener,
+    sync::mpsc,
+};
+
+const CONFIG: &str = r#"
+# A comment
+[default]
+region = eu-west-1
+s3 =
+  region = ignored
+
+[profile both]
+aws_access_key_id = from-config
+aws_secret_access_key = from-config
+[profile process]
+credential_process = echo '{"Version":1,"AccessKeyId":"printed","SecretAccessKey":"s","SessionToken":"t"}'
+[profile failing]
+credential_process = exit 3
+[profile sso]
+sso_session = company
+[sso-session company]
+region = ignored
+[profile assumed]
+role_arn = arn:aws:iam::123456789012:role/r
+source_profile = default
+[profile chained]
+role_arn = second
+source_profile = assumed
+external_id = a&b
+[profile own-source]
+role_arn = r
+source_profile = own-source
+aws_access_key_id = own
+aws_secret_access_key = s
+[profile from-variables]
+role_arn = r
+credential_source = Environment
+[profile cycle]
+role_arn = r
+source_profile = cycle
+[profile mfa]
+role_arn = r
+source_profile = default
+mfa_serial = m
+[profile empty]
+"#;
+const CREDENTIALS: &str = "
+[default]
+  AWS_ACCESS_KEY_ID=default
+  aws_secret_access_key = a=b
+[both] ; A comment
+aws_access_key_id = from-credentials
+";
+
+#[allow(deprecated, reason = "the whole program uses ring as its crypto provider")]
+fn config(variables: &[(&str, &str)]) -> AwsConfig {
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join(".aws")).unwrap();
+    fs::write(home.path().join(".aws/config"), CONFIG).unwrap();
+    fs::write(home.path().join(".aws/credentials"), CREDENTIALS).unwrap();
+    let common = [("HOME", home.path().to_str().unwrap()), ("AWS_EC2_METADATA_DISABLED", "true")];
+    let variables = common.iter().chain(variables).map(|(name, value)| (name.to_string(), value.to_string()));
+    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(rustls::RootCertStore::empty());
+    AwsConfig::load(variables.collect(), PooledConnector::new(tls.with_no_client_auth())).unwrap()
+}
+
+/// Returns the id of the access key, or the error.
+async fn key_id(variables: &[(&str, &str)], profile: Option<&str>) -> String {
+    match config(variables).credentials(profile, "eu-west-1") {
+        Ok(credentials) => credentials.access_key().await.map_or_else(|error| error, |key| key.id),
+        Err(error) => error.to_string(),
+    }
+}
+
+#[tokio::test]
+async fn credentials_come_from_named_profile_then_variables_then_default_profile() {
+    let keys = [("AWS_ACCESS_KEY_ID", "variable"), ("AWS_SECRET_ACCESS_KEY", "s"), ("AWS_PROFILE", "process")];
+    assert_eq!(key_id(&keys, Some("both")).await, "from-credentials");
+    assert_eq!(key_id(&keys, None).await, "variable");
+    assert_eq!(key_id(&keys[2..], None).await, "printed");
+    assert_eq!(key_id(&[], None).await, "default");
+    assert_eq!(config(&[]).profile_setting(None, "region").unwrap().as_deref(), Some("eu-west-1"));
+}
+
+#[tokio::test]
+async fn unusable_credentials_fail_with_advice() {
+    for (profile, expected) in [
+        ("sso", "aws configure export-credentials --profile sso"),
+        ("mfa", "uses mfa_serial"),
+        ("cycle", "no credentials with which to assume its role"),
+        ("from-variables", "no credentials with which to assume its role"),
+        ("failing", "credential_process failed"),
+        ("company", "does not exist"),
+        ("empty", "no AWS credentials were found"),
+    ] {
+        let error = key_id(&[], Some(profile)).await;
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(key_id(&[("AWS_ACCESS_KEY_ID", "a")], None).await.starts_with("set both"));
+}
+
+#[test]
+fn target_profile_needs_a_key_and_may_not_have_a_role() {
+    for (profile, is_accepted) in [("both", true), ("process", true), ("empty", false), ("own-source", false)] {
+        assert_eq!(config(&[]).target_credentials(profile).is_ok(), is_accepted, "{profile}");
+    }
+}
+
+/// Starts a fake STS that issues the keys `role-0`, `role-1` and so on. Returns its URL and the requests that it gets.
+fn fake_sts(requests_max: usize) -> (String, mpsc::Receiver<String>) {
+    let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for (number, stream) in listener.incoming().take(requests_max).enumerate() {
+            let (mut reader, mut request) = (BufReader::new(stream.unwrap()), String::new());
+            while !request.ends_with("\r\n\r\n") {
+                assert!(reader.read_line(&mut request).unwrap() > 0);
+            }
+            let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+            let mut form = vec![0_u8; length.parse::<usize>().unwrap()];
+            reader.read_exact(&mut form).unwrap();
+            request.push_str(&String::from_utf8(form).unwrap());
+            sender.send(request).unwrap();
+            let body = format!(
+                "<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>role-{number}</AccessKeyId>\
+                 <SecretAccessKey>s</SecretAccessKey><SessionToken>token-{number}</SessionToken>\
+                 <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>"
+            );
+            let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
+            reader.get_mut().write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        }
+    });
+    (url, requests)
+}
+
+#[tokio::test]
+async fn roles_are_assumed_in_order_and_renewed_before_they_expire() {
+    let (url, requests) = fake_sts(4);
+    let credentials = config(&[("AWS_ENDPOINT_URL_STS", url.as_str())]).credentials(Some("chained"), "eu-west-1");
+    let credentials = credentials.unwrap();
+    for _ in 0..2 {
+        assert_eq!(credentials.access_key().await.unwrap().id, "role-1");
+    }
+    let (first, second) = (requests.recv().unwrap(), requests.recv().unwrap());
+    assert!(first.contains("Credential=default/") && first.contains("/eu-west-1/sts/aws4_request"), "{first}");
+    assert!(second.contains("Credential=role-0/") && second.contains("x-amz-security-token: token-0"), "{second}");
+    assert!(second.ends_with("&RoleArn=second&RoleSessionName=stator%2Dmigrate&ExternalId=a%26b"), "{second}");
+
+    let renewal_ms = std::mem::take(&mut credentials.cached.lock().await.as_mut().unwrap().1);
+    assert_eq!(renewal_ms, 4_102_444_800_000 - RENEWAL_MARGIN_MS);
+    assert_eq!(credentials.access_key().await.unwrap().id, "role-3");
+}
+
+#[tokio::test]
+async fn role_is_assumed_with_the_key_of_its_own_profile_or_of_the_variables() {
+    let (url, requests) = fake_sts(2);
+    let variables =
+        [("AWS_ENDPOINT_URL_STS", url.as_str()), ("AWS_ACCESS_KEY_ID", "variable"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    for (profile, signer) in [("own-source", "Credential=own/"), ("from-variables", "Credential=variable/")] {
+        assert!(key_id(&variables, Some(profile)).await.starts_with("role-"));
+        assert!(requests.recv().unwrap().contains(signer), "{profile}");
+    }
+}
+
+#[test]
+fn sts_is_called_in_the_given_region_and_its_error_is_reported() {
+    let config = config(&[("AWS_ENDPOINT_URL", "http://127.0.0.1:8000")]);
+    assert_eq!(config.sts_url("cn-north-1"), "https://sts.cn-north-1.amazonaws.com.cn");
+    let error = |body: &str| assume_role::parse_response(http::StatusCode::FORBIDDEN, body.as_bytes()).err().unwrap();
+    let denied = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>";
+    assert_eq!(error(denied), "no (AccessDenied)");
+    assert!(error("<html>").contains("HTTP 403"));
+}
+
+#[test]
+fn process_output_needs_version_1_and_a_valid_expiration() {
+    let expiry_ms = |rest: &str| {
+        let output = format!(r#"{{"AccessKeyId":"a","SecretAccessKey":"b",{rest}}}"#);
+        process::parse_output(output.as_bytes()).map(|(_, expiry_ms)| expiry_ms)
+    };
+    assert_eq!(expiry_ms(r#""Version":1,"Expiration":"1970-01-01T00:00:02+00:00""#), Some(2_000));
+    assert_eq!(expiry_ms(r#""Version":1,"Expiration":"soon""#), None);
+    assert_eq!(expiry_ms(r#""Version":2"#), None);
+}
