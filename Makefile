@@ -15,7 +15,7 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 .PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
-.PHONY: packages build-packages fix fuzz release package image test-packages help
+.PHONY: test-terraform packages build-packages fix fuzz release package image test-packages help
 
 run: ## Start one development node on 127.0.0.1:8000.
 run: build-packages ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral"
@@ -63,7 +63,7 @@ mutate: packages ## Options: SAMPLE=100 (random mutants), CRATES="item catalog",
 test: packages trim ## Run everything that CI runs, and print the duration of each step.
 	@tests/run
 
-test-full: packages trim ## Run `make test`, then rustdoc, the slow tests and the coverage check.
+test-full: packages trim ## Run `make test`, then rustdoc, the slow tests, Terraform and the coverage check.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
@@ -119,6 +119,13 @@ test-clients: programs ## Test one node and three nodes with unmodified third-pa
 		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_NODE=$$venv/bin/node \
 		STATOR_NODE_MODULES=$$modules STATOR_DAX_1=$$dax \
 		$$venv/bin/pytest $(PYTEST) tests/clients
+
+# Each configuration gets its own worker, because the provider sleeps for minutes.
+test-terraform: PYTEST = -q -n 6 --dist load
+test-terraform: programs ## Apply, change and destroy configurations with OpenTofu. Needs micromamba.
+	venv=$$(setup/python) && terraform=$$(setup/terraform) && \
+		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_TERRAFORM=$$terraform \
+		$$venv/bin/pytest $(PYTEST) tests/terraform
 
 test-wasm: packages ## Test WebAssembly functions. Not in `make test`, because the engine takes minutes to build.
 	cargo clippy -p stator-functions --features wasm --all-targets --quiet -- -D warnings

@@ -231,6 +231,29 @@ def test_point_in_time_restore_has_the_items_from_before_accidental_deletes(clie
     )
 
 
+def test_point_in_time_restore_accepts_overrides_and_starts_without_recovery(client, source, restore):
+    """Terraform sends the new table's whole configuration as overrides."""
+    recover(client, source, RecoveryPeriodInDays=7)
+    assert window(client, source)["RecoveryPeriodInDays"] == 7
+    original = client.describe_table(TableName=source)["Table"]
+    (local,) = original["LocalSecondaryIndexes"]
+    name = restore(
+        SourceTableName=source,
+        UseLatestRestorableTime=True,
+        BillingModeOverride="PROVISIONED",
+        ProvisionedThroughputOverride=UNITS,
+        GlobalSecondaryIndexOverride=[BY_G | {"ProvisionedThroughput": UNITS}],
+        LocalSecondaryIndexOverride=[{member: local[member] for member in ("IndexName", "KeySchema", "Projection")}],
+        SSESpecificationOverride={"Enabled": False},
+    )
+    restored = client.describe_table(TableName=name)["Table"]
+    assert restored["AttributeDefinitions"] == original["AttributeDefinitions"]
+    assert restored["ProvisionedThroughput"].items() >= UNITS.items()
+    assert window(client, name)["PointInTimeRecoveryStatus"] == "DISABLED"
+    with refused("TableNotFoundException", "no-such-table"):
+        window(client, "no-such-table")
+
+
 def test_deleted_table_is_restored_from_its_system_backup(client, table_name, restore):
     first = create_table(client, table_name)
     recover(client, table_name)

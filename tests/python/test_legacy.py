@@ -79,8 +79,13 @@ def test_update_item_applies_attribute_updates(call, stored):
 
 
 def test_update_item_with_empty_attribute_updates_creates_item(call, stored):
+    """Terraform creates an `aws_dynamodb_table_item` that has only key attributes in this way."""
+    assert stored() is None
     call("update_item", AttributeUpdates={})
     assert stored() == {}
+    call("put_item", Item={"n": {"N": "1"}})
+    call("update_item", AttributeUpdates={})
+    assert stored() == {"n": {"N": "1"}}
 
 
 def test_attributes_to_get_limits_returned_attributes(client, call, shared_table, key):

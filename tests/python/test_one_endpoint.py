@@ -20,7 +20,6 @@ import cluster as clusters
 from cluster import ROOT_KEY, ROOT_SECRET, wait_until
 from refusals import refused
 from region import Region
-from test_terraform import refresh, wait_active
 
 HOME, AWAY = "us-east-1", "eu-west-1"
 CONFIGURATION = {
@@ -54,13 +53,21 @@ def clients(linked):
     return home.cluster.client(), home.cluster.client(region=AWAY)
 
 
+def wait_active(client, table):
+    def is_active():
+        described = client.describe_table(TableName=table)["Table"]
+        return described["TableStatus"] == "ACTIVE" and described
+
+    return wait_until(is_active, description=f"an active table {table}")
+
+
 def replicas(client, table):
     """Returns the table's status and the status of each remote replica."""
     described = client.describe_table(TableName=table)["Table"]
     return described["TableStatus"], {one["RegionName"]: one["ReplicaStatus"] for one in described.get("Replicas", [])}
 
 
-def test_terraform_call_sequence_manages_replica_through_one_endpoint(clients, table_name):
+def test_replica_has_its_own_protection_and_tags_when_managed_through_one_endpoint(clients, table_name):
     home, away = clients
     home.create_table(
         TableName=table_name, DeletionProtectionEnabled=True, Tags=[{"Key": "at", "Value": "home"}], **CONFIGURATION
@@ -79,10 +86,9 @@ def test_terraform_call_sequence_manages_replica_through_one_endpoint(clients, t
     away.list_tags_of_resource(ResourceArn=arn)
     away.tag_resource(ResourceArn=arn, Tags=[{"Key": "at", "Value": "away"}])
 
-    seen, again = ([refresh(client, table_name) for client in clients] for _ in range(2))
-    assert seen == again
-    assert [state["tags"]["at"] for state in seen] == ["home", "away"]
-    assert seen[1]["table"]["TableArn"] == arn
+    assert wait_active(away, table_name)["TableArn"] == arn
+    for client, its_arn, value in [(home, arn.replace(AWAY, HOME), "home"), (away, arn, "away")]:
+        assert client.list_tags_of_resource(ResourceArn=its_arn)["Tags"] == [{"Key": "at", "Value": value}]
 
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Delete": {"RegionName": AWAY}}])
     wait_until(lambda: replicas(home, table_name)[1] == {}, description="a table in one region")

@@ -74,6 +74,59 @@ def test_update_table_changes_deletion_protection_and_capacity(client, table):
     assert described["ProvisionedThroughput"].items() >= throughput.items()
 
 
+def test_provisioned_table_omits_default_settings_until_they_are_changed(client, table_name):
+    """Terraform reads an absent member as the default, and waits forever for a missing `WarmThroughput`."""
+
+    def wait_active():
+        def is_active():
+            table = client.describe_table(TableName=table_name)["Table"]
+            return table["TableStatus"] == table["WarmThroughput"]["Status"] == "ACTIVE" and table
+
+        return wait_until(is_active, description="an active table")
+
+    def update(**change):
+        client.update_table(TableName=table_name, **change)
+        return wait_active()
+
+    throughput = {"ReadCapacityUnits": 5, "WriteCapacityUnits": 3}
+    capacity = {"BillingMode": "PROVISIONED", "ProvisionedThroughput": throughput}
+    create_table(client, table_name, TableClass="STANDARD", SSESpecification={"Enabled": False}, **capacity)
+    absent = {"BillingModeSummary", "TableClassSummary", "SSEDescription", "StreamSpecification", "LatestStreamArn"}
+    absent |= {"OnDemandThroughput", "GlobalSecondaryIndexes", "Replicas", "ArchivalSummary"}
+    assert absent & wait_active().keys() == set()
+
+    assert update(BillingMode="PAY_PER_REQUEST")["BillingModeSummary"]["BillingMode"] == "PAY_PER_REQUEST"
+    limits = {"MaxReadRequestUnits": 7, "MaxWriteRequestUnits": -1}
+    assert update(OnDemandThroughput=limits)["OnDemandThroughput"] == {"MaxReadRequestUnits": 7}
+    infrequent = "STANDARD_INFREQUENT_ACCESS"
+    assert update(TableClass=infrequent)["TableClassSummary"]["TableClass"] == infrequent
+    assert update(**capacity)["BillingModeSummary"]["BillingMode"] == "PROVISIONED"
+    client.delete_table(TableName=table_name)
+
+
+def test_tags_can_be_overwritten_emptied_and_removed(client, table):
+    arn = client.describe_table(TableName=table)["Table"]["TableArn"]
+    client.tag_resource(ResourceArn=arn, Tags=[{"Key": "team", "Value": "blue"}, {"Key": "stage", "Value": "test"}])
+    client.untag_resource(ResourceArn=arn, TagKeys=["stage"])
+    client.tag_resource(ResourceArn=arn, Tags=[{"Key": "team", "Value": "red"}, {"Key": "cost", "Value": ""}])
+    listed = client.list_tags_of_resource(ResourceArn=arn)["Tags"]
+    assert {tag["Key"]: tag["Value"] for tag in listed} == {"team": "red", "cost": ""}
+
+
+def test_tag_resource_enforces_limits(client, table):
+    arn = client.describe_table(TableName=table)["Table"]["TableArn"]
+    tags = [{"Key": f"tag-{number}", "Value": "v" * 256} for number in range(50)]
+    client.tag_resource(ResourceArn=arn, Tags=tags)
+    listed = client.list_tags_of_resource(ResourceArn=arn)["Tags"]
+    assert sorted(listed, key=lambda tag: tag["Key"]) == sorted(tags, key=lambda tag: tag["Key"])
+    with refused("ValidationException", "Number of Tags exceed"):
+        client.tag_resource(ResourceArn=arn, Tags=[{"Key": "one more", "Value": ""}])
+    with refused("ValidationException", "aws:"):
+        client.tag_resource(ResourceArn=arn, Tags=[{"Key": "aws:mine", "Value": ""}])
+    with refused("ResourceNotFoundException"):
+        client.tag_resource(ResourceArn=f"{arn}-of-nobody", Tags=tags)
+
+
 def test_list_tables_paginates_in_sorted_order(client, table_name):
     names = [f"listed-{table_name}-{letter}" for letter in "abc"]
     for name in names:
