@@ -1,6 +1,6 @@
 //! Tests the garbage collection of the content of layers.
 
-use super::functions::{FUNCTIONS, Node, zipped};
+use super::functions::{FUNCTIONS, Node, json_of, zipped};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use stator_environment::Environment;
@@ -18,7 +18,7 @@ async fn garbage_collection_keeps_a_layer_until_it_is_deleted_and_no_function_ve
         let content = json!({ "Content": { "ZipFile": STANDARD.encode(zipped(text)) } });
         let published = node.send("POST", "/2018-10-31/layers/l/versions", content.to_string()).await;
         assert_eq!(published.status, 201, "{}", published.text());
-        arns.push(published.json()["LayerVersionArn"].clone());
+        arns.push(json_of(&published)["LayerVersionArn"].clone());
     }
     assert_eq!(sweep().await, Ok(0));
 

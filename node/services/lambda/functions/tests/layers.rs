@@ -16,7 +16,7 @@ def handler(event, context):
 async fn python_function_finds_the_packages_and_programs_of_its_layers_and_later_layers_win() {
     let has_namespaces = namespaces_allowed("layers under /opt");
     for namespaces in [true, false] {
-        let fixture = Fixture::with(|settings| settings.namespaces = namespaces);
+        let fixture = Fixture::with_namespaces(namespaces);
         let mut deployment = fixture.python(READS_LAYERS);
         deployment.environment.insert("PYTHONPATH".to_owned(), "/nowhere".to_owned());
         deployment.layers = vec![

@@ -248,7 +248,7 @@ async fn jvm_of_the_distribution_can_use_java_security() {
         capture_output=True)\n    \
         return (run.stdout or run.stderr).decode()\n";
     for namespaces in [true, false] {
-        let fixture = Fixture::with(|settings| settings.namespaces = namespaces);
+        let fixture = Fixture::with_namespaces(namespaces);
         let files = [("index.py", code, false), ("Main.java", JAVA_PROGRAM, false)];
         let mut deployment = fixture.deploy("python3.11", "index.handler", &files);
         deployment.memory_mb = 2048;

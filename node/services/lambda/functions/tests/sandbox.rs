@@ -8,7 +8,7 @@ use stator_functions::Deployment;
 use std::{
     net::{TcpListener, UdpSocket},
     os::unix::net::UnixListener,
-    path::{Path, PathBuf},
+    path::Path,
     time::Duration,
 };
 
@@ -375,18 +375,9 @@ fn linux_at_least(major: u32, minor: u32) -> bool {
     (numbers.next(), numbers.next()) >= (Some(major), Some(minor))
 }
 
-/// Creates a fixture that behaves as on a machine that forbids namespaces.
-fn without_namespaces() -> Fixture {
-    Fixture::with(|settings| {
-        settings.namespaces = false;
-        // Use the system Python. If the server is root, functions run as another user, which cannot read root's home.
-        settings.python = Some("/usr/bin/python3".into()).filter(|python: &PathBuf| python.exists());
-    })
-}
-
 #[tokio::test]
 async fn landlock_and_seccomp_confine_functions_if_namespaces_are_unavailable() {
-    let fixture = without_namespaces();
+    let fixture = Fixture::with_namespaces(false);
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let code = "
 import os, socket, subprocess, urllib.request
@@ -429,7 +420,7 @@ def handler(event, context):
 
 #[tokio::test]
 async fn function_cannot_reach_the_server_even_if_linux_namespaces_are_unavailable() {
-    let fixture = without_namespaces();
+    let fixture = Fixture::with_namespaces(false);
     let listeners = [
         fixture.data.path().join("admin.sock"),
         std::env::temp_dir().join(format!("stator-test-{}.sock", std::process::id())),
