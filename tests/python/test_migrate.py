@@ -122,7 +122,7 @@ class Migration:
     def assert_equal(self):
         expected = items(self.source.client, self.table)
         assert items(self.target, self.table) == expected
-        assert f"The tables are equal: {len(expected)} items" in self.run("--verify")
+        assert f"Both tables have the same {len(expected):,} items" in self.run("--verify")
 
 
 def key(number):

@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::{
     sync::Semaphore,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 /// The pause after a small page near the end of a shard. AWS charges for each GetRecords request.
@@ -32,6 +32,8 @@ const EMPTY_PAGES_AT_END: u32 = 100;
 const RECENT_RECORD_MS: u64 = 5_000;
 /// With a greater lag, the stream is not reported as idle, because the last empty pages are too old.
 const IDLE_LAG_MAX_MS: u64 = 30_000;
+/// A GetRecords call that takes longer, with its retries, ends the idle time of its shard.
+const IDLE_CALL_TIME_MAX: Duration = Duration::from_secs(2);
 /// An unfinished shard counts as trimmed once this many listings in a row lack it, which takes about a minute.
 /// Listings are eventually consistent, and a false alarm would make the operator repeat the whole copy.
 const ABSENCES_MAX: u32 = 60;
@@ -71,7 +73,7 @@ pub struct Follower {
     listing: RefCell<Listing>,
     /// For each unfinished shard that the latest listing lacks, the number of listings in a row that have lacked it.
     absences: RefCell<BTreeMap<String, u32>>,
-    /// For each shard whose reader is at its end, when the first and the latest of its empty pages were requested.
+    /// For each shard whose reader is at its end, when the first and the latest of its empty pages were received.
     idle: RefCell<BTreeMap<String, [Instant; 2]>>,
     page_permits: Semaphore,
     lookup_permits: Semaphore,
@@ -185,6 +187,18 @@ impl<C: Client> Migration<C> {
         iterator.ok_or_else(|| self.source.invalid("GetShardIterator", "it has no iterator"))
     }
 
+    /// Calls GetRecords. The shard is not idle while the call is delayed, because an unreachable source may have new
+    /// records, and its writers may only be waiting for it.
+    async fn get_records(&self, shard: &str, iterator: &str) -> Result<Bytes, Error> {
+        let request = json!({ "ShardIterator": iterator }).to_string();
+        let mut call = std::pin::pin!(self.source.call(Api::Streams, "GetRecords", request));
+        if let Ok(result) = timeout(IDLE_CALL_TIME_MAX, &mut call).await {
+            return result;
+        }
+        self.follower.idle.borrow_mut().remove(shard);
+        call.await
+    }
+
     /// Reads and applies one page, and then advances the checkpoint. Returns the number of records.
     async fn read_page(&self, reader: &mut Reader) -> Result<usize, Error> {
         let _permit = self.follower.page_permits.acquire().await;
@@ -192,9 +206,9 @@ impl<C: Client> Migration<C> {
             Some(iterator) => iterator,
             None => self.open_iterator(reader).await?,
         };
-        let (requested_at, requested_ms) = (Instant::now(), (self.options.clock)());
-        let request = json!({ "ShardIterator": iterator }).to_string();
-        let body = self.source.call(Api::Streams, "GetRecords", request).await?;
+        let requested_ms = (self.options.clock)();
+        let body = self.get_records(&reader.shard, &iterator).await?;
+        let received_at = Instant::now();
         let page: RecordsResponse<'_> = self.source.parse("GetRecords", &body)?;
         if let Some(Record { dynamodb: last, .. }) = page.records.last() {
             self.follower.idle.borrow_mut().remove(&reader.shard);
@@ -209,7 +223,7 @@ impl<C: Client> Migration<C> {
             if reader.empty_pages_left == 0 && page.next_shard_iterator.is_some() && self.is_open(&reader.shard) {
                 reader.position.since_ms = requested_ms;
                 let mut idle = self.follower.idle.borrow_mut();
-                idle.entry(reader.shard.clone()).or_insert([requested_at; 2])[1] = requested_at;
+                idle.entry(reader.shard.clone()).or_insert([received_at; 2])[1] = received_at;
             }
         }
         reader.position.is_finished = page.next_shard_iterator.is_none();

@@ -143,8 +143,13 @@ pub async fn start<C: Client>(
     })
 }
 
-/// Fails if the options contradict those with which the migration began.
+/// Fails if the options contradict those with which the migration began, or leave nothing to do.
 pub fn check_resumable(checkpoint: &Checkpoint, options: &Options) -> Result<(), Error> {
+    if options.copy_only && checkpoint.is_copied {
+        let text = "this copy has already finished, and later changes were not copied. To copy the table again, delete \
+                    the target table first";
+        return Err(Error::Precondition(text.to_owned()));
+    }
     let difference = if checkpoint.stream.is_none() && !options.copy_only {
         "with --copy-only, so it has no stream position"
     } else if !checkpoint.is_copied && checkpoint.export_ms != options.export.as_ref().map(|export| export.time_ms) {

@@ -19,6 +19,9 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+/// An interrupted migration has caught up only if the stream was idle for this long. Shorter pauses are common between
+/// the writes of a running application.
+const CAUGHT_UP_IDLE_MIN: Duration = Duration::from_secs(5);
 /// The exit status if the target is behind the source, or differs from it.
 const INCOMPLETE: u8 = 3;
 
@@ -95,10 +98,10 @@ pub async fn run(arguments: MigrateArgs) -> Result<ExitCode, ServerError> {
         import::import_all(Vec::from_iter(arguments.export.clone()), target_table, client).await
     };
     let import = async { import.await.map_err(|error| Error::Import(import_failure(&error))) };
-    run_until_stopped(&migration, import).await?;
+    let has_finished = run_until_stopped(&migration, import).await?;
     let status = migration.status();
     output::line(&report::summary(&status));
-    let is_complete = matches!(status.phase, Phase::Copied | Phase::Idle { .. });
+    let is_complete = has_finished || matches!(status.phase, Phase::Idle { idle } if idle >= CAUGHT_UP_IDLE_MIN);
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) })
 }
 
@@ -120,11 +123,12 @@ fn read_export(folder: &Path) -> Result<Export, ServerError> {
     })
 }
 
-/// Runs the migration and shows its status, until it ends or the process gets SIGINT or SIGTERM.
+/// Runs the migration and shows its status, until it ends or the process gets SIGINT or SIGTERM. Returns `false`
+/// after a signal.
 async fn run_until_stopped(
     migration: &Migration<HttpsClient>,
     import: impl Future<Output = Result<u64, Error>>,
-) -> Result<(), ServerError> {
+) -> Result<bool, ServerError> {
     let listen = |kind| signal(kind).map_err(ServerError::io("cannot handle signals"));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let (mut meter, mut has_warned) = (Meter::default(), false);
@@ -145,10 +149,10 @@ async fn run_until_stopped(
                     meter.set_status(&report::status_line(&status));
                 }
             }
-            result = &mut run => return result.map_err(failed),
+            result = &mut run => return result.map(|()| true).map_err(failed),
         }
     }
-    migration.save().map_err(failed)
+    migration.save().map(|()| false).map_err(failed)
 }
 
 async fn verify(verification: &Verification<HttpsClient>) -> Result<ExitCode, ServerError> {

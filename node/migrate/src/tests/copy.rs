@@ -33,12 +33,13 @@ async fn source_without_stream_is_changed_only_with_enable_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_only_migration_cannot_follow_the_stream_later() {
+async fn finished_copy_only_migration_can_neither_be_repeated_nor_follow_the_stream() {
     let mut fixture = Fixture::new(5);
     fixture.options.copy_only = true;
     fixture.run().await.unwrap();
     fixture.assert_equal();
     assert!(fixture.source.requests("DescribeStream").is_empty());
+    assert_contains(&fixture.error().await, "has already finished");
     fixture.options.copy_only = false;
     assert_contains(&fixture.error().await, "began with --copy-only");
 }

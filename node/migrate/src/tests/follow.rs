@@ -145,3 +145,28 @@ async fn status_shows_the_age_of_the_oldest_change_that_may_be_missing() {
     assert!(matches!(status.phase, Phase::Following { lag } if lag.as_secs() / 3_600 == 21), "{status:?}");
     assert!(status.may_outlast_stream);
 }
+
+#[tokio::test(start_paused = true)]
+async fn outage_of_the_source_does_not_count_as_idle_time() {
+    let mut fixture = Fixture::new(1);
+    fixture.options.until_idle = None;
+    let migration = fixture.open().await.unwrap();
+    let interrupt_source = async {
+        sleep(Duration::from_secs(20)).await;
+        assert!(matches!(migration.status().phase, Phase::Idle { .. }));
+
+        fixture.source.fail("GetRecords", "InternalServerError", u64::MAX);
+        sleep(Duration::from_secs(5)).await;
+        assert!(matches!(migration.status().phase, Phase::Following { .. }), "{:?}", migration.status());
+
+        sleep(Duration::from_secs(60)).await;
+        fixture.source.state().faults.clear();
+        sleep(Duration::from_secs(10)).await;
+        let status = migration.status();
+        assert!(matches!(status.phase, Phase::Idle { idle } if idle.as_secs() <= 10), "{status:?}");
+    };
+    tokio::select! {
+        result = run(&migration) => panic!("the migration ended: {result:?}"),
+        () = interrupt_source => {}
+    }
+}

@@ -66,7 +66,7 @@ pub fn summary(status: &Status) -> String {
 
 pub fn print_differences(report: &Report) {
     if report.differences.is_empty() {
-        return output::line(&format!("The tables are equal: {}", text::counted(report.source_items, "items")));
+        return output::line(&format!("Both tables have the same {}", text::counted(report.source_items, "items")));
     }
     for (key, difference) in report.differences.iter().take(PRINTED_KEYS_MAX) {
         let label = match difference {
@@ -78,7 +78,8 @@ pub fn print_differences(report: &Report) {
     }
     output::line(&format!(
         "The tables differ in {}; the source has {} and the target {}. Stop all writes, resume the migration until \
-         the stream is idle, and verify again. If they still differ, delete the target table and start over",
+         the stream is idle, and verify again. If they still differ, or after --copy-only, delete the target table \
+         and start over",
         text::counted(report.differences.len() as u64 + report.unlisted_differences, "items"),
         text::count(report.source_items),
         text::count(report.target_items),
