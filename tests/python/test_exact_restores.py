@@ -58,6 +58,23 @@ def test_restore_to_a_time_with_clock_skew_is_refused_without_ignore_clock_skew(
     assert "is restored with 1 item." in stator(node, "restore", "orders", *then, "--ignore-clock-skew")
 
 
+def test_restore_is_refused_if_writes_with_future_timestamps_are_archived_before_the_skew_is_detected(cluster):
+    (node,), client = cluster.nodes, cluster.client(attempts_max=10)
+    create_table(client, "orders")
+    recover(client, "orders")
+    back_up(node, "orders")
+    restart(node, "+10m")
+    fill(client, "orders", range(1))
+    restart(node, "+0")
+    fill(client, "orders", range(1, 2))
+    moment = point_in_time()
+    # Do not restore yet, because a restore would detect the skew itself.
+    wait_until(lambda: cluster.metric("stator_archive_skewed_tables") == 1, description="the skew")
+
+    with refused("InvalidRestoreTimeException", "A clock was wrong"):
+        client.restore_table_to_point_in_time(SourceTableName="orders", TargetTableName="then", RestoreDateTime=moment)
+
+
 def test_restart_with_the_clock_40_days_ahead_does_not_expire_backups(cluster):
     (node,), client = cluster.nodes, cluster.client()
     create_table(client, "orders")

@@ -1,7 +1,7 @@
 //! Uploads one partition's files for one backup chain while this node leads the partition.
 
 use super::Archiver;
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, ClockSkews};
 use futures::future::try_join_all;
 use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
 use stator_catalog::archive::{Chain, ChainChange};
@@ -204,13 +204,16 @@ impl<'a> Session<'a> {
                 to.up_to = read.up_to;
                 changes.extend(read.changes);
             }
+            // Record a clock skew before the upload, because the skew begins at the last uploaded resolved timestamp.
+            // This segment's may be later than writes that have timestamps in the future.
+            let partition = self.leader.replica.description().id;
+            ClockSkews(self.archive).record(self.chain.table, partition, to.latest_ms).await?;
             let is_last = to.up_to >= progress.last_change;
             to.resolved_ms = if is_last { progress.resolved_ms } else { from.resolved_ms };
             let label = |folder: &Folder, partition| folder.segment(partition, (from.up_to, to.up_to, to.resolved_ms));
             let file = self.store(label, move |out| encode_changes(&changes, out)).await?;
             let stored =
                 Segment { after: from.up_to, up_to: to.up_to, resolved_ms: to.resolved_ms, file: File::from(&file) };
-            let partition = self.leader.replica.description().id;
             self.archive.check_upload(&self.chain, partition, from, &stored).await?;
             (to.segments, to.bytes) = (from.segments + 1, from.bytes + file.bytes);
             self.leader.ask(MoveChain::Log { chain: self.chain.id, from, to }).await?;
