@@ -77,7 +77,11 @@ fn read_error(object: &CodeObject, error: ObjectError) -> LambdaError {
             LambdaError::invalid(text("NoSuchVersion", "The specified version does not exist."))
         }
         ObjectError::NotFound(_) => LambdaError::invalid(text("NoSuchKey", "The specified key does not exist.")),
-        ObjectError::NoSuchBucket(reason) => LambdaError::invalid(text("NoSuchBucket", &reason)),
+        ObjectError::NoSuchBucket(reason) => {
+            // The reason names a folder or server of the node, so it is for the operator.
+            tracing::info!(bucket = object.bucket, reason, "cannot read code from a missing bucket");
+            LambdaError::invalid(text("NoSuchBucket", "The specified bucket does not exist"))
+        }
         ObjectError::Denied(reason) => Error::AccessDenied(text("AccessDenied", &reason)).into(),
         ObjectError::Unavailable(_) | ObjectError::Changed(_) | ObjectError::AlreadyExists(_) => {
             tracing::warn!(bucket = object.bucket, key = object.key, %error, "cannot read code from a bucket");
