@@ -88,16 +88,16 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         | Mutant::StrongAsEventual
         | Mutant::ReplyBeforeApplied
         | Mutant::KeepStaleIndexEntry => INDEXED,
-        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 131),
+        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 135),
         Mutant::SkipDeduplication | Mutant::NewIdForEachAttempt | Mutant::AppliedIndexBeforeRows => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::PurgeTooEarly => swarm(&[], 12, 34),
-        Mutant::TruncateSnapshot => swarm(&[], 12, 53),
+        Mutant::TruncateSnapshot => swarm(&[], 12, 59),
         Mutant::AdvanceCursorEarly
         | Mutant::TrimUnread
         | Mutant::ApplyDeliveryAfterGap
         | Mutant::SkipRangeInBackfill => DELIVERED,
-        Mutant::ApplyDeliveryTwice => swarm(&["global-index"], 30, 1),
+        Mutant::ApplyDeliveryTwice => swarm(&["global-index"], 30, 10),
         Mutant::SkipRequestTokenClaim => swarm(&["bank"], 15, 1),
         Mutant::ThrottleTooLate | Mutant::GrantAndKeepCapacity => THROTTLED,
         Mutant::SkipChangeRecord | Mutant::ChangeRecordOutsideBatch | Mutant::ChildBeforeParentClosed => {
