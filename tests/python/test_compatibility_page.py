@@ -24,6 +24,8 @@ def page():
     """Returns the page's supported and unsupported operations, each as a map from name to parameters."""
     text = PAGE.read_text()
     supported_text, rest = text.split("\n## Unsupported operations\n")
+    # Later sections describe other services, which have operations of the same names.
+    rest = rest.split("\n## ")[0]
     supported_text = supported_text.split("\n## Supported operations\n")[1]
     sections = re.split(r"^### (\w+)$", supported_text, flags=re.MULTILINE)[1:]
     supported = {

@@ -184,12 +184,12 @@ def test_index_query_supports_pagination_and_multi_attribute_keys(cluster, clien
     assert query(partition_key & Key("grade").eq(2)) == list(range(10, 15))
     assert query(partition_key & Key("grade").eq(2) & Key("r").between(11, 13)) == [11, 12, 13]
     assert query(partition_key & Key("grade").gte(3)) == list(range(15, 20))
-    for condition in (
-        Key("city").eq("Rome"),
-        partition_key & Key("r").eq(3),
-        partition_key & Key("grade").lt(2) & Key("r").eq(3),
+    for condition, text in (
+        (Key("city").eq("Rome"), "Query "),
+        (partition_key & Key("r").eq(3), "RANGE key attributes grade must have equality conditions"),
+        (partition_key & Key("grade").lt(2) & Key("r").eq(3), "RANGE key attributes grade must have equality"),
     ):
-        with refused("ValidationException", "Query "):
+        with refused("ValidationException", text):
             query(condition)
 
 

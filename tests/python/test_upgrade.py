@@ -227,14 +227,16 @@ def test_rolling_upgrade_from_the_previous_build_keeps_all_resources_and_writes(
         # The last node is still old, so this makes it recover from entries that a new leader wrote.
         restart(cluster, cluster.nodes[2], OLD, load)
         assert check_nodes_agree(original, clients) == expected
-    restart(cluster, cluster.nodes[2], binary(), load)
+    # An old node that joins now gets the catalog and its replicas mostly from new nodes. It could not join after the
+    # last upgrade, because that may raise the cluster's format.
+    cluster.nodes.append(spare.start().wait_ready())
+    check_nodes_agree(original, [clients[0], clients_of(cluster, 3)])
+    for node in cluster.nodes[2:]:
+        restart(cluster, node, binary(), load)
     formats.end_without_loss(cluster, load)
     assert check_nodes_agree(original, clients) == expected
     original.check_delivery(*clients[0])
     original.check_restore(*clients[0])
-    # An old node that joins now gets the catalog and its replicas from new nodes only.
-    cluster.nodes.append(spare.start().wait_ready())
-    check_nodes_agree(original, [clients[0], clients_of(cluster, 3)])
     for node in cluster.nodes:
         node.stop()
         checked(node)
