@@ -33,6 +33,18 @@ def handle(event, context):
             ExpressionAttributeValues={":none": {"L": []}, ":version": {"L": [image["version"]]}})
         time.sleep(0.1)
 """
+# A function that records its start in the table `started`, and then sleeps for `event` seconds.
+SLEEPING_FUNCTION = """
+import time
+
+import boto3
+
+
+def handle(event, context):
+    boto3.client("dynamodb").put_item(TableName="started", Item={"pk": {"S": str(event)}})
+    time.sleep(event)
+    return event
+"""
 
 
 @pytest.fixture(scope="module")
@@ -153,10 +165,9 @@ def test_a_function_is_updated_and_deleted_under_load(nodes):
 
 
 def test_invocation_that_outlives_its_function_leaves_no_metrics(nodes):
-    functions = lambda_client(nodes)
-    create_function(
-        functions, "outliving", "import time\ndef handle(event, context):\n    time.sleep(event)\n    return event\n"
-    )
+    functions, client = lambda_client(nodes), nodes.client()
+    create_table(client, "started")
+    create_function(functions, "outliving", SLEEPING_FUNCTION)
     assert invoke(functions, "outliving", 0)[1] == 0
 
     def invocation_counts():
@@ -165,7 +176,7 @@ def test_invocation_that_outlives_its_function_leaves_no_metrics(nodes):
     assert any(invocation_counts())
     with ThreadPoolExecutor(1) as pool:
         answer = pool.submit(invoke, functions, "outliving", 6)
-        wait_until(lambda: nodes.metric("stator_functions_instances") > 0)
+        wait_until(lambda: client.scan(TableName="started")["Count"] == 2, description="the second invocation")
         functions.delete_function(FunctionName="outliving")
         wait_until(lambda: not any(invocation_counts()), description="the removal of the function's metrics")
         assert answer.result()[1] == 6

@@ -167,12 +167,19 @@ def check_nodes_agree(resources, clients):
     return first
 
 
+def lists_all_cache_nodes(cluster):
+    """Returns whether all nodes describe DAX clusters alike. Each leaves out the nodes that it cannot reach yet."""
+    first, *others = [dax_client(cluster, node).describe_clusters()["Clusters"] for node in range(len(cluster.nodes))]
+    return others == [first] * len(others)
+
+
 def restart(cluster, node, program, load=()):
     node.stop()
     formats.wait_for_progress(load)
     node.binary = program
     node.start().wait_ready()
     wait_until(lambda: clusters.knows_all_nodes(cluster), description="all nodes to be alive")
+    wait_until(lambda: lists_all_cache_nodes(cluster), description="every node to list the restarted cache")
 
 
 def elect(cluster, program, load):
