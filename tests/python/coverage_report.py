@@ -63,9 +63,9 @@ def run(**commands):
         sys.exit(f"The {' and the '.join(failed)} failed.")
 
 
-def is_in(source, pattern):
-    """Returns whether a file is in the folder or module that a key of `floors` names. The key may contain `*`."""
-    return fnmatchcase(source, f"{pattern}/*") or fnmatchcase(source, f"{pattern}.rs")
+def is_in(source, patterns):
+    """Returns whether a file is in a folder or module that a key of `floors` names. The key may contain `*`."""
+    return any(fnmatchcase(source, pattern + ending) for pattern in patterns.split() for ending in ("/*", ".rs"))
 
 
 def lines_of(profiles, patterns):
@@ -140,14 +140,14 @@ def report(listed):
     for source, lines in whole.items():
         excluded = excluded_lines(source, entries)
         counted[source] = {number: is_run for number, is_run in lines.items() if number not in excluded}
-    print(f"{'':36}{'lines':>8}{'reached':>10}{'counted':>10}{'by seeds':>10}{'by all':>10}{'floor':>8}")
+    print(f"{'':54}{'lines':>8}{'reached':>10}{'counted':>10}{'by seeds':>10}{'by all':>10}{'floor':>8}")
     for crate in [*floors, ""]:
         places = [source for source in whole if not crate or is_in(source, crate)]
         lines, lines_counted = (sum(len(files[source]) for source in places) for files in (whole, counted))
         seeds = share({number: by_seeds[source][number] for number in counted[source]} for source in places)
         raw, reached = (share(files[source] for source in places) for files in (whole, counted))
         print(
-            f"{crate or 'all':36}{lines:8,}{raw:8.1f} %{lines_counted:10,}"
+            f"{crate or 'all':54}{lines:8,}{raw:8.1f} %{lines_counted:10,}"
             f"{seeds:8.1f} %{reached:8.1f} %{floors.get(crate, ''):>8}"
         )
         if reached < floors.get(crate, 0):
