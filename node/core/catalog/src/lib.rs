@@ -105,6 +105,8 @@ pub const TABLE_UNITS_MAX: u64 = 40_000;
 pub const ON_DEMAND_WARM: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
 /// First cluster format in which provisioned capacity raises warm throughput only up to [`ON_DEMAND_WARM`].
 pub const STABLE_WARM_FORMAT: u32 = 7;
+/// First cluster format in which partitions split, merge and move, and nodes receive the catalog as changes.
+pub const SCALE_OUT_FORMAT: u32 = 8;
 /// Maximum number of global secondary indexes per table (DynamoDB's default quota).
 pub const GLOBAL_INDEXES_MAX: usize = 20;
 /// Maximum number of vector indexes per table (DynamoDB's default quota).
