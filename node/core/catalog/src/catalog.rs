@@ -7,6 +7,7 @@ use crate::{
     cluster::{AccessKeys, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeState},
     global_table::settings::{ReplicaSettings, SettingVersions},
     partition::{Member, MembershipPlan, PartitionDescription},
+    partition_map::Placement,
     region::{GlobalTable, LinkedRegion, RegionToken, RegionTokenHash, Regions, TableReplica, UnlinkedRegion},
     resource_policy::ResourcePolicies,
     routing::Routing,
@@ -117,14 +118,6 @@ pub(crate) struct PerTable {
     pub accelerations: BTreeMap<TableId, Acceleration>,
     /// Tables that a restore or an import is still loading with items.
     pub loading: BTreeSet<TableId>,
-}
-
-/// The partitions and the locations of their replicas.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Placement {
-    pub partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
-    pub plans: BTreeMap<PartitionId, MembershipPlan>,
-    pub lost_replicas: BTreeSet<ReplicaId>,
 }
 
 /// The links with other regions, and the tables that are replicated to them.
@@ -394,6 +387,7 @@ impl Catalog {
         let named = self.tables.values().map(|table| (table.name.clone(), table.id));
         (self.derived.system_table_ids, self.derived.table_ids) =
             named.partition(|(name, _)| SystemTable::is_name(name));
+        self.placement.rebuild_index();
         self.derived.routing = Routing::of(self.placement.partitions.values());
         self.derived.index_owners = self
             .tables

@@ -85,7 +85,7 @@ records! {
     3 Keys "catalog's access keys" { access_keys: crate::cluster::AccessKeys },
     4 Changes "catalog's recent changes" { recent_outcomes: VecDeque<(ChangeId, Outcome)> },
     5 Partitions "catalog's partitions" {
-        placement.partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
+        placement.partitions: rpds::RedBlackTreeMapSync<PartitionId, Arc<PartitionDescription>>,
         placement.plans: BTreeMap<PartitionId, MembershipPlan>,
         placement.lost_replicas: BTreeSet<ReplicaId>,
     },

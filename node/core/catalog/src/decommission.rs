@@ -5,7 +5,7 @@
 //! immediately.
 
 use crate::{
-    AcceleratorView, Catalog, CatalogRefusal, Member, NodeState, Outcome, Role,
+    AcceleratorView, Catalog, CatalogRefusal, Member, NodeState, Outcome, Role, partitions_on,
     placement::{configurations, has_majority},
 };
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ impl Decommission {
         // responded.
         let (alive, dead): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             catalog.joined_nodes().map(|other| other.id).partition(|other| self.alive.contains(other));
-        for partition in catalog.partitions() {
+        for partition in partitions_on(catalog, node).filter_map(|id| catalog.partition(id)) {
             let votes_in =
                 |members: &&[Member]| members.iter().any(|member| member.node == node && member.role == Role::Voter);
             for members in configurations(catalog, partition).filter(votes_in) {
@@ -76,14 +76,13 @@ pub fn is_leaving(catalog: &Catalog, node: NodeId) -> bool {
 
 /// Returns the number of Raft groups that have a current or planned member on the node.
 pub fn groups_count(catalog: &Catalog, node: NodeId) -> usize {
-    let groups = catalog.partitions();
-    groups.filter(|partition| configurations(catalog, partition).flatten().any(|member| member.node == node)).count()
+    partitions_on(catalog, node).count()
 }
 
 /// Removes decommissioning nodes that no longer have any replicas. Runs after every catalog change.
 pub(crate) fn reconcile(catalog: &mut Catalog) {
     for node in catalog.membership.leaving.clone() {
-        if groups_count(catalog, node) == 0 {
+        if partitions_on(catalog, node).next().is_none() {
             remove(catalog, node);
         }
     }

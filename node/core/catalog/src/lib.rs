@@ -26,6 +26,7 @@ mod job;
 pub mod loading;
 pub mod mapping;
 pub mod partition;
+mod partition_map;
 pub mod placement;
 pub mod recovery;
 mod refusal;
@@ -57,6 +58,7 @@ pub use mapping::{MappingId, StartingPosition};
 pub use partition::{
     Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange, learners, voters,
 };
+pub use partition_map::{changed_partitions, partitions_on};
 pub use placement::{PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, partitions_needed};
 pub use recovery::{Recover, Recovery};
 pub use refusal::CatalogRefusal;

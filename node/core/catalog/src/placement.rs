@@ -101,23 +101,15 @@ pub(crate) struct ReplicaPlacer {
 
 impl ReplicaPlacer {
     pub(crate) fn of(catalog: &Catalog, avoid: &[NodeId]) -> ReplicaPlacer {
-        let mut nodes: BTreeMap<NodeId, Candidate> = AcceleratorView(catalog)
+        let nodes: BTreeMap<NodeId, Candidate> = AcceleratorView(catalog)
             .storage_nodes()
             .map(|node| {
+                let replicas_count = catalog.placement.planned_count(node.id);
                 let candidate =
-                    Candidate { zone: node.info.zone.clone(), avoided: avoid.contains(&node.id), replicas_count: 0 };
+                    Candidate { zone: node.info.zone.clone(), avoided: avoid.contains(&node.id), replicas_count };
                 (node.id, candidate)
             })
             .collect();
-        let plans: BTreeMap<PartitionId, _> = catalog.plans().collect();
-        for partition in catalog.partitions() {
-            let members = plans.get(&partition.id).map_or(&partition.members, |plan| &plan.members);
-            for member in members {
-                if let Some(candidate) = nodes.get_mut(&member.node) {
-                    candidate.replicas_count += 1;
-                }
-            }
-        }
         let catalogs_voter = catalog
             .partition(PartitionId::CATALOG)
             .and_then(|group| group.members.iter().find(|member| member.role == Role::Voter))
@@ -151,7 +143,7 @@ impl ReplicaPlacer {
         let partition =
             Arc::new(PartitionDescription { id: catalog.last_ids.partition, table, tokens, epoch: 1, members });
         catalog.derived.routing.put(&partition);
-        catalog.placement.partitions.insert(partition.id, partition);
+        catalog.placement.insert_partition(partition);
     }
 
     /// Returns the nodes for a new partition's replicas, starting with its initial leader. `number` is the partition's

@@ -121,15 +121,15 @@ impl Recover {
         self.lost.iter().for_each(|node| decommission::remove(catalog, *node));
         let mut placer = ReplicaPlacer::of(catalog, &[]);
         for (id, survivor) in self.groups {
-            let Some(former) = catalog.placement.partitions.remove(&id) else { continue };
-            let epoch = catalog.placement.plans.remove(&id).map_or(former.epoch, |plan| plan.epoch) + 1;
-            catalog.placement.lost_replicas.retain(|lost| former.members.iter().all(|member| member.replica != *lost));
+            let planned_epoch = catalog.plan(id).map(|plan| plan.epoch);
+            let Some(former) = catalog.placement.remove_partition(id) else { continue };
+            let epoch = planned_epoch.unwrap_or(former.epoch) + 1;
             match survivor {
                 Some(Survivor { member, .. }) => {
                     let members = vec![Member { role: Role::Voter, ..member }];
                     let partition = Arc::new(PartitionDescription { epoch, members, ..*former });
                     catalog.derived.routing.put(&partition);
-                    catalog.placement.partitions.insert(id, partition);
+                    catalog.placement.insert_partition(partition);
                 }
                 None => placer.add_partition(catalog, former.table, former.tokens, id.0),
             }

@@ -1,13 +1,14 @@
 //! The routing table, which maps a token (partition key hash) to the partition that owns it.
 
 use crate::partition::PartitionDescription;
+use rpds::RedBlackTreeMapSync;
 use stator_item::{PartitionId, TableId, Token};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// The routing table: the partitions of all tables and global indexes, ordered by their hash ranges.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Routing {
-    by_token: BTreeMap<(TableId, Token), Arc<PartitionDescription>>,
+    by_token: RedBlackTreeMapSync<(TableId, Token), Arc<PartitionDescription>>,
 }
 
 impl Routing {
@@ -21,12 +22,12 @@ impl Routing {
 
     pub(crate) fn put(&mut self, partition: &Arc<PartitionDescription>) {
         if partition.id != PartitionId::CATALOG {
-            self.by_token.insert((partition.table, partition.tokens.first), partition.clone());
+            self.by_token.insert_mut((partition.table, partition.tokens.first), partition.clone());
         }
     }
 
     pub(crate) fn remove(&mut self, partition: &PartitionDescription) {
-        self.by_token.remove(&(partition.table, partition.tokens.first));
+        self.by_token.remove_mut(&(partition.table, partition.tokens.first));
     }
 
     /// Returns the partition that owns the partition key hash (token), or `None` if the table or index does not exist.

@@ -30,7 +30,7 @@ impl Catalog {
             epoch: 1,
             members,
         };
-        self.placement.partitions.insert(catalog.id, Arc::new(catalog));
+        self.placement.insert_partition(Arc::new(catalog));
         self.raise_format();
         Ok(Outcome::Node(FIRST_NODE))
     }
@@ -113,7 +113,7 @@ impl Catalog {
     /// data.
     fn partition_with_only_voter(&self, id: NodeId) -> Option<PartitionId> {
         let is_joined = |node: NodeId| self.node(node).is_some_and(|node| node.state == NodeState::Joined);
-        let mut matching = self.partitions().filter(|partition| {
+        let mut matching = crate::partitions_on(self, id).filter_map(|id| self.partition(id)).filter(|partition| {
             let mut voters = partition.members.iter().filter(|member| member.role == Role::Voter);
             voters.clone().any(|voter| voter.node == id)
                 && !voters.any(|voter| voter.node != id && is_joined(voter.node))

@@ -9,10 +9,11 @@ use stator_mutants::Mutant;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub(super) fn reverse_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
-    let Some(plan) = catalog.placement.plans.get_mut(&partition).filter(|plan| plan.epoch == epoch) else {
+    let Some(plan) = catalog.plan(partition).filter(|plan| plan.epoch == epoch) else {
         return Outcome::Unchanged;
     };
-    plan.epoch += 1;
+    let reversed = MembershipPlan { epoch: epoch + 1, members: plan.members.clone() };
+    catalog.placement.set_plan(partition, reversed);
     Outcome::Done
 }
 
@@ -36,7 +37,7 @@ pub(super) fn plan_members(catalog: &mut Catalog, proposal: &MembershipProposal)
         members.push(Member { replica: catalog.last_ids.replica, node: *node, role: *role });
     }
     let plan = MembershipPlan { epoch: proposal.epoch, members };
-    catalog.placement.plans.insert(id, plan.clone());
+    catalog.placement.set_plan(id, plan.clone());
     Ok(Outcome::Planned(plan))
 }
 
@@ -61,7 +62,7 @@ fn is_valid_proposal(catalog: &Catalog, partition: &PartitionDescription, propos
 
 pub(super) fn drop_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
     let is_current = catalog.placement.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
-    super::done_if(is_current && catalog.placement.plans.remove(&partition).is_some())
+    super::done_if(is_current && catalog.placement.remove_plan(partition).is_some())
 }
 
 pub(super) fn members_changed(
@@ -76,21 +77,13 @@ pub(super) fn members_changed(
     if !is_current && !stator_mutants::is(Mutant::AcceptStaleReport) {
         return Ok(Outcome::Unchanged);
     }
-    for removed in known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica)) {
-        catalog.placement.lost_replicas.remove(&removed.replica);
-    }
     let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
     catalog.derived.routing.put(&partition);
-    catalog.placement.partitions.insert(id, partition);
-    catalog.placement.plans.remove(&id);
+    catalog.placement.insert_partition(partition);
+    catalog.placement.remove_plan(id);
     Ok(Outcome::Done)
 }
 
 pub(super) fn replica_lost(catalog: &mut Catalog, replica: ReplicaId) -> Outcome {
-    let is_member = catalog
-        .placement
-        .partitions
-        .values()
-        .any(|partition| partition.members.iter().any(|member| member.replica == replica));
-    super::done_if(is_member && catalog.placement.lost_replicas.insert(replica))
+    super::done_if(catalog.placement.mark_lost(replica))
 }

@@ -137,11 +137,7 @@ impl Catalog {
         let closed: Vec<_> = self.derived.routing.partitions(table).cloned().collect();
         for partition in closed {
             self.derived.routing.remove(&partition);
-            self.placement.partitions.remove(&partition.id);
-            self.placement.plans.remove(&partition.id);
-            for member in &partition.members {
-                self.placement.lost_replicas.remove(&member.replica);
-            }
+            self.placement.remove_partition(partition.id);
         }
     }
 

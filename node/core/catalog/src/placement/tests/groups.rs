@@ -31,7 +31,7 @@ fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView
     }
     for (id, text) in [(PartitionId::CATALOG, of_catalog), (GROUP, of_group)] {
         let members = members(&mut catalog, text);
-        catalog.placement.partitions.entry(id).and_modify(|partition| Arc::make_mut(partition).members = members);
+        Arc::make_mut(catalog.placement.partitions.get_mut(&id).expect("the partition exists")).members = members;
     }
     catalog.derive();
     let those = |letters: &str| {
