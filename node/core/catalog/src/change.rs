@@ -2,9 +2,10 @@
 
 mod table_requests;
 
+pub use stator_descriptions::OnDemandLimit;
 pub use table_requests::{
-    BillingMode, BillingSpec, CapacityUpdate, GlobalIndexSpec, IndexUpdate, LocalIndexSpec, OnDemandLimit,
-    StreamUpdate, TableSpec, TableUpdate,
+    BillingMode, BillingSpec, CapacityUpdate, GlobalIndexSpec, IndexUpdate, LocalIndexSpec, StreamUpdate, TableSpec,
+    TableUpdate,
 };
 
 use crate::{

@@ -22,10 +22,7 @@ pub mod cluster;
 pub mod codec;
 pub mod decommission;
 pub mod global_table;
-mod job;
 pub mod loading;
-pub mod mapping;
-pub mod partition;
 mod partition_map;
 pub mod placement;
 pub mod recovery;
@@ -33,12 +30,9 @@ mod refusal;
 pub mod region;
 pub mod resource_policy;
 pub mod routing;
-pub mod scaling;
-pub mod secret;
 pub mod section;
 mod step;
 pub mod system_table;
-pub mod table;
 #[doc(hidden)]
 pub mod testing;
 
@@ -53,7 +47,6 @@ pub use cluster::{AccessKey, ClusterIdentity, JoinToken, JoinTokenHash, NodeDesc
 pub use codec::{decode_change, encode_change};
 pub use decommission::Decommission;
 pub use global_table::{GlobalTableChange, ReplicaAction, ReplicaUpdate};
-pub use job::{JobId, JobIdError};
 pub use mapping::{MappingId, StartingPosition};
 pub use partition::{
     Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange, learners, voters,
@@ -73,6 +66,8 @@ pub use scaling::{
     ScalingCause, ScalingChange, ScalingPolicy, ScalingResource, SuspendedState, TargetTracking,
 };
 pub use secret::Secret;
+pub use stator_descriptions::job::{JobId, JobIdError};
+pub use stator_descriptions::{ON_DEMAND_WARM, STABLE_WARM_FORMAT, mapping, partition, scaling, secret, table};
 pub use system_table::SystemTable;
 pub use table::{
     Billing, CapacityKind, ContributorInsights, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus,
@@ -103,10 +98,6 @@ pub const TABLE_PARTITIONS_MAX: u64 = 1_024;
 /// Maximum read units, and maximum write units, per second of one table (DynamoDB's default quota, see
 /// `DescribeLimits`).
 pub const TABLE_UNITS_MAX: u64 = 40_000;
-/// The initial warm throughput of an on-demand table or index.
-pub const ON_DEMAND_WARM: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
-/// First cluster format in which provisioned capacity raises warm throughput only up to [`ON_DEMAND_WARM`].
-pub const STABLE_WARM_FORMAT: u32 = 7;
 /// First cluster format in which partitions split, merge and move, and nodes receive the catalog as changes.
 pub const SCALE_OUT_FORMAT: u32 = 8;
 /// Maximum number of global secondary indexes per table (DynamoDB's default quota).

@@ -4,6 +4,7 @@ use crate::table::{
     IndexProjection, KeyAttribute, KeySchema, OnDemandThroughput, StreamView, TableClass, Throughput, VectorSchema,
 };
 use serde::{Deserialize, Serialize};
+use stator_descriptions::OnDemandLimit;
 use stator_item::KeyType;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -211,13 +212,4 @@ impl CapacityUpdate {
         };
         Throughput { read_units: units(self.on_demand_read), write_units: units(self.on_demand_write) }
     }
-}
-
-/// The read or the write limit of DynamoDB's `OnDemandThroughput`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum OnDemandLimit {
-    /// No limit, written as -1 in the API.
-    Unlimited,
-    /// The maximum number of request units per second.
-    Units(u64),
 }
