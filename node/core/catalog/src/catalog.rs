@@ -388,7 +388,8 @@ impl Catalog {
         (self.derived.system_table_ids, self.derived.table_ids) =
             named.partition(|(name, _)| SystemTable::is_name(name));
         self.placement.rebuild_index();
-        self.derived.routing = Routing::of(self.placement.partitions.values());
+        let resizes = crate::Resizes(self);
+        self.derived.routing = Routing::of(self.partitions().filter(|partition| !resizes.is_retired(partition.id)));
         self.derived.index_owners = self
             .tables
             .values()

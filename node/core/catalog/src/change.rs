@@ -289,6 +289,8 @@ pub enum Change {
     Section(
         #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<CHANGE, _>")] Payload,
     ),
+    /// A step in splitting or merging partitions.
+    Resize(crate::ResizeChange),
 }
 
 impl From<ArchiveChange> for Change {
@@ -308,6 +310,7 @@ impl Change {
             Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
             Change::Archive(_) | Change::ReversePlan { .. } => 4,
             Change::ResetIdentity(_) => 5,
+            Change::Resize(_) => crate::SCALE_OUT_FORMAT,
             Change::CreateSystemTable { table: table @ SystemTable::Declared(_), .. } => table.format(),
             _ => 0,
         }
@@ -336,6 +339,7 @@ impl Change {
             | Change::DeleteTable { .. }
             | Change::ChangeTimeToLive { .. }
             | Change::PlanMembers(_)
+            | Change::Resize(_)
             | Change::DeleteAccessKey { .. }
             | Change::Recover(_)
             | Change::ResourcePolicy(_)

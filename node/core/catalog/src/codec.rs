@@ -123,6 +123,7 @@ records! {
     28 AppliedOverrides "catalog's applied replica overrides" {
         replication.applied_overrides: BTreeMap<TableId, ReplicaSettings>,
     },
+    29 ResizeRecord "catalog's splits and merges" { placement.resizes: crate::resize::ResizeState },
 }
 
 /// The snapshot encoding of the DAX service's empty state: version 1 and four empty collections.

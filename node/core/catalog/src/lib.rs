@@ -28,6 +28,7 @@ pub mod placement;
 pub mod recovery;
 mod refusal;
 pub mod region;
+pub mod resize;
 pub mod resource_policy;
 pub mod routing;
 pub mod section;
@@ -59,6 +60,7 @@ pub use region::{
     GlobalTable, LinkOrigin, LinkedRegion, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal, RegionToken,
     RegionTokenHash, Regions, ReplicaStatus, TableReplica,
 };
+pub use resize::{ResizeChange, ResizePlan, Resizes};
 pub use resource_policy::{ExpectedPolicy, RESOURCE_POLICIES_BYTES_MAX, ResourcePolicy, ResourcePolicyChange};
 pub use routing::Routing;
 pub use scaling::{

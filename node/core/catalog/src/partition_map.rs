@@ -21,18 +21,20 @@ pub fn partitions_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = Pa
     catalog.placement.index.by_node.range(range).map(|(_, partition)| *partition)
 }
 
-/// Returns the partitions whose description, membership plan or lost replicas may differ between two catalogs,
+/// Returns the partitions whose description, membership plan, lost replicas or retirement differ in two catalogs,
 /// including those that only one of them has. The result may also contain unchanged partitions.
 ///
 /// Takes time proportional to the difference if `new` is a clone of `old` with at most a few thousand updates.
 /// Otherwise, for example after a snapshot, it compares all partitions.
 pub fn changed_partitions(old: &Catalog, new: &Catalog) -> BTreeSet<PartitionId> {
+    let (old_resizes, new_resizes) = (crate::Resizes(old), crate::Resizes(new));
     let (old, new) = (&old.placement, &new.placement);
     new.history.since(&old.history).unwrap_or_else(|| {
         let ids = old.partitions.keys().chain(new.partitions.keys()).copied();
         let differs = |id: &PartitionId| {
             old.partitions.get(id) != new.partitions.get(id)
                 || old.plans.get(id) != new.plans.get(id)
+                || old_resizes.is_retired(*id) != new_resizes.is_retired(*id)
                 || new.members(*id).any(|member| old.is_lost(member.replica) != new.is_lost(member.replica))
         };
         ids.filter(differs).collect()
@@ -46,6 +48,7 @@ pub(crate) struct Placement {
     pub partitions: RedBlackTreeMapSync<PartitionId, Arc<PartitionDescription>>,
     pub plans: BTreeMap<PartitionId, MembershipPlan>,
     pub lost_replicas: BTreeSet<ReplicaId>,
+    pub resizes: crate::resize::ResizeState,
     index: ReplicaIndex,
     history: History,
 }

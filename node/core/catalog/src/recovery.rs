@@ -2,8 +2,8 @@
 //! replica from which each affected Raft group restarts.
 
 use crate::{
-    AcceleratorView, Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, Stamp, TableStatus,
-    decommission, placement::ReplicaPlacer,
+    AcceleratorView, Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Resizes, Role, Stamp, TableStatus,
+    decommission, placement::ReplicaPlacer, resize,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId};
@@ -77,7 +77,8 @@ impl Recover {
     /// Returns the record of the possible data loss that this recovery would cause, without applying it.
     pub fn record(&self, catalog: &Catalog, at_ms: u64) -> Recovery {
         let mut losses: BTreeMap<String, Loss> = BTreeMap::new();
-        for (partition, survivor) in &self.groups {
+        // A retired partition has no items to lose.
+        for (partition, survivor) in self.groups.iter().filter(|(id, _)| !Resizes(catalog).is_retired(**id)) {
             let Some(owner) = catalog.partition(*partition).map(|partition| partition.table) else { continue };
             let Some(table) = catalog.owning_table(owner) else { continue };
             let loss = losses.entry(table.name.clone()).or_default();
@@ -121,22 +122,36 @@ impl Recover {
         self.lost.iter().for_each(|node| decommission::remove(catalog, *node));
         let mut placer = ReplicaPlacer::of(catalog, &[]);
         for (id, survivor) in self.groups {
-            let planned_epoch = catalog.plan(id).map(|plan| plan.epoch);
-            let Some(former) = catalog.placement.remove_partition(id) else { continue };
-            let epoch = planned_epoch.unwrap_or(former.epoch) + 1;
-            match survivor {
-                Some(Survivor { member, .. }) => {
-                    let members = vec![Member { role: Role::Voter, ..member }];
-                    let partition = Arc::new(PartitionDescription { epoch, members, ..*former });
-                    catalog.derived.routing.put(&partition);
-                    catalog.placement.insert_partition(partition);
-                }
-                None => placer.add_partition(catalog, former.table, former.tokens, id.0),
-            }
-            resend_description(catalog, &former);
+            recover_group(catalog, &mut placer, id, survivor.map(|survivor| survivor.member));
         }
         Ok(Outcome::Done)
     }
+}
+
+/// Makes the survivor the only member of a Raft group. Without a survivor, an empty partition takes over the range.
+fn recover_group(catalog: &mut Catalog, placer: &mut ReplicaPlacer, id: PartitionId, survivor: Option<Member>) {
+    let (planned_epoch, is_retired) = (catalog.plan(id).map(|plan| plan.epoch), Resizes(catalog).is_retired(id));
+    let Some(former) = catalog.placement.remove_partition(id) else {
+        return survivor.into_iter().for_each(|member| resize::recover_successor(catalog, id, member));
+    };
+    match survivor {
+        Some(member) => {
+            let (epoch, members) =
+                (planned_epoch.unwrap_or(former.epoch) + 1, vec![Member { role: Role::Voter, ..member }]);
+            let partition = Arc::new(PartitionDescription { epoch, members, ..*former });
+            if !is_retired {
+                catalog.derived.routing.put(&partition);
+            }
+            catalog.placement.insert_partition(partition);
+        }
+        None => {
+            resize::forget_lost(catalog, &former);
+            if !is_retired {
+                placer.add_partition(catalog, former.table, former.tokens, id.0);
+            }
+        }
+    }
+    resend_description(catalog, &former);
 }
 
 /// Marks the partition's table as UPDATING, so that the table description is sent to all of the table's partitions

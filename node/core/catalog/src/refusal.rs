@@ -228,4 +228,12 @@ pub enum CatalogRefusal {
     Section(
         #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<REFUSAL, _>")] Payload,
     ),
+    /// The partition cannot be split or merged now.
+    #[error("partition {partition} cannot be split or merged: {reason}")]
+    CannotResize {
+        /// The affected partition.
+        partition: PartitionId,
+        /// The reason, and the remedy if there is one.
+        reason: String,
+    },
 }

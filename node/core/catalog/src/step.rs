@@ -90,14 +90,10 @@ impl Catalog {
             Change::Accelerator(change) => change.apply(self, at),
             Change::Archive(change) => change.apply(self, at),
             Change::GlobalTable(change) => global_tables::change(self, *change, at),
+            Change::Resize(change) => change.apply(self),
         };
         self.remove_empty_sections();
-        let outcome = outcome?;
-        if outcome != Outcome::Unchanged {
-            self.revision += 1;
-            reconcile(self, at);
-        }
-        Ok(outcome)
+        outcome.inspect(|outcome| reconcile(self, outcome, at))
     }
 
     /// Applies a change unless an attempt with the same id was already applied. Refusals are not recorded, because they
@@ -117,8 +113,12 @@ impl Catalog {
     }
 }
 
-/// Applies the automatic follow-up updates that any change may trigger.
-fn reconcile(catalog: &mut Catalog, at: &Stamp) {
+/// If a change had an effect, advances the revision and applies the automatic updates that any change may trigger.
+fn reconcile(catalog: &mut Catalog, outcome: &Outcome, at: &Stamp) {
+    if *outcome == Outcome::Unchanged {
+        return;
+    }
+    catalog.revision += 1;
     crate::decommission::reconcile(catalog);
     crate::anti_entropy::reconcile(catalog);
     authority::reconcile(catalog, at);

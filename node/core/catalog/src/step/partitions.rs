@@ -2,7 +2,7 @@
 
 use crate::{
     Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription,
-    Role, placement::target,
+    Resizes, Role, placement::target,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_mutants::Mutant;
@@ -25,7 +25,7 @@ pub(super) fn plan_members(catalog: &mut Catalog, proposal: &MembershipProposal)
     if partition.epoch != proposal.epoch {
         return Err(CatalogRefusal::StaleEpoch { partition: id, current: partition.epoch });
     }
-    if catalog.placement.plans.contains_key(&id) {
+    if catalog.placement.plans.contains_key(&id) || Resizes(catalog).plan_of(id).is_some() {
         return Err(CatalogRefusal::PlanExists(id));
     }
     if !is_valid_proposal(catalog, partition, proposal) {
@@ -78,7 +78,9 @@ pub(super) fn members_changed(
         return Ok(Outcome::Unchanged);
     }
     let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
-    catalog.derived.routing.put(&partition);
+    if !Resizes(catalog).is_retired(id) {
+        catalog.derived.routing.put(&partition);
+    }
     catalog.placement.insert_partition(partition);
     catalog.placement.remove_plan(id);
     Ok(Outcome::Done)

@@ -139,6 +139,7 @@ impl Catalog {
             self.derived.routing.remove(&partition);
             self.placement.remove_partition(partition.id);
         }
+        crate::resize::remove_table(self, table);
     }
 
     pub(super) fn check_busy_tables(&self) -> Result<(), CatalogRefusal> {

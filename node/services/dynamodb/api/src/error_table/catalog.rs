@@ -37,6 +37,7 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::NoSuchPartition(_)
             | CatalogRefusal::StaleEpoch { .. }
             | CatalogRefusal::PlanExists(_)
+            | CatalogRefusal::CannotResize { .. }
             | CatalogRefusal::BadPlan(_)
             | CatalogRefusal::AccessKeyExists(_)
             | CatalogRefusal::NoSuchAccessKey(_)

@@ -1,0 +1,173 @@
+//! The catalog changes that plan, finish and cancel resizes, and delete retired partitions.
+
+use super::{ResizePlan, Resizes};
+use crate::{Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, TokenRange, step::done_if};
+use serde::{Deserialize, Serialize};
+use stator_item::{NodeId, PartitionId, TableId, Token};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The epoch of a new successor. Epoch 1 would tell its nodes to bootstrap the Raft group from an empty state.
+const SUCCESSOR_EPOCH: u64 = 2;
+
+/// A step of a split or merge.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ResizeChange {
+    /// Plans to split a partition in two.
+    PlanSplit {
+        /// The partition to split.
+        partition: PartitionId,
+        /// The partition's epoch when the split was decided.
+        epoch: u64,
+        /// The first token of the right successor.
+        cut: Token,
+    },
+    /// Plans to merge two neighbouring partitions whose replicas are on the same nodes.
+    PlanMerge {
+        /// The partition with the lower tokens.
+        left: PartitionId,
+        /// The partition with the higher tokens.
+        right: PartitionId,
+    },
+    /// Routes requests to the successors. Each of them must have committed an entry.
+    Finish {
+        /// The id of the plan.
+        plan: PartitionId,
+    },
+    /// Drops a plan. Each source must have committed its cancellation.
+    Cancel {
+        /// The id of the plan.
+        plan: PartitionId,
+    },
+    /// Deletes a retired partition. Has no effect while it has ancestors.
+    Delete {
+        /// The retired partition.
+        partition: PartitionId,
+    },
+}
+
+impl ResizeChange {
+    pub(crate) fn apply(self, catalog: &mut Catalog) -> Result<Outcome, CatalogRefusal> {
+        match self {
+            ResizeChange::PlanSplit { partition, epoch, cut } => plan_split(catalog, partition, epoch, cut)
+                .map_err(|reason| CatalogRefusal::CannotResize { partition, reason }),
+            ResizeChange::PlanMerge { left, right } => plan_merge(catalog, left, right)
+                .map_err(|reason| CatalogRefusal::CannotResize { partition: left, reason }),
+            ResizeChange::Finish { plan } => {
+                Ok(done_if(take_plan(catalog, plan).map(|plan| finish(catalog, &plan)).is_some()))
+            }
+            ResizeChange::Cancel { plan } => Ok(done_if(take_plan(catalog, plan).is_some())),
+            ResizeChange::Delete { partition } => Ok(delete(catalog, partition)),
+        }
+    }
+}
+
+fn description(catalog: &Catalog, id: PartitionId) -> Result<Arc<PartitionDescription>, String> {
+    catalog.partition(id).cloned().ok_or_else(|| "it does not exist".to_owned())
+}
+
+fn plan_split(catalog: &mut Catalog, id: PartitionId, epoch: u64, cut: Token) -> Result<Outcome, String> {
+    Resizes(catalog).check_split(id)?;
+    let source = description(catalog, id)?;
+    let TokenRange { first, last } = source.tokens;
+    if source.epoch != epoch {
+        return Err("its replicas changed after the split was decided; retry".to_owned());
+    }
+    if cut <= first || cut > last {
+        return Err("the split point is outside its range".to_owned());
+    }
+    let ranges = [TokenRange { first, last: Token(cut.0 - 1) }, TokenRange { first: cut, last }];
+    let successors = ranges.map(|tokens| new_successor(catalog, &source, tokens)).to_vec();
+    put_plan(catalog, ResizePlan { sources: vec![id], successors });
+    Ok(Outcome::Done)
+}
+
+fn plan_merge(catalog: &mut Catalog, left: PartitionId, right: PartitionId) -> Result<Outcome, String> {
+    Resizes(catalog).check_merge(left, right)?;
+    let (left, right) = (description(catalog, left)?, description(catalog, right)?);
+    let roles = |partition: &PartitionDescription| -> BTreeMap<NodeId, Role> {
+        partition.members.iter().map(|member| (member.node, member.role)).collect()
+    };
+    if roles(&left) != roles(&right) {
+        return Err(format!("its replicas are not on the same nodes as those of partition {}", right.id));
+    }
+    let successor = new_successor(catalog, &left, TokenRange { first: left.tokens.first, last: right.tokens.last });
+    put_plan(catalog, ResizePlan { sources: vec![left.id, right.id], successors: vec![successor] });
+    Ok(Outcome::Done)
+}
+
+/// Assigns the ids of a successor and of its replicas, which are on the source's nodes.
+fn new_successor(catalog: &mut Catalog, source: &PartitionDescription, tokens: TokenRange) -> PartitionDescription {
+    let ids = &mut catalog.last_ids;
+    ids.partition.0 += 1;
+    let mut members = source.members.clone();
+    for member in &mut members {
+        ids.replica.0 += 1;
+        member.replica = ids.replica;
+    }
+    PartitionDescription { id: ids.partition, table: source.table, tokens, epoch: SUCCESSOR_EPOCH, members }
+}
+
+fn put_plan(catalog: &mut Catalog, plan: ResizePlan) {
+    let plan = Arc::new(plan);
+    catalog.placement.resizes.plans.extend(plan.sources.iter().map(|source| (*source, plan.clone())));
+}
+
+fn take_plan(catalog: &mut Catalog, id: PartitionId) -> Option<ResizePlan> {
+    let plan = Resizes(catalog).plans().find(|plan| plan.id() == id)?.clone();
+    catalog.placement.resizes.plans.retain(|source, _| !plan.sources.contains(source));
+    Some(plan)
+}
+
+fn finish(catalog: &mut Catalog, plan: &ResizePlan) {
+    let successors: Vec<PartitionId> = plan.successors.iter().map(|successor| successor.id).collect();
+    for id in &plan.sources {
+        let Some(source) = catalog.partition(*id).cloned() else { continue };
+        catalog.derived.routing.remove(&source);
+        catalog.placement.resizes.retired.insert_mut((source.table, source.id), successors.clone());
+        // Insert the unchanged description, so that `changed_partitions` reports the retirement.
+        catalog.placement.insert_partition(source);
+    }
+    for successor in plan.successors.iter().cloned().map(Arc::new) {
+        catalog.derived.routing.put(&successor);
+        catalog.placement.insert_partition(successor);
+    }
+}
+
+fn delete(catalog: &mut Catalog, id: PartitionId) -> Outcome {
+    let resizes = Resizes(catalog);
+    let is_due =
+        |partition: &&Arc<PartitionDescription>| resizes.is_retired(id) && resizes.ancestors(partition).is_empty();
+    let Some(table) = catalog.partition(id).filter(is_due).map(|partition| partition.table) else {
+        return Outcome::Unchanged;
+    };
+    catalog.placement.resizes.retired.remove_mut(&(table, id));
+    catalog.placement.remove_partition(id);
+    Outcome::Done
+}
+
+/// Removes the plans and the retired partitions of a deleted table or global index.
+pub(crate) fn remove_table(catalog: &mut Catalog, table: TableId) {
+    catalog.placement.resizes.plans.retain(|_, plan| plan.successors.iter().all(|successor| successor.table != table));
+    for id in Resizes(catalog).retired(table).map(|partition| partition.id).collect::<Vec<_>>() {
+        catalog.placement.resizes.retired.remove_mut(&(table, id));
+        catalog.placement.remove_partition(id);
+    }
+}
+
+/// Makes `survivor` the only member of a planned successor whose majority is lost.
+pub(crate) fn recover_successor(catalog: &mut Catalog, id: PartitionId, survivor: Member) {
+    let has_it = |plan: &&ResizePlan| plan.successors.iter().any(|successor| successor.id == id);
+    let Some(mut plan) = Resizes(catalog).plans().find(has_it).cloned() else { return };
+    for successor in plan.successors.iter_mut().filter(|successor| successor.id == id) {
+        successor.epoch += 1;
+        successor.members = vec![Member { role: Role::Voter, ..survivor }];
+    }
+    put_plan(catalog, plan);
+}
+
+/// Forgets a partition of which no replica has survived, with its plan.
+pub(crate) fn forget_lost(catalog: &mut Catalog, partition: &PartitionDescription) {
+    let resizes = &mut catalog.placement.resizes;
+    resizes.plans.retain(|_, plan| !plan.sources.contains(&partition.id));
+    resizes.retired.remove_mut(&(partition.table, partition.id));
+}

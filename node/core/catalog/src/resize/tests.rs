@@ -1,0 +1,127 @@
+use crate::{
+    testing::{active, cluster, done, refused, set_format, spec},
+    *,
+};
+use stator_item::{NodeId, PartitionId, TableId, Token};
+
+const MIDDLE: Token = Token(1 << 63);
+
+/// Returns a cluster of three nodes with an ACTIVE table of `count` partitions.
+fn table_of(count: u64) -> (Catalog, TableId) {
+    let mut catalog = cluster(3);
+    set_format(&mut catalog, SCALE_OUT_FORMAT);
+    let create = Change::CreateTable {
+        table: Box::new(spec("t")),
+        partitions: Some(count),
+        tables_max: None,
+        avoid: Vec::new(),
+    };
+    let Outcome::Table(table) = done(&mut catalog, create) else { panic!("expected a table") };
+    testing::ready(&mut catalog, table.id);
+    (catalog, table.id)
+}
+
+fn routed(catalog: &Catalog, table: TableId) -> Vec<PartitionId> {
+    catalog.routing().partitions(table).map(|partition| partition.id).collect()
+}
+
+fn split(catalog: &Catalog, partition: PartitionId, cut: Token) -> Change {
+    Change::Resize(ResizeChange::PlanSplit { partition, epoch: catalog.partition(partition).unwrap().epoch, cut })
+}
+
+fn plan(catalog: &mut Catalog, change: Change) -> ResizePlan {
+    done(catalog, change);
+    Resizes(catalog).plans().last().unwrap().clone()
+}
+
+fn finish(catalog: &mut Catalog, change: Change) -> Vec<PartitionId> {
+    let plan = plan(catalog, change);
+    done(catalog, Change::Resize(ResizeChange::Finish { plan: plan.id() }));
+    plan.successors.iter().map(|successor| successor.id).collect()
+}
+
+fn reason(catalog: &mut Catalog, change: Change) -> String {
+    refused(catalog, change).to_string()
+}
+
+#[test]
+fn split_changes_the_routing_only_when_it_is_finished() {
+    let (mut catalog, table) = table_of(1);
+    let source = routed(&catalog, table)[0];
+    let change = split(&catalog, source, MIDDLE);
+    let plan = plan(&mut catalog, change);
+    assert_eq!(routed(&catalog, table), [source]);
+    assert_eq!(
+        Vec::from_iter(plan.successors.iter().map(|half| half.tokens)),
+        [0, 1].map(|half| TokenRange::slice(half, 2))
+    );
+    let before = catalog.clone();
+    done(&mut catalog, Change::Resize(ResizeChange::Finish { plan: plan.id() }));
+    assert_eq!(routed(&catalog, table), Resizes(&catalog).successors(source));
+    assert_eq!(Resizes(&catalog).ancestors(&plan.successors[1]), [source]);
+    assert!(changed_partitions(&before, &catalog).contains(&source));
+    assert_eq!(Catalog::decode(&catalog.encode()).unwrap(), catalog);
+}
+
+#[test]
+fn split_is_refused_with_a_reason_while_it_would_be_unsafe() {
+    let (mut catalog, table) = table_of(1);
+    let source = routed(&catalog, table)[0];
+    let (change, outside) = (split(&catalog, source, MIDDLE), split(&catalog, source, Token(0)));
+    assert!(reason(&mut catalog, outside).contains("outside its range"));
+    let mut old = catalog.clone();
+    set_format(&mut old, SCALE_OUT_FORMAT - 1);
+    assert!(Resizes(&old).check_split(source).unwrap_err().contains("upgrade all nodes"));
+    let mut lost = catalog.clone();
+    done(&mut lost, Change::ReplicaLost { replica: catalog.partition(source).unwrap().members[0].replica });
+    assert!(reason(&mut lost, change.clone()).contains("is lost"));
+    done(&mut catalog, change.clone());
+    assert!(reason(&mut catalog, change).contains("already being split"));
+    let keep = catalog.partition(source).unwrap().members[..2].to_vec();
+    let shrink = Change::PlanMembers(MembershipProposal { partition: source, epoch: 1, keep, add: Vec::new() });
+    assert_eq!(refused(&mut catalog, shrink), CatalogRefusal::PlanExists(source));
+}
+
+#[test]
+fn merge_needs_neighbours_of_one_table() {
+    let (mut catalog, table) = table_of(3);
+    let other = active(&mut catalog, spec("other"));
+    let (ids, foreign) = (routed(&catalog, table), routed(&catalog, other)[0]);
+    let merge = |left, right| Change::Resize(ResizeChange::PlanMerge { left, right });
+    for (left, right) in [(ids[0], ids[2]), (ids[1], ids[0]), (ids[0], ids[0]), (ids[2], foreign)] {
+        assert!(reason(&mut catalog, merge(left, right)).contains("only neighbouring"));
+    }
+    let merged = finish(&mut catalog, merge(ids[0], ids[1]));
+    assert_eq!(routed(&catalog, table), [merged[0], ids[2]]);
+}
+
+#[test]
+fn retired_partition_is_deleted_only_after_its_ancestors() {
+    let (mut catalog, table) = table_of(1);
+    let source = routed(&catalog, table)[0];
+    let change = split(&catalog, source, MIDDLE);
+    let left = finish(&mut catalog, change)[0];
+    let change = split(&catalog, left, Token(7));
+    finish(&mut catalog, change);
+    let mut delete = |partition| done(&mut catalog, Change::Resize(ResizeChange::Delete { partition }));
+    assert_eq!([left, source, left].map(&mut delete), [Outcome::Unchanged, Outcome::Done, Outcome::Done]);
+    assert_eq!((Resizes(&catalog).all_retired().len(), routed(&catalog, table).len()), (0, 3));
+}
+
+#[test]
+fn moving_or_recovering_a_retired_partition_does_not_route_to_it_again() {
+    let (mut catalog, table) = table_of(1);
+    let source = routed(&catalog, table)[0];
+    let change = split(&catalog, source, MIDDLE);
+    let successors = finish(&mut catalog, change);
+    let keep = catalog.partition(source).unwrap().members[..2].to_vec();
+    done(
+        &mut catalog,
+        Change::PlanMembers(MembershipProposal { partition: source, epoch: 1, keep: keep.clone(), add: Vec::new() }),
+    );
+    done(&mut catalog, Change::MembersChanged { partition: source, epoch: 2, members: keep });
+    assert_eq!(routed(&catalog, table), successors);
+    let recover = Recover { lost: [NodeId(3)].into(), groups: [(source, None)].into(), known_revision: 0 };
+    done(&mut catalog, Change::Recover(Box::new(recover)));
+    assert_eq!((routed(&catalog, table), catalog.partition(source)), (successors, None));
+}
