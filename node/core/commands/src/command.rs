@@ -14,6 +14,7 @@ use crate::{
         anti_entropy::{AdvanceVersionFloor, DropVerifiedTombstones, ReadDigest, ReadVersions, Repair},
     },
     reply::{Refusal, Reply},
+    resize::{CorrectCounts, DescribeResize, Drain, Resize},
     streams::{DescribeShards, FindRecord, MaintainStreams, ReadShard},
     transactions::{
         Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne, TransactionWrite,
@@ -240,6 +241,14 @@ macro_rules! with_commands {
             read CheckCapacity(CheckCapacity as CheckCapacity),
             /// Runs a read that has already passed the capacity check.
             read AdmittedRead(AdmittedRead as Box<AdmittedRead>),
+            /// Prepares, carries out or cancels a split or merge.
+            write Resize(Resize as Box<Resize>),
+            /// Reads the state of a split or merge.
+            read DescribeResize(DescribeResize as DescribeResize),
+            /// Reads whether a consumer has processed the whole change log of a retired partition.
+            read IsDrained(Drain as Drain),
+            /// Replaces the estimated counts of a split's or merge's successor with exact ones.
+            write CorrectCounts(CorrectCounts as CorrectCounts),
         }
     };
 }

@@ -20,6 +20,7 @@ pub mod global_indexes;
 pub mod items;
 pub mod regions;
 mod reply;
+pub mod resize;
 pub mod streams;
 pub mod transactions;
 pub mod triggers;

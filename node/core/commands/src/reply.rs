@@ -11,6 +11,7 @@ use crate::{
         MergeReply, OldTombstones, RegionFeed, RegionFeedStatus,
         anti_entropy::{Digest, RepairReply, StoredVersion},
     },
+    resize::{Phase, ResizeStatus},
     streams::ShardRecords,
     transactions::{
         CancellationReasons, Decision, DuplicateRequest, FinishResult, IntentRead, PrepareResult, TransactGetResult,
@@ -105,8 +106,13 @@ pub enum Reply {
     Repaired(RepairReply),
     /// The number of tombstones that were dropped after anti-entropy found their range equal in all regions.
     TombstonesDropped(u64),
-    /// Whether the partition, which is fenced off from new writes, has no transaction intents left.
+    /// Whether the work that the command asked about is finished: the transactions of a fenced partition, or a
+    /// consumer of a retired one.
     Drained(bool),
+    /// The partition's phase after a step of a split or merge.
+    Phase(Phase),
+    /// The state of a split or merge.
+    Resize(ResizeStatus),
 }
 
 /// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.
@@ -189,6 +195,12 @@ pub enum Refusal {
     /// The command would add data, but this node's disk is nearly full. The command was not executed.
     #[error("the disk of node {0} is nearly full")]
     DiskFull(stator_item::NodeId),
+    /// The partition was split or merged, so this attempt had no effect on it.
+    #[error("the partition was split or merged")]
+    Retired {
+        /// The partitions that took over its range, in token order. Empty if the partition is already deleted.
+        successors: Vec<stator_catalog::PartitionDescription>,
+    },
 }
 
 /// Classifies the [`Refusal`] of a write by whether another attempt of the same write, delayed in the network, may
@@ -226,6 +238,7 @@ impl Refusal {
             | Refusal::DiskFull(_) => RefusalKind::Backpressure,
             Refusal::NoSuchTable
             | Refusal::StaleEpoch { .. }
+            | Refusal::Retired { .. }
             | Refusal::NotLeader { .. }
             | Refusal::TooOld
             | Refusal::DeadlinePassed

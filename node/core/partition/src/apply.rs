@@ -15,13 +15,14 @@ use crate::{
     effects::{CountChange, Effects, Entry, ItemEffects, StateChange},
     keys::{self, tag},
     parts::{ApplyContext, Parts},
+    resize,
     state::{PartitionState, RememberedIds, WrittenBytes},
 };
 use stator_changelog::{ChangeRecord, encode_record};
 use stator_commands::{EntryNumber, items::IndexCount};
 use stator_item::{Bounds, IndexNumber, Timestamp};
 use stator_mutants::Mutant;
-use stator_rows::{FamilyKind, RowWrite, RowWrites};
+use stator_rows::{FamilyKind, RowChange, RowWrite, RowWrites};
 use std::sync::Arc;
 
 /// Whether applying a Raft entry changed the partition.
@@ -59,7 +60,7 @@ pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> ApplyRe
     assert!(timestamp > state.last_timestamp(), "a partition's timestamps must increase");
     assert!(number > after, "an entry's number must be greater than its predecessor's");
     let mut writes = RowWrites::default();
-    let (mut counted, mut may_trim) = (false, false);
+    let (mut counted, mut may_trim, was_retired) = (false, false, state.resize.phase.is_retired());
     for effects in effects {
         may_trim |= effects.state.is_some() || !effects.parts.is_empty();
         counted |= apply_effects(effects, (number, timestamp), state, &mut writes);
@@ -78,7 +79,14 @@ pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> ApplyRe
     state.progress.last_entry = number;
     state.progress.last_timestamp = timestamp;
     state.write_progress(&mut writes);
+    assert!(!was_retired || !writes.changes.iter().any(changes_items), "a retired partition must not write item rows");
     ApplyResult { writes, outcome: Outcome::HadEffect }
+}
+
+fn changes_items(change: &RowChange) -> bool {
+    let (RowChange::Put { family, .. } | RowChange::Delete { family, .. } | RowChange::DeleteRange { family, .. }) =
+        change;
+    *family == FamilyKind::Items
 }
 
 /// Runs `change` on the state of the partition's subsystems, such as streams and transactions (`Parts`), with the
@@ -89,8 +97,9 @@ fn change_parts(
     writes: &mut RowWrites,
     change: impl FnOnce(&mut Parts, &mut ApplyContext<'_>),
 ) {
+    let (now_ms, is_retired) = (timestamp.physical_ms(), state.resize.phase.is_retired());
     let PartitionState { partition, progress, parts, .. } = state;
-    change(parts, &mut ApplyContext { partition: *partition, progress, now_ms: timestamp.physical_ms(), writes });
+    change(parts, &mut ApplyContext { partition: *partition, progress, now_ms, is_retired, writes });
 }
 
 /// Applies the changes that the leader computed for one command. Returns whether the item or byte counters changed.
@@ -115,7 +124,7 @@ fn apply_effects(
     }
     counted |= changed == Some(StateChange::Close);
     if let Some(change) = changed {
-        change_state(change, timestamp, state, writes);
+        change_state(change, (entry, timestamp), state, writes);
     }
     counted
 }
@@ -167,15 +176,25 @@ fn apply_item(
 
 fn count(change: &CountChange, state: &mut PartitionState) {
     let counted = state.counts.entry(change.index).or_default();
-    let broken = "a counter is below zero: an effect was applied twice or not at all";
+    let add = |count: u64, change: i64| match state.resize.has_estimated_counts {
+        true => count.wrapping_add_signed(change),
+        false => count
+            .checked_add_signed(change)
+            .expect("a counter is below zero: an effect was applied twice or not at all"),
+    };
     *counted = IndexCount {
         index: change.index,
-        items: counted.items.checked_add_signed(change.items).expect(broken),
-        bytes: counted.bytes.checked_add_signed(change.bytes).expect(broken),
+        items: add(counted.items, change.items),
+        bytes: add(counted.bytes, change.bytes),
     };
 }
 
-fn change_state(change: StateChange, timestamp: Timestamp, state: &mut PartitionState, writes: &mut RowWrites) {
+fn change_state(
+    change: StateChange,
+    (entry, timestamp): (EntryNumber, Timestamp),
+    state: &mut PartitionState,
+    writes: &mut RowWrites,
+) {
     match change {
         StateChange::Describe(table) => {
             let row = stator_format::encode(&*table, 512);
@@ -186,6 +205,8 @@ fn change_state(change: StateChange, timestamp: Timestamp, state: &mut Partition
         }
         StateChange::Close => close(state, timestamp, writes),
         StateChange::TrimGaps => trim_gaps(state, writes),
+        StateChange::Resize(step) => resize::apply(&step, (entry, timestamp), state, writes),
+        StateChange::CorrectCounts(differences) => resize::correct_counts(&differences, state, writes),
         StateChange::AdvanceLowWaterMark { start_ms } => {
             state.progress.low_water_mark_ms = state.progress.low_water_mark_ms.max(start_ms);
             if let Some(last) = state.remembered.forget_below(start_ms) {

@@ -85,6 +85,9 @@ macro_rules! dispatch {
 
             /// Executes a read command. This state and `rows` must reflect the same point in time.
             pub fn read(&self, command: &Command, rows: &dyn ReadRows) -> Answer {
+                if let Err(refusal) = crate::resize::admit(&self.phase, command) {
+                    return Ok(Err(refusal));
+                }
                 match command {
                     $(Command::$name(_command) => by_kind!(
                         $kind,

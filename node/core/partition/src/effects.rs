@@ -139,6 +139,10 @@ pub enum StateChange {
     },
     /// Deletes the change records in the middle of the log that no consumer needs.
     TrimGaps,
+    /// A step of a split or merge. It is alone in its entry.
+    Resize(Box<stator_commands::resize::Resize>),
+    /// Adds these wrapping differences to the estimated counts, which makes them exact.
+    CorrectCounts(Vec<stator_commands::items::IndexCount>),
 }
 
 /// One Raft entry, with the changes of all commands that were waiting when it was built.

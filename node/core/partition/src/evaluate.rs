@@ -124,6 +124,9 @@ pub(crate) struct EvalContext<'a> {
 
 impl EvalContext<'_> {
     fn evaluate(&self, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        if let Err(refusal) = crate::resize::admit(&reader.state().resize.phase, self.call.command) {
+            return Ok(self.refused(refusal));
+        }
         // Reject only client writes as too old to deduplicate. Internal commands are idempotent, so they need no
         // deduplication.
         if self.call.start_ts.wall_ms < reader.low_water_mark_ms() && self.call.command.is_client_write() {

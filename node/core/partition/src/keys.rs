@@ -14,6 +14,7 @@ pub(crate) mod tag {
     pub const APPLIED: u8 = 0;
     pub const INSTALLING: u8 = 1;
     pub const OWNER: u8 = 2;
+    pub const FINAL_STATE: u8 = 3;
     /// This and all higher tags belong to the partition's replicated state.
     pub const PROGRESS: u8 = 16;
     pub const DESCRIPTION: u8 = 17;
@@ -31,6 +32,7 @@ pub(crate) mod tag {
     pub const ARCHIVE: u8 = 43;
     pub const TRIGGER: u8 = 48;
     pub const LAST_GAP_END: u8 = 50;
+    pub const RESIZE: u8 = 51;
 }
 
 /// Returns the key of the replica's applied Raft position, which is written in the same batch as the rows.
@@ -47,6 +49,12 @@ pub fn installing_key(partition: PartitionId) -> Bytes {
 /// replica on this node from mistaking those rows for its own.
 pub fn owner_key(partition: PartitionId) -> Bytes {
     state_key(partition, tag::OWNER, &[])
+}
+
+/// Returns the key of a retired replica's [final state](crate::resize::FinalState). The row exists until the node has
+/// built the successors from it.
+pub fn final_state_key(partition: PartitionId) -> Bytes {
+    state_key(partition, tag::FINAL_STATE, &[])
 }
 
 /// Returns the key range of the partition's replicated state in the `State` column family. It excludes replica-local

@@ -27,6 +27,7 @@ pub mod keys;
 pub mod overlay;
 pub mod pack;
 pub mod parts;
+pub mod resize;
 pub mod state;
 #[cfg(test)]
 mod test_helpers;

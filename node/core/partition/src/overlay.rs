@@ -161,7 +161,7 @@ impl Overlay {
             Some(StateChange::AdvanceLowWaterMark { start_ms }) => {
                 self.low_water_mark_ms = Some(InFlight { value: *start_ms, entry })
             }
-            Some(StateChange::TrimGaps) | None => {}
+            Some(StateChange::TrimGaps | StateChange::Resize(_) | StateChange::CorrectCounts(_)) | None => {}
         }
         let bytes = effects.bytes();
         contents.bytes += bytes;

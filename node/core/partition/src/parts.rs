@@ -20,9 +20,9 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TableDescription;
+use stator_catalog::{PartitionDescription, TableDescription};
 use stator_changelog::SequenceNumber;
-use stator_commands::{EntryNumber, Refusal};
+use stator_commands::{EntryNumber, Refusal, resize::Drain};
 use stator_format::Record;
 use stator_item::{Bounds, IndexNumber, PartitionId, Token};
 use stator_rows::{FamilyKind, ReadError, RowWrites};
@@ -113,6 +113,28 @@ pub trait Part: Default + Clone + PartialEq {
     /// Returns this subsystem's state for the left and right child of a partition split. The children's change logs
     /// start empty and continue the parent's, which is retained until all consumers have read it.
     fn split(&self, at: &Split) -> (Self, Self);
+
+    /// Returns this subsystem's state for the successor of a merge, given the states of both sources.
+    fn merge(_left: &Self, _right: &Self, _at: &Merge) -> Self {
+        Self::default()
+    }
+
+    /// Writes all rows of this subsystem's state, so that loading them restores it.
+    fn write_rows(&self, _at: &mut ApplyContext<'_>) {}
+
+    /// Returns the reason why the partition cannot be split or merged now.
+    fn check_retire(&self) -> Result<(), String> {
+        if *self == Self::default() { Ok(()) } else { Err("its table uses a feature that cannot split".to_owned()) }
+    }
+
+    /// Drops the state that passes to the successors of a split or merge. This is the last moment at which the
+    /// subsystem may delete rows next to the items.
+    fn retire(&mut self, _at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {}
+
+    /// Returns whether `consumer` needs nothing more from this subsystem of a retired partition.
+    fn is_drained(&self, _consumer: Drain, _progress: &Progress) -> bool {
+        true
+    }
 }
 
 /// Tracks the changes to one subsystem, such as transactions, that the leader has computed but not yet applied.
@@ -141,6 +163,21 @@ pub struct Split {
     pub now_ms: u64,
 }
 
+/// The parameters of a partition merge.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Merge {
+    /// The key range and final log positions of the source with the lower tokens.
+    pub left: Progress,
+    /// The key range and final log positions of the source with the higher tokens.
+    pub right: Progress,
+    /// The ids of the left and right source.
+    pub sources: (PartitionId, PartitionId),
+    /// The id of the successor.
+    pub partition: PartitionId,
+    /// The time at which the later source retired, in milliseconds since 1970.
+    pub now_ms: u64,
+}
+
 /// The context for applying a change to a subsystem's state: the partition's log positions and the batch of row writes.
 pub struct ApplyContext<'a> {
     /// The partition to which the change is applied.
@@ -149,6 +186,8 @@ pub struct ApplyContext<'a> {
     pub progress: &'a Progress,
     /// When the leader built the Raft entry that is being applied, in milliseconds since 1970.
     pub now_ms: u64,
+    /// Whether the partition is retired, so that the rows in its key range belong to its successors.
+    pub is_retired: bool,
     /// The batch that collects the resulting row writes.
     pub writes: &'a mut RowWrites,
 }
@@ -177,9 +216,11 @@ impl ApplyContext<'_> {
         self.writes.delete_range(FamilyKind::State, (start, end));
     }
 
-    /// Deletes a range of rows in the `Items` column family.
+    /// Deletes a range of rows in the `Items` column family, unless the partition is retired.
     pub fn delete_items(&mut self, bounds: Bounds) {
-        self.writes.delete_range(FamilyKind::Items, bounds);
+        if !self.is_retired {
+            self.writes.delete_range(FamilyKind::Items, bounds);
+        }
     }
 }
 
@@ -312,11 +353,36 @@ macro_rules! parts {
                 [$(self.$name.item_indexes()),+].into_iter().flatten()
             }
 
-            /// Returns the subsystems' state for both children of a partition split. Only tests call this, because
-            /// splits are not implemented yet.
+            /// Returns the subsystems' state for both children of a partition split.
             pub fn split(&self, at: &Split) -> (Parts, Parts) {
                 $(let $name = self.$name.split(at);)+
                 (Parts { $($name: $name.0,)+ }, Parts { $($name: $name.1,)+ })
+            }
+
+            /// Returns the subsystems' state for the successor of a merge.
+            pub fn merge(left: &Parts, right: &Parts, at: &Merge) -> Parts {
+                Parts { $($name: <$part as Part>::merge(&left.$name, &right.$name, at),)+ }
+            }
+
+            /// Writes all rows of all subsystems.
+            pub fn write_rows(&self, at: &mut ApplyContext<'_>) {
+                $(Part::write_rows(&self.$name, at);)+
+            }
+
+            /// Returns the reason why a subsystem does not allow a split or merge now.
+            pub fn check_retire(&self) -> Result<(), String> {
+                $(Part::check_retire(&self.$name)?;)+
+                Ok(())
+            }
+
+            /// Drops the state of all subsystems that passes to the successors of a split or merge.
+            pub fn retire(&mut self, at: &mut ApplyContext<'_>, successors: &[PartitionDescription]) {
+                $(Part::retire(&mut self.$name, at, successors);)+
+            }
+
+            /// Returns whether `consumer` needs nothing more from any subsystem of a retired partition.
+            pub fn is_drained(&self, consumer: Drain, progress: &Progress) -> bool {
+                $(Part::is_drained(&self.$name, consumer, progress))&&+
             }
         }
 

@@ -18,13 +18,14 @@ use crate::{
     change_log::{ChangeLog, LastGapEnd, LogSize, contiguous_from},
     keys::{self, tag},
     parts::{Parts, ReadParts, number, stored},
+    resize::ResizeState,
 };
 use bytes::Bytes;
 use deletes::LastDeletes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{GlobalIndex, LocalIndex, TableDescription, TokenRange};
 use stator_changelog::SequenceNumber;
-use stator_commands::{Command, CommandId, EntryNumber, Refusal, items::IndexCount};
+use stator_commands::{Command, CommandId, EntryNumber, Refusal, Reply, items::IndexCount, resize::Phase};
 use stator_format::first_version;
 use stator_item::{Bounds, IndexNumber, Key, PartitionId, TableId, Timestamp};
 use stator_rows::{FamilyKind, ReadError, ReadRows, RowWrites, items::items_bounds, visit_all};
@@ -89,6 +90,7 @@ pub struct PartitionState {
     /// dropped.
     pub(crate) last_gap_end: SequenceNumber,
     last_deletes: LastDeletes,
+    pub(crate) resize: ResizeState,
     /// The state of each subsystem, such as transactions and streams.
     pub(crate) parts: Parts,
 }
@@ -107,6 +109,9 @@ pub struct ReadState {
     /// The latest start time of any command whose id is kept for deduplication, in milliseconds. Set only for reads
     /// that request it.
     pub(crate) latest_start_ms: Option<u64>,
+    pub(crate) phase: Phase,
+    /// The reply to a read that is answered from the state alone.
+    pub(crate) prepared_reply: Option<Box<Reply>>,
 }
 
 impl PartitionState {
@@ -135,6 +140,7 @@ impl PartitionState {
             log_size: LogSize::default(),
             last_gap_end: SequenceNumber(0),
             last_deletes: LastDeletes::default(),
+            resize: ResizeState::default(),
             parts: Parts::default(),
         }
     }
@@ -224,7 +230,12 @@ impl PartitionState {
     /// index entries.
     pub fn counts(&self) -> Vec<IndexCount> {
         let local = self.local_indexes().iter().map(|index| index.number);
-        let count = |index| self.counts.get(&index).copied().unwrap_or(IndexCount { index, ..IndexCount::default() });
+        // An estimate may have wrapped below zero.
+        let clamp = |count: u64| count.cast_signed().max(0).cast_unsigned();
+        let count = |index| {
+            let IndexCount { items, bytes, .. } = self.counts.get(&index).copied().unwrap_or_default();
+            IndexCount { index, items: clamp(items), bytes: clamp(bytes) }
+        };
         [IndexNumber::ITEMS].into_iter().chain(local).map(count).collect()
     }
 
@@ -245,8 +256,12 @@ impl PartitionState {
         ChangeLog { size: &self.log_size, written_bytes: self.progress.change_bytes }
     }
 
-    /// Returns the key ranges in the `Items` column family that hold the partition's rows.
+    /// Returns the key ranges in the `Items` column family that hold the partition's rows. A retired partition has
+    /// none, because its rows belong to its successors.
     pub fn items_bounds(&self) -> Vec<Bounds> {
+        if self.resize.phase.is_retired() {
+            return Vec::new();
+        }
         let local = self.local_indexes().iter().map(|index| index.number);
         items_bounds(self.progress.table, self.progress.tokens, local, self.parts.item_indexes())
     }
@@ -262,6 +277,8 @@ impl PartitionState {
             contiguous_from: contiguous_from(self),
             parts: self.parts.for_reads(),
             latest_start_ms: None,
+            phase: self.resize.phase.clone(),
+            prepared_reply: None,
         }
     }
 
@@ -290,13 +307,22 @@ impl PartitionState {
 }
 
 impl ReadState {
-    /// Returns whether `state` still has the same epoch, table description and closed flag as when this copy was taken.
+    /// Returns whether `state` still has the same epoch, table description and closed flag as when this copy was taken,
+    /// and has not retired since.
     pub fn is_current(&self, state: &PartitionState) -> bool {
         let same_table = match (&self.description, &state.description) {
             (Some(taken), Some(now)) => Arc::ptr_eq(taken, now),
             (taken, now) => taken.is_none() && now.is_none(),
         };
-        same_table && self.progress.epoch == state.progress.epoch && self.progress.closed == state.progress.closed
+        same_table
+            && self.progress.epoch == state.progress.epoch
+            && self.progress.closed == state.progress.closed
+            && self.is_retired() == state.resize.phase.is_retired()
+    }
+
+    /// Returns whether the partition was split or merged, so that it has only its change log left.
+    pub fn is_retired(&self) -> bool {
+        self.phase.is_retired()
     }
 
     /// Returns the table description. Fails if the table is deleted or is still being created.
@@ -319,19 +345,20 @@ impl ReadState {
 
 /// Builds a `PartitionState` from its stored rows.
 #[derive(Default)]
-struct StateLoader {
+pub(crate) struct StateLoader {
     progress: Option<Progress>,
     description: Option<Arc<TableDescription>>,
     remembered: RememberedIds,
     counts: BTreeMap<IndexNumber, IndexCount>,
     log_size: LogSize,
     last_gap_end: SequenceNumber,
+    resize: ResizeState,
     parts: Parts,
     has_rows: bool,
 }
 
 impl StateLoader {
-    fn load_row(&mut self, partition: PartitionId, key: &[u8], value: &[u8]) -> Result<(), ReadError> {
+    pub fn load_row(&mut self, partition: PartitionId, key: &[u8], value: &[u8]) -> Result<(), ReadError> {
         let unknown = || ReadError::damaged("state row", "its key has an unknown tag");
         let (tag, rest) = keys::parse_state_key(partition, key).ok_or_else(unknown)?;
         self.has_rows = true;
@@ -351,13 +378,14 @@ impl StateLoader {
                 self.log_size.load(SequenceNumber(number(rest)?), written_bytes);
             }
             tag::LAST_GAP_END => self.last_gap_end = stored::<LastGapEnd>(value)?.0,
+            tag::RESIZE => self.resize = stored(value)?,
             _ if self.parts.load_row(tag, rest, value)? => {}
             _ => return Err(unknown()),
         }
         Ok(())
     }
 
-    fn finish(mut self, partition: PartitionId) -> Result<Option<PartitionState>, ReadError> {
+    pub fn finish(mut self, partition: PartitionId) -> Result<Option<PartitionState>, ReadError> {
         self.parts.loaded();
         match self.progress {
             None if self.has_rows => Err(ReadError::damaged("partition state", "the progress row is missing")),
@@ -371,6 +399,7 @@ impl StateLoader {
                 log_size: self.log_size,
                 last_gap_end: self.last_gap_end,
                 last_deletes: LastDeletes::default(),
+                resize: self.resize,
                 parts: self.parts,
             })),
         }

@@ -1,16 +1,20 @@
 //! Helpers shared by this crate's tests: they run commands with typed replies and set up special partitions.
 
 use crate::{
-    Outcome,
+    Outcome, PartitionState,
     check::{CheckReport, check},
     parts::{Parts, Split},
-    testing::{Leader, PARTITION, Replica, TABLE, command, table},
+    resize::{FinalState, state_rows, successor_states},
+    testing::{Leader, PARTITION, Replica, Store, TABLE, command, table},
 };
 use bytes::Bytes;
-use stator_catalog::{TableDescription, TokenRange};
-use stator_commands::{Ask, Close, Command, Refusal, items::Put};
+use stator_catalog::{PartitionDescription, ResizePlan, TableDescription, TokenRange};
+use stator_commands::{Ask, Close, Command, Refusal, items::Put, resize::Resize};
 use stator_item::{IndexNumber, KeyType, PartitionId, Token, Value, key, row};
-use stator_rows::{FamilyKind, items::item_row_key};
+use stator_rows::{
+    FamilyKind,
+    items::{every_items_bounds, item_row_key},
+};
 use std::collections::BTreeMap;
 
 pub(crate) fn ask<A: Ask>(leader: &Leader, request: A) -> A::Answer {
@@ -151,4 +155,49 @@ pub(crate) fn halves(leader: &Leader, token: Token) -> [Parts; 2] {
     let state = &leader.replica.state;
     let (progress, partitions) = (state.progress.clone(), (PartitionId(8), PartitionId(9)));
     state.parts.split(&Split { token, progress, partitions, now_ms: leader.now_ms + 1 }).into()
+}
+
+/// Returns a plan that splits one source at `cut`, or merges two.
+pub(crate) fn resize_plan(sources: &[&mut Leader], cut: Option<Token>) -> ResizePlan {
+    let states: Vec<_> = sources.iter().map(|source| &source.replica.state).collect();
+    let (first, last) = (states[0].tokens().first, states[states.len() - 1].tokens().last);
+    let ranges = cut.map_or(vec![(first, last)], |cut| vec![(first, Token(cut.0 - 1)), (cut, last)]);
+    let ids = 10 * states.iter().map(|state| state.partition().0).max().unwrap()..;
+    let successors = ids.zip(ranges).map(|(id, (first, last))| PartitionDescription {
+        id: PartitionId(id),
+        table: states[0].table(),
+        tokens: TokenRange { first, last },
+        epoch: 2,
+        members: Vec::new(),
+    });
+    ResizePlan { sources: states.iter().map(|state| state.partition()).collect(), successors: successors.collect() }
+}
+
+/// Splits one source at `cut`, or merges two, as a node would. Returns the leaders of the successors, each with a copy
+/// of the item rows in its range.
+pub(crate) fn resize(sources: &mut [&mut Leader], cut: Option<Token>) -> Vec<Leader> {
+    let (plan, mut states) = (resize_plan(sources, cut), Vec::new());
+    for source in sources.iter_mut() {
+        send_write(source, Resize::Prepare(plan.clone()));
+        assert!(send_write(source, Resize::Retire(plan.id())).is_retired());
+        let (partition, store) = (source.replica.state.partition(), &source.replica.store);
+        let key = crate::keys::final_state_key(partition);
+        let (_, row) = store.family(FamilyKind::State).find(|(found, _)| found[..] == key[..]).unwrap();
+        states.push(FinalState::decode(partition, row).unwrap().state);
+    }
+    let leader_of = |state: PartitionState| {
+        let (mut writes, mut store) = (state_rows(&state), Store::default());
+        let bounds = every_items_bounds(state.table(), state.tokens());
+        for (key, value) in sources.iter().flat_map(|source| source.replica.store.family(FamilyKind::Items)) {
+            if bounds.iter().any(|(start, end)| key >= start && end.as_ref().is_none_or(|end| key < end)) {
+                writes.put(FamilyKind::Items, key.clone(), value.clone());
+            }
+        }
+        store.write(&writes);
+        assert_eq!(PartitionState::load(state.partition(), &store).unwrap().as_ref(), Some(&state));
+        let table = TableDescription::clone(state.description().unwrap());
+        let commands_count = sources.iter().map(|source| source.commands_count).max().unwrap();
+        Leader { now_ms: sources[0].now_ms, commands_count, ..Leader::with(Replica { store, state }, table) }
+    };
+    successor_states(&plan, &states).into_iter().map(leader_of).collect()
 }

@@ -101,6 +101,11 @@ impl<'a> EvalReader<'a> {
         self.base.state.is_closed()
     }
 
+    /// Returns whether the partition was split or merged, so that it has only its change log left.
+    pub fn is_retired(&self) -> bool {
+        self.base.state.resize.phase.is_retired()
+    }
+
     /// Returns the current table description, including in-flight changes.
     pub fn description(&mut self) -> Option<&'a Arc<TableDescription>> {
         match self.base.overlay.description() {

@@ -29,7 +29,7 @@ fn reloaded<P: Part>(part: &mut P, progress: &Progress) -> P {
     let mut writes = RowWrites::default();
     part.end_entry(
         EntryNumber(1),
-        &mut ApplyContext { partition: PARTITION, progress, now_ms: 0, writes: &mut writes },
+        &mut ApplyContext { partition: PARTITION, progress, now_ms: 0, is_retired: false, writes: &mut writes },
     );
     let mut loaded = P::default();
     for change in writes.changes {

@@ -150,8 +150,15 @@ impl EvalReader<'_> {
     pub(crate) fn is_fenced(&mut self) -> bool {
         match self.in_flight().regions.is_fenced.inspect(|(_, entry)| self.depend_on(*entry)) {
             Some((is_fenced, _)) => is_fenced,
-            None => self.state().parts.regions.0.as_ref().is_some_and(|regions| regions.is_fenced),
+            None => self.state().parts.regions.is_fenced(),
         }
+    }
+}
+
+impl Regions {
+    /// Returns whether the applied state refuses writes from clients.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.0.as_ref().is_some_and(|regions| regions.is_fenced)
     }
 }
 

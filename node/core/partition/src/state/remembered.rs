@@ -21,6 +21,9 @@ pub const REMEMBERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// exceeded. Far longer than any request deadline. Cleanup of old ids is due when the oldest id reaches twice this age.
 pub const REMEMBERED_AGE_MS_MAX: u64 = 120_000;
 
+/// Maximum number of rows over which a successor's inherited ids are spread, so that each fits in a snapshot chunk.
+const INHERITED_ROWS_MAX: u64 = 64;
+
 /// The stored form of the command ids of one log entry.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct IdsOfEntry(pub Vec<DedupRecord>);
@@ -89,6 +92,33 @@ impl RememberedIds {
         ids.into_iter()
             .filter(|remembered| remembered.start_ts.wall_ms >= low_water_mark_ms)
             .for_each(|id| self.keep(id));
+    }
+
+    /// Returns all ids as a few rows, numbered below `last_entry` so that the rows of later entries follow them.
+    pub(crate) fn to_rows(&self, last_entry: EntryNumber) -> Vec<(EntryNumber, IdsOfEntry)> {
+        let ids: Vec<DedupRecord> = (self.outcomes.iter())
+            .map(|(&(start_ts, id), outcome)| DedupRecord { id, start_ts, outcome: outcome.clone() })
+            .collect();
+        let ids_per_row = ids.len().div_ceil(last_entry.0.clamp(1, INHERITED_ROWS_MAX) as usize).max(1);
+        (0..)
+            .zip(ids.chunks(ids_per_row))
+            .map(|(number, ids)| (EntryNumber(number), IdsOfEntry(ids.to_vec())))
+            .collect()
+    }
+
+    /// Returns the ids that the successor of a split or merge inherits from its sources.
+    pub(crate) fn union<'a>(
+        sources: impl Iterator<Item = &'a RememberedIds>,
+        last_entry: EntryNumber,
+        low_water_mark_ms: u64,
+    ) -> RememberedIds {
+        let kept = sources.flat_map(|source| &source.outcomes).filter(|((at, _), _)| at.wall_ms >= low_water_mark_ms);
+        let outcomes: BTreeMap<_, _> = kept.map(|(key, outcome)| (*key, outcome.clone())).collect();
+        let outcomes_bytes = outcomes.values().map(Bytes::len).sum();
+        let mut union = RememberedIds { outcomes, outcomes_bytes, ..RememberedIds::default() };
+        let rows = union.to_rows(last_entry).into_iter();
+        union.rows = rows.filter_map(|(entry, ids)| Some((entry, latest_start_ms(&ids.0)?))).collect();
+        union
     }
 
     /// Drops the ids of all commands that started before `start_ms`. The ids are stored in one row per Raft entry.

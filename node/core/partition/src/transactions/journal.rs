@@ -221,7 +221,13 @@ mod tests {
     fn large_prepare_is_rejected_while_the_journal_is_about_to_merge_an_older_large_row() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
-        let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let mut at = ApplyContext {
+            partition: PARTITION,
+            progress: &progress,
+            now_ms: 0,
+            is_retired: false,
+            writes: &mut writes,
+        };
         let (mut journal, mut open) = (Journal::default(), LiveRecords::default());
         add_row(&mut journal, &mut open, &mut at, LARGE);
         for entries in 1..ROWS_MAX + 2 {
@@ -237,7 +243,13 @@ mod tests {
     fn full_transaction_journal_merges_its_oldest_row_into_a_new_row_even_if_both_are_large() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
-        let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let mut at = ApplyContext {
+            partition: PARTITION,
+            progress: &progress,
+            now_ms: 0,
+            is_retired: false,
+            writes: &mut writes,
+        };
         let (mut journal, mut open) = (Journal::default(), LiveRecords::default());
         for number in 0..=ROWS_MAX {
             let bytes = if number == 0 || number == ROWS_MAX { LARGE } else { 1 };

@@ -223,7 +223,10 @@ impl From<Refusal> for ApiError {
                 ApiError::ResourceNotFound("Requested resource not found: Shard does not exist".into())
             }
             Refusal::Trimmed => ApiError::TrimmedDataAccess,
-            Refusal::StaleEpoch { .. } | Refusal::NotLeader { .. } | Refusal::Unavailable(_) => ApiError::unavailable(),
+            Refusal::StaleEpoch { .. }
+            | Refusal::Retired { .. }
+            | Refusal::NotLeader { .. }
+            | Refusal::Unavailable(_) => ApiError::unavailable(),
             Refusal::TooOld | Refusal::DeadlinePassed => ApiError::internal(),
         }
     }
