@@ -111,7 +111,7 @@ enum Pressure {
 
 /// Purges entries that are durable in the state machine and that no live follower needs. Never purges beyond the
 /// applied position, which would crash openraft's core.
-async fn purge(replica: &Replica, running: &Running) {
+pub(crate) async fn purge(replica: &Replica, running: &Running) {
     let settings = &replica.node.settings;
     let over_budget = is_over_budget(&replica.node, settings.log_bytes_max);
     let is_requested = replica.purge_all.swap(false, Ordering::Relaxed);

@@ -272,11 +272,14 @@ impl Replica {
         let applied = self.state.applied()?.position;
         repair_log(&log, applied)?;
         // A replica that never stored a vote or an entry has acknowledged no leader lease, so it may vote immediately.
-        let is_fresh = summary.vote.is_none() && summary.last.is_none() && applied.is_none();
+        // The same holds for a vote of term 0, with which a replica starts that inherits its state.
+        let is_fresh = summary
+            .vote
+            .map_or(summary.last.is_none() && applied.is_none(), |vote| vote.term == 0 && vote.candidate == 0);
         let (running, is_sole) = self.create_core(is_fresh).await?;
         // A sole voter becomes leader again immediately, while leases that it granted to caching nodes before its
         // restart may still be valid.
-        if is_sole && !stator_mutants::is(stator_mutants::Mutant::ForgetCacheLeases) {
+        if is_sole && !is_fresh && !stator_mutants::is(stator_mutants::Mutant::ForgetCacheLeases) {
             self.record_cache_lease(CACHE_LEASE_DURATION);
         }
         if is_fresh || is_sole {
