@@ -2,12 +2,12 @@
 //! lagging replica, so it cannot show whether an index was complete when it was reported as complete.
 
 use crate::cluster::gateway_of;
-use stator_catalog::{TableDescription, TokenRange};
-use stator_cluster::{Consistency, Deadline, Node, PartitionClient};
+use stator_catalog::{PartitionDescription, TableDescription};
+use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions};
 use stator_commands::{Command, Refusal, Reply};
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::BoxFuture;
-use stator_item::{TableId, Timestamp, Token};
+use stator_item::{PartitionId, TableId, Timestamp, Token};
 use stator_workloads::{Operation, PageSource};
 use std::sync::Arc;
 
@@ -61,7 +61,16 @@ impl PartitionClient for StrongReadClient {
         self.0.submit_with_start_ts(table, token, command, start_ts, deadline)
     }
 
-    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
-        self.0.partition_tokens(table, token)
+    fn submit_to(
+        &self,
+        partition: PartitionId,
+        command: Command,
+        options: SubmitOptions,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        self.0.submit_to(partition, command, SubmitOptions { consistency: Consistency::Strong, ..options })
+    }
+
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        self.0.partition_of(table, token)
     }
 }

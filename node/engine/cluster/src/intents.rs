@@ -3,7 +3,7 @@
 
 use crate::{
     partition_client::{Consistency, Deadline},
-    router::Router,
+    router::{Router, Target},
 };
 use stator_commands::{
     Command, Refusal, Reply,
@@ -63,6 +63,6 @@ impl Router {
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
         let attempts = self.attempts(&command, Consistency::Strong, None, deadline);
-        self.execute(table, token, command, attempts).await
+        self.execute(Target::Token(table, token), command, attempts).await
     }
 }

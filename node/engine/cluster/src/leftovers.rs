@@ -4,10 +4,9 @@
 //! A replica that the catalog leader still assigns to this node is never removed.
 
 use crate::{host::Host, partition_client::Deadline};
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, Resizes};
 use stator_consensus::ConsensusError;
-use stator_item::{NodeId, PartitionId, ReplicaId};
-use stator_replica::{stored_description, stored_partitions};
+use stator_item::ReplicaId;
 use std::{collections::BTreeSet, time::Duration};
 
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,18 +40,11 @@ pub(crate) async fn remove_leftovers(host: std::sync::Arc<Host>) {
 async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
     // Block the opening of replicas during the cleanup, because a partition that was moved away may return at any time
     // and its new replica must not lose rows.
-    let _guard = host.reconcile_lock.lock().await;
-    let (partitions, replicas) = (stored_partitions(&*host.deps.rows)?, host.log.replicas());
-    let catalog = host.client.copy.catalog();
-    // Partitions never split, so no other partition has rows in the key hash ranges deleted here.
-    for partition in partitions.into_iter().filter(|partition| !is_member(&catalog, *partition, host.node)) {
-        if host.replica(partition).is_none()
-            && let Some(description) = stored_description(&*host.deps.rows, partition)?
-        {
-            tracing::info!(%partition, "removing the rows of a partition that was deleted or moved away");
-            host.remove_rows(&description, &catalog).await?;
-        }
-    }
+    let mut reconciled = host.reconcile_lock.lock().await;
+    reconciled.has_fresh_catalog = true;
+    let partitions = host.deps.claims.partitions(|_| true);
+    host.remove_unassigned(partitions, &host.client.copy.catalog(), true).await?;
+    let (replicas, catalog) = (host.log.replicas(), host.client.copy.catalog());
     let known = known_replicas(&catalog, host);
     let gone: Vec<ReplicaId> = replicas.into_iter().filter(|replica| !known.contains(replica)).collect();
     if !gone.is_empty() {
@@ -67,19 +59,13 @@ async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
     Ok(())
 }
 
-/// Returns whether the node is a current or planned member of the partition. A replica that lost its log stays a member
-/// until it is replaced, and keeps its rows because they may be the last copy.
-fn is_member(catalog: &Catalog, partition: PartitionId, node: NodeId) -> bool {
-    let members = catalog.partition(partition).into_iter().flat_map(|partition| &partition.members);
-    let planned = catalog.plan(partition).into_iter().flat_map(|plan| &plan.members);
-    members.chain(planned).any(|member| member.node == node)
-}
-
 /// Returns the replicas whose logs must be kept: all current and planned members in the catalog, and all replicas
 /// running on this node.
 fn known_replicas(catalog: &Catalog, host: &Host) -> BTreeSet<ReplicaId> {
     let members = catalog.partitions().flat_map(|partition| partition.members.iter());
     let planned = catalog.plans().flat_map(|(_, plan)| plan.members.iter());
+    let successors =
+        Resizes(catalog).plans().flat_map(|plan| &plan.successors).flat_map(|successor| &successor.members);
     let running = host.deps.groups.groups().into_iter().map(|group| group.replica());
-    members.chain(planned).map(|member| member.replica).chain(running).collect()
+    members.chain(planned).chain(successors).map(|member| member.replica).chain(running).collect()
 }

@@ -6,7 +6,7 @@ use crate::{
     catalog::{CatalogClient, CatalogCopy, CatalogWatcher},
     clock::ClusterClock,
     error::{ChangeError, ClusterError},
-    forward::{ForwardHandler, Forwarder},
+    forward::ForwardHandler,
     heartbeat::Heartbeats,
     host::Host,
     impairments::Impairments,
@@ -26,7 +26,7 @@ use stator_consensus::{Activity, Failure, Groups};
 use stator_environment::{Environment, Network, RaftLog, Regions, Rows, Service, Task};
 use stator_item::{NodeId, PartitionId};
 use stator_replica::{Meters, RegionClocks};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// Timeout for bootstrapping a new cluster.
@@ -108,20 +108,14 @@ impl Node {
             flushes: Arc::default(),
             request_tokens: Arc::default(),
             effects_memory: Arc::default(),
+            claims: Arc::default(),
             region_clocks: Arc::default(),
             settings: deps.replica_settings,
             metrics: replica_metrics,
             failure: failure.clone(),
         };
         let host = Host::new(replica_deps, log.clone(), client.clone(), clock, settings)?;
-        let router = Arc::new(Router {
-            host: host.clone(),
-            client: client.clone(),
-            metrics: metrics.clone(),
-            leaders: RwLock::new(BTreeMap::new()),
-            start_ts_clock: Default::default(),
-            forwarder: Forwarder::new(client.network.clone(), client.environment.clone()),
-        });
+        let router = Arc::new(Router::new(host.clone(), metrics.clone()));
         network.serve(Service::Catalog, Arc::new(CatalogHandler { client: client.clone(), host: host.clone() }));
         network.serve(Service::Forward, Arc::new(ForwardHandler::new(host.clone())));
         let last_removal = host.last_removal.clone();

@@ -2,10 +2,10 @@
 //! them with the same id.
 
 use futures::future::join_all;
-use stator_catalog::{Catalog, TableDescription, TokenRange};
+use stator_catalog::{Catalog, PartitionDescription, TableDescription};
 use stator_commands::{Ask, Command, Refusal, Reply};
 use stator_environment::BoxFuture;
-use stator_item::{NodeId, TableId, Timestamp, Token};
+use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use std::{sync::Arc, time::Duration};
 
 pub use stator_replica::Consistency;
@@ -18,6 +18,24 @@ pub struct Deadline(pub Duration);
 /// Maximum time that a stream read waits for a new record (`ReadShard::wait_ms`). It is shorter than the timeout of one
 /// attempt, so that the read finds a new leader quickly.
 pub const RECORD_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// How [`PartitionClient::submit_to`] sends a command.
+#[derive(Clone, Copy, Debug)]
+pub struct SubmitOptions {
+    pub consistency: Consistency,
+    /// The start timestamp of the command's transaction. `None` uses a new one.
+    pub start_ts: Option<Timestamp>,
+    pub deadline: Deadline,
+    /// If set and the partition is retired, the same command with the same id goes to the successor that owns this
+    /// token. The successor returns `StaleEpoch` if it neither remembers the id nor owns all the command's keys.
+    pub follow: Option<Token>,
+}
+
+impl SubmitOptions {
+    pub fn strong(deadline: Deadline) -> SubmitOptions {
+        SubmitOptions { consistency: Consistency::Strong, start_ts: None, deadline, follow: None }
+    }
+}
 
 /// Sends commands to the partitions that hold a table's data.
 ///
@@ -57,9 +75,20 @@ pub trait PartitionClient: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>>;
 
-    /// Returns the key hash range of the partition that holds the partition key hash `token`. A result page that
-    /// continues beyond this range needs another command.
-    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange>;
+    /// Sends a command that depends on a partition's range to the partition with this id, which may be retired.
+    ///
+    /// Unless `options.follow` is set, a split or merge ends the call with `Retired`, although an earlier attempt of a
+    /// write may have been applied. For a partition that no longer exists, that refusal has no successors.
+    fn submit_to(
+        &self,
+        partition: PartitionId,
+        command: Command,
+        options: SubmitOptions,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>>;
+
+    /// Returns the partition that holds the partition key hash `token`. It takes into account the splits and merges
+    /// that refusals have revealed, even if this node's catalog copy does not have them yet.
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>>;
 
     /// Returns the node that is expected to enforce the read capacity limit for the partition that holds the key hash
     /// `token`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
@@ -87,15 +116,25 @@ impl dyn PartitionClient + '_ {
         A::parse_outcome(self.submit(table, token, command.into(), consistency, deadline).await)
     }
 
+    /// Sends a command to the leader of the partition with this id, and extracts its typed answer from the reply.
+    pub async fn ask_partition<A: Ask>(
+        &self,
+        partition: PartitionId,
+        command: A,
+        deadline: Deadline,
+    ) -> Result<A::Answer, Refusal> {
+        A::parse_outcome(self.submit_to(partition, command.into(), SubmitOptions::strong(deadline)).await)
+    }
+
     /// Sends the same command to the leader of each partition of a table or index. Returns the outcomes in the order of
-    /// the partitions' key hash ranges.
+    /// the partitions' key hash ranges. After `Retired`, repeat the round with a newer catalog.
     pub async fn ask_all<A: Ask + Clone>(
         &self,
         (catalog, table): (&Catalog, TableId),
         command: &A,
         deadline: Deadline,
     ) -> Vec<Result<A::Answer, Refusal>> {
-        let targets = catalog.routing().partitions(table).map(|partition| (table, partition.tokens.first));
-        join_all(targets.map(|target| self.ask(target, command.clone(), Consistency::Strong, deadline))).await
+        let partitions = catalog.routing().partitions(table);
+        join_all(partitions.map(|partition| self.ask_partition(partition.id, command.clone(), deadline))).await
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery,
+    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery, Resizes,
     cluster::format_nodes,
     placement::{configurations, has_majority},
     recovery::Survivor,
@@ -100,6 +100,8 @@ pub struct Plan {
     /// The tables that may be missing data: a partition of the table or of an index has no surviving replica, or would
     /// restart from a replica that was still being added and may not have received all data yet.
     pub(crate) incomplete_tables: BTreeSet<String>,
+    /// The surviving replicas that have a log. The other survivors are successors that their nodes have yet to build.
+    with_log: BTreeSet<ReplicaId>,
 }
 
 impl Plan {
@@ -114,7 +116,10 @@ impl Plan {
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
-        let stuck = || catalog.partitions().filter(|partition| is_stuck(partition));
+        let planned = || Resizes(&catalog).plans().flat_map(|plan| &plan.successors);
+        let stuck = || {
+            catalog.partitions().map(|partition| &**partition).chain(planned()).filter(|partition| is_stuck(partition))
+        };
         // Include the members of Raft groups that have lost their majority, because such a group may still wait for a
         // node that was removed from the cluster.
         let members =
@@ -130,15 +135,17 @@ impl Plan {
             Some(None) => Err(RecoveryError::NoCatalog),
             _ if change.groups.is_empty() => Err(RecoveryError::NotNeeded),
             _ => {
-                let incomplete = stuck().filter(|partition| {
-                    let survivor = change.groups.get(&partition.id).copied().flatten();
-                    let replica = survivor.map(|survivor| survivor.member.replica);
-                    !partition.members.iter().any(|member| Some(member.replica) == replica)
-                });
+                let incomplete =
+                    stuck().filter(|partition| !Resizes(&catalog).is_retired(partition.id)).filter(|partition| {
+                        let survivor = change.groups.get(&partition.id).copied().flatten();
+                        let replica = survivor.map(|survivor| survivor.member.replica);
+                        !partition.members.iter().any(|member| Some(member.replica) == replica)
+                    });
                 let tables = incomplete.filter_map(|partition| catalog.owning_table(partition.table));
                 let incomplete_tables = tables.map(|table| table.name.clone()).collect();
                 let record = change.record(&catalog, node.environment().clock.wall_ms());
-                Ok(Plan { change, record, incomplete_tables })
+                let with_log = inventories.values().flat_map(|inventory| inventory.replicas.keys().copied()).collect();
+                Ok(Plan { change, record, incomplete_tables, with_log })
             }
         }
     }
@@ -157,7 +164,9 @@ impl Plan {
         );
         // Restart the catalog's Raft group first, because nodes open the replicas listed in the catalog only after that
         // group has applied its log.
-        for survivor in self.change.groups.values().flatten() {
+        for survivor in
+            self.change.groups.values().flatten().filter(|survivor| self.with_log.contains(&survivor.member.replica))
+        {
             restart(node, survivor.member).await?;
         }
         node.change(Change::Recover(Box::new(self.change)), node.deadline(STEP_TIMEOUT)).await?;
@@ -202,7 +211,29 @@ fn survivor(
     let members = configurations(catalog, partition).flatten();
     let left =
         members.filter_map(|member| Some((inventories.get(&member.node)?.replicas.get(&member.replica)?, *member)));
-    left.max_by_key(|(state, _)| **state).map(|(state, member)| Survivor { member, written_ms: state.written_ms })
+    let best = left.max_by_key(|(state, _)| **state);
+    let own = best.map(|(state, member)| Survivor { member, written_ms: state.written_ms });
+    own.or_else(|| survivor_from_sources(catalog, partition, inventories))
+}
+
+/// Returns the replica that a node will build from its surviving replicas of a resize's sources, once it has applied
+/// their retirement.
+fn survivor_from_sources(
+    catalog: &Catalog,
+    successor: &PartitionDescription,
+    inventories: &BTreeMap<NodeId, Inventory>,
+) -> Option<Survivor> {
+    let resizes = Resizes(catalog);
+    let is_source = |id: &PartitionId| {
+        let planned = resizes.plan_of(*id).into_iter().flat_map(|plan| &plan.successors).map(|planned| planned.id);
+        planned.chain(resizes.successors(*id).iter().copied()).any(|other| other == successor.id)
+    };
+    let sources = resizes.ancestors(successor).into_iter().filter(is_source);
+    let survivors: Vec<Survivor> =
+        sources.map(|id| survivor(catalog, catalog.partition(id)?, inventories)).collect::<Option<_>>()?;
+    let is_on_their_node = |member: &&Member| survivors.iter().all(|source| source.member.node == member.node);
+    let written_ms = survivors.iter().map(|source| source.written_ms).min()?;
+    successor.members.iter().find(is_on_their_node).map(|member| Survivor { member: *member, written_ms })
 }
 
 /// Restarts a replica as the only member of its Raft group. Retries until the replica is open or the step times out.

@@ -5,7 +5,7 @@ use crate::{
     health, heartbeat,
     host::Host,
     members::{self, change_members, transfer_leadership},
-    recovery,
+    recovery, resize,
 };
 use bytes::Bytes;
 use stator_consensus::{Activity, Digest, Group, StateMachine};
@@ -43,6 +43,8 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             Answer::Catalog((catalog.revision() > newer_than).then(|| catalog.encode()))
         }
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
+        Message::GetReadyToResize { source, plan } => resize::get_ready(host, source, plan).await,
+        Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition),
         Message::Heartbeat => heartbeat::answer(host),
         Message::Inventory => {
             recovery::inventory(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Inventory)

@@ -3,18 +3,21 @@
 //!
 //! All attempts of a command have the same id, so the command is applied at most once.
 
+mod target;
+
+pub(crate) use target::Target;
+
 use crate::{
     catalog::{CatalogClient, OPERATIONS_FORMAT},
     forward::{Forwarded, Forwarder},
     host::Host,
     metrics::Metrics,
-    partition_client::{Consistency, Deadline, PartitionClient},
+    partition_client::{Consistency, Deadline, PartitionClient, SubmitOptions},
     start_ts_clock::StartTsClock,
 };
 use parking_lot::RwLock;
 use stator_catalog::{
-    CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, TokenRange,
-    global_table::served_table,
+    CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, global_table::served_table,
 };
 use stator_commands::{
     Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, admission::ADMISSION_FORMAT,
@@ -42,6 +45,7 @@ pub(crate) struct Router {
     pub leaders: RwLock<BTreeMap<PartitionId, NodeId>>,
     pub start_ts_clock: StartTsClock,
     pub forwarder: Forwarder,
+    successors: target::KnownSuccessors,
 }
 
 /// The state that all attempts of one command share.
@@ -80,6 +84,13 @@ impl Attempts {
 }
 
 impl Router {
+    pub fn new(host: Arc<Host>, metrics: Arc<Metrics>) -> Router {
+        let client = host.client.clone();
+        let forwarder = Forwarder::new(client.network.clone(), client.environment.clone());
+        let (leaders, start_ts_clock, successors) = Default::default();
+        Router { host, client, metrics, leaders, start_ts_clock, forwarder, successors }
+    }
+
     fn elapsed(&self) -> Duration {
         self.client.environment.clock.elapsed()
     }
@@ -90,21 +101,6 @@ impl Router {
         if let Err(error) = self.client.refresh(deadline).await {
             tracing::debug!(%error, "could not refresh the catalog; using the local copy");
         }
-    }
-
-    /// Returns the partition that holds the partition key hash `token`. Checks with the catalog leader before it
-    /// returns `NoSuchTable`.
-    async fn partition(
-        &self,
-        table: TableId,
-        token: Token,
-        deadline: Deadline,
-    ) -> Result<Arc<PartitionDescription>, Refusal> {
-        if let Some(partition) = self.client.copy.catalog().routing().partition(table, token) {
-            return Ok(partition.clone());
-        }
-        self.client.refresh(deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
-        self.client.copy.catalog().routing().partition(table, token).cloned().ok_or(Refusal::NoSuchTable)
     }
 
     /// Creates the retry state for a new command. If the command belongs to a transaction, pass the transaction's start
@@ -135,13 +131,12 @@ impl Router {
 
     pub(crate) async fn execute(
         &self,
-        table: TableId,
-        token: Token,
+        mut target: Target,
         command: Arc<Command>,
         mut attempts: Attempts,
     ) -> Result<Reply, Refusal> {
         loop {
-            let partition = self.partition(table, token, attempts.deadline).await;
+            let partition = self.locate(&mut target, attempts.deadline).await;
             let partition = partition.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
             if attempts.latest == Attempt::First {
                 self.check_disk_space(&partition, &command)?;
@@ -156,7 +151,17 @@ impl Router {
                 Refusal::NotLeader { leader } => {
                     self.set_cached_leader(partition.id, leader.filter(|leader| *leader != node))
                 }
-                Refusal::StaleEpoch { .. } => {
+                Refusal::Retired { ref successors } => {
+                    self.successors.insert(&self.client.copy.catalog(), partition.id, successors);
+                    self.set_cached_leader(partition.id, None);
+                    if !target.follows() {
+                        return Err(refusal);
+                    }
+                    // The successor remembers the command's id, and its leader is found without a delay.
+                    attempts.tries = 0;
+                    continue;
+                }
+                Refusal::StaleEpoch { .. } if matches!(target, Target::Token(..)) => {
                     self.client.refresh(attempts.deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
                 }
                 Refusal::Unavailable(_) | Refusal::DeadlinePassed => {
@@ -389,7 +394,7 @@ impl PartitionClient for Router {
                 Command::Get(_) if consistency == Consistency::Strong => Some(command.clone()),
                 _ => None,
             };
-            match (self.execute(table, token, command, attempts).await, strong_get) {
+            match (self.execute(Target::Token(table, token), command, attempts).await, strong_get) {
                 // Box this rare path, so that it does not enlarge the future of every request.
                 (Ok(Reply::Intended(intent)), Some(get)) => {
                     Box::pin(self.resolve((table, token, get), intent, deadline)).await
@@ -413,11 +418,23 @@ impl PartitionClient for Router {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         let attempts = self.attempts(&command, Consistency::Strong, Some(start_ts), deadline);
-        Box::pin(self.execute(table, token, Arc::new(command), attempts))
+        Box::pin(self.execute(Target::Token(table, token), Arc::new(command), attempts))
     }
 
-    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
-        self.client.copy.catalog().routing().partition(table, token).map(|partition| partition.tokens)
+    fn submit_to(
+        &self,
+        id: PartitionId,
+        command: Command,
+        options: SubmitOptions,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        let SubmitOptions { consistency, start_ts, deadline, follow } = options;
+        let consistency = if command.must_be_strong() { Consistency::Strong } else { consistency };
+        let attempts = self.attempts(&command, consistency, start_ts, deadline);
+        Box::pin(self.execute(Target::Partition { id, table: None, follow }, Arc::new(command), attempts))
+    }
+
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        self.owner_of(table, token)
     }
 
     fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {

@@ -74,6 +74,11 @@ pub(crate) struct Leader {
     /// When to next drop expired command ids and request tokens. Set only after a command or while request tokens
     /// exist, so that idle partitions, of which there may be thousands, have no timers.
     next_cleanup: Option<Duration>,
+    /// Whether further commands must wait until no entry is in flight. A step of a resize is evaluated only when all
+    /// earlier entries are applied, and is itself applied before the next command is evaluated.
+    is_draining: bool,
+    /// Whether the partition was retired when the evaluation began.
+    began_retired: bool,
 }
 
 enum Event {
@@ -111,6 +116,8 @@ impl Leader {
             waking: None,
             unconfirmed: FuturesUnordered::new(),
             next_cleanup: None,
+            is_draining: false,
+            began_retired: false,
         }
     }
 
@@ -183,6 +190,10 @@ impl Leader {
         {
             self.end_evaluation("leadership was lost");
         }
+        if self.began_retired != self.shared.retirement.is_retired() {
+            self.end_evaluation("the partition was split or merged");
+        }
+        self.is_draining &= self.evaluation.as_ref().is_some_and(|evaluation| !evaluation.is_idle());
         let has_applied_own_term =
             self.shared.progress.borrow().term == leadership.term || stator_mutants::is(Mutant::EvaluateBeforeOwnTerm);
         // The leader may have discarded its pending writes while log entries that it had proposed were still in flight.
@@ -199,7 +210,10 @@ impl Leader {
             // Use the highest log entry number assigned so far, because an entry that the leader gave up on may still
             // be applied.
             self.shared.watchers.start(leadership.term, self.last_assigned.1);
-            self.shared.metering.lead(state.tokens(), now);
+            self.began_retired = self.shared.retirement.is_retired();
+            if !self.began_retired {
+                self.shared.metering.lead(state.tokens(), now);
+            }
             self.shared.metrics.leaders.inc();
         }
         if self.evaluation.is_some()
@@ -270,6 +284,9 @@ impl Leader {
     }
 
     fn flush(&mut self) {
+        if self.is_draining {
+            return;
+        }
         let commands = self.batch.take();
         self.on_commands(commands);
     }
@@ -288,6 +305,13 @@ impl Leader {
                 queued.answer(Err(Refusal::NotLeader { leader }));
                 continue;
             };
+            let is_resize = matches!(*queued.request.command, Command::Resize(_));
+            let must_wait = self.is_draining || is_resize && !evaluation.is_idle();
+            self.is_draining |= is_resize;
+            if must_wait {
+                self.batch.commands().push(queued);
+                continue;
+            }
             // Never defer the first command of a batch to the next batch, so that every batch makes progress.
             match evaluation.evaluate(&self.shared, queued, if index == 0 { Duration::MAX } else { slice_end }) {
                 EvaluationOutcome::Handled => {}
@@ -353,7 +377,7 @@ impl Leader {
     /// Confirms leadership before replying to a command that writes nothing: immediately if the lease is valid,
     /// otherwise with a quorum.
     fn confirm(&mut self, answer: Box<PendingReply>) {
-        let lease = self.group.lease().filter(|_| self.shared.settings.lease_reads);
+        let lease = self.group.lease().filter(|_| self.shared.may_use_lease());
         let term = self.evaluation.as_ref().map(Evaluation::term);
         if lease.is_some_and(|lease| Some(lease.term) == term) || stator_mutants::is(Mutant::RefuseWithoutLease) {
             self.shared.metrics.reads_under_lease.inc();
@@ -369,8 +393,10 @@ impl Leader {
     }
 
     fn on_confirmed(&mut self, answer: PendingReply, confirmed: bool) {
+        // A reply from before the retirement may be stale, because a successor may have taken writes since.
+        let is_current = confirmed && self.began_retired == self.shared.retirement.is_retired();
         match &mut self.evaluation {
-            Some(evaluation) if confirmed => evaluation.reply_when_applied(answer),
+            Some(evaluation) if is_current => evaluation.reply_when_applied(answer),
             _ => answer.unavailable("leadership could not be confirmed"),
         }
     }
@@ -379,6 +405,9 @@ impl Leader {
     /// started before that time are refused. So the mark must not follow a clock that jumped far forward, which would
     /// block all writes until real time caught up.
     fn advance_low_water_mark(&mut self) {
+        if self.is_draining {
+            return self.schedule_cleanup();
+        }
         let lowest_start_ms = self.evaluation.as_mut().and_then(Evaluation::take_lowest_start_ms);
         let now_ms = self.age.as_ref().map_or(0, AgeClock::now_ms).min(lowest_start_ms.unwrap_or(u64::MAX));
         let (due_mark, requests_due) = {

@@ -7,6 +7,7 @@
 
 mod backlogs;
 mod check;
+mod claims;
 mod effects_memory;
 mod expiry_pass;
 mod leader;
@@ -18,6 +19,7 @@ mod region_clocks;
 mod replica;
 mod request;
 mod request_tokens;
+mod resize;
 mod rows;
 mod settings;
 mod shared;
@@ -31,14 +33,15 @@ mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
 pub use check::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
+pub use claims::{Claim, Claims, ItemRange, StoredReplica};
 pub use effects_memory::EffectsMemory;
 pub use expiry_pass::ExpiryPass;
 pub use metering::{CapacityRequest, ConsumedHalfUnits, Meters, Throttling};
 pub use metrics::Metrics;
 pub use region_clocks::RegionClocks;
-pub use replica::{CacheLease, Replica, ReplicaDeps, remove, stored_description};
+pub use replica::{CacheLease, Replica, ReplicaDeps};
 pub use request::{Consistency, Request};
-pub use rows::{StoredState, stored_state};
+pub use resize::build_successors;
 pub use settings::Settings;
 pub use shared::ChangeFeedStatus;
 pub use stator_consensus::CACHE_LEASE_DURATION;

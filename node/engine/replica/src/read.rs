@@ -10,7 +10,7 @@ use stator_commands::{Command, Refusal, Reply};
 use stator_consensus::{ConsensusError, Group, Leadership};
 use stator_environment::MaxReadTier;
 use stator_mutants::Mutant;
-use stator_partition::{PartitionState, ReadState, command::Answer};
+use stator_partition::{PartitionState, ReadState, command::Answer, resize};
 use stator_rows::ReadError;
 use std::{sync::Arc, time::Duration};
 
@@ -90,6 +90,7 @@ fn unavailable(reason: &str) -> Result<Reply, Refusal> {
 }
 
 fn state_for(shared: &Shared, request: &Request, state: &PartitionState) -> Result<ReadState, Refusal> {
+    resize::admit(resize::phase(state), &request.command)?;
     if request.epoch < state.epoch() {
         return Err(Refusal::StaleEpoch { current: state.epoch() });
     }
@@ -117,7 +118,7 @@ pub(crate) async fn strong(
     if !leadership.leads {
         return Err(Refusal::NotLeader { leader: leadership.leader.map(|(_, node)| node) });
     }
-    let lease = group.lease().filter(|_| shared.settings.lease_reads);
+    let lease = group.lease().filter(|_| shared.may_use_lease());
     // Until an entry of its own term is applied, the leader may lack acknowledged entries of earlier terms.
     let is_early = stator_mutants::is(Mutant::ReadBeforeOwnTerm);
     if lease.is_some_and(|lease| is_early || lease.term == shared.progress.borrow().term) {

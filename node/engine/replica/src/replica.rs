@@ -2,6 +2,7 @@
 
 use crate::{
     backlogs::Backlogs,
+    claims::{Claim, Claims},
     effects_memory::EffectsMemory,
     expiry_pass::ExpiryPass,
     leader::Leader,
@@ -11,10 +12,10 @@ use crate::{
     read,
     region_clocks::RegionClocks,
     request::{Consistency, Request},
+    resize,
     rows::ViewedRows,
     settings::Settings,
-    shared::{ChangeFeedStatus, Shared, damaged, every_range},
-    snapshot::remove_data,
+    shared::{ChangeFeedStatus, Shared},
     state_machine::PartitionStateMachine,
     transfer_gate::LeadershipTransferGate,
     waiting_read,
@@ -22,10 +23,12 @@ use crate::{
 };
 use parking_lot::Mutex;
 use stator_catalog::{PartitionDescription, TokenRange};
-use stator_commands::{Ask, Command, CommandId, EntryNumber, Refusal, Reply, transactions::ItemLocation};
+use stator_commands::{
+    Ask, Command, CommandId, EntryNumber, Refusal, Reply, resize::Resize, transactions::ItemLocation,
+};
 use stator_consensus::{CLOCK_RATIO, ConsensusError, Digest, Group, Groups, Leadership, StateMachine};
 use stator_environment::{DiskError, Environment, MaxReadTier, Rows};
-use stator_item::{PartitionId, ReplicaId, TableId, Timestamp};
+use stator_item::{ReplicaId, TableId, Timestamp};
 use stator_partition::{Attempt, PartitionState};
 use stator_rows::expiry::{self, Window};
 use std::{
@@ -60,6 +63,7 @@ pub struct ReplicaDeps {
     /// The total number of request tokens held by the node's replicas.
     pub request_tokens: Arc<AtomicUsize>,
     pub effects_memory: Arc<EffectsMemory>,
+    pub claims: Arc<Claims>,
     /// Set to the reason when the node must stop because rows can no longer be read or written.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
@@ -76,7 +80,7 @@ pub enum CacheLease {
 
 /// A running replica of a partition.
 pub struct Replica {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     group: Group,
     leadership: watch::Receiver<Leadership>,
     /// The leader task's command queue, or `None` once the replica is closed.
@@ -89,14 +93,28 @@ pub struct Replica {
 
 impl Replica {
     /// Opens the replica from the state stored on this node. If there is none, the replica gets all its data from the
-    /// group's leader.
+    /// group's leader, and claims the partition's item rows. No other replica may then have a claim on them.
     pub async fn open(
         deps: &ReplicaDeps,
         description: PartitionDescription,
         replica: ReplicaId,
     ) -> Result<Replica, ConsensusError> {
-        let partition = description.id;
-        let shared = Arc::new(Shared::open(description, replica, deps)?);
+        Replica::start(deps, Shared::open(description, replica, deps)?).await
+    }
+
+    /// Opens a new replica of a retired partition. It claims no item rows, and starts from a snapshot, because the
+    /// earlier entries of the log would write such rows.
+    pub async fn open_retired(
+        deps: &ReplicaDeps,
+        description: PartitionDescription,
+        replica: ReplicaId,
+    ) -> Result<Replica, ConsensusError> {
+        deps.groups.require_snapshot(replica)?;
+        Replica::start(deps, Shared::open_with(description, replica, deps, Claim::None)?).await
+    }
+
+    async fn start(deps: &ReplicaDeps, shared: Shared) -> Result<Replica, ConsensusError> {
+        let (partition, replica, shared) = (shared.partition, shared.replica, Arc::new(shared));
         let leads = Arc::new(AtomicBool::new(false));
         let machine = PartitionStateMachine { shared: shared.clone(), leads: leads.clone() };
         let group = deps.groups.open(partition, replica, Arc::new(machine)).await?;
@@ -155,6 +173,7 @@ impl Replica {
         if let Some(reason) = self.shared.unusable() {
             return Err(Refusal::Unavailable(reason.to_owned()));
         }
+        resize::admit(&self.shared, &request.command)?;
         let leadership = self.leadership();
         if !leadership.leads {
             self.group.search_for_leader();
@@ -197,6 +216,11 @@ impl Replica {
     async fn write(&self, request: Request, leadership: Leadership) -> Result<Reply, Refusal> {
         if !leadership.leads {
             return Err(Refusal::NotLeader { leader: leadership.leader.map(|(_, node)| node) });
+        }
+        if let Command::Resize(step) = &*request.command
+            && let Resize::Retire(plan) = **step
+        {
+            Box::pin(resize::give_up_leases(&self.shared, &self.group, plan)).await?;
         }
         let environment = &self.shared.environment;
         let left = request.deadline.saturating_sub(environment.clock.elapsed());
@@ -250,6 +274,9 @@ impl Replica {
     /// Subscribes a cache to invalidations for as long as this replica leads. Returns the log entry number from which
     /// read results may be cached, or `None` if this replica is not the leader.
     pub async fn watch(&self, watcher: &Arc<Watcher>, wait_policy: WaitPolicy) -> Option<EntryNumber> {
+        if !self.shared.retirement.allows_caches() {
+            return None;
+        }
         let leadership = self.leadership();
         // A quiescent Raft group has no leader lease, so wake the group before the cache subscribes.
         if leadership.leads && self.group.lease().is_none() {
@@ -266,7 +293,12 @@ impl Replica {
     /// Tries to grant a cache lease, which allows the cache to serve reads of this partition for `time`.
     pub fn grant_cache_lease(&self, watcher: &Arc<Watcher>, time: Duration) -> CacheLease {
         let now = self.shared.environment.clock.elapsed();
+        if !self.shared.retirement.allows_caches() {
+            return CacheLease::WatchEnded;
+        }
         match self.group.grant_cache_lease(time) {
+            // Check again, because a retirement that began meanwhile may not have seen this lease.
+            _ if !self.shared.retirement.allows_caches() => CacheLease::WatchEnded,
             Some(lease) if self.shared.watchers.grant_lease(watcher, lease.term, now + CLOCK_RATIO * time) => {
                 CacheLease::Granted
             }
@@ -326,27 +358,6 @@ impl Replica {
 
 fn closed() -> Refusal {
     Refusal::Unavailable("the replica is closed".to_owned())
-}
-
-/// Durably removes all rows of a partition from this node. No replica of the partition may be running on this node.
-pub fn remove(rows: &dyn Rows, description: &PartitionDescription) -> Result<(), DiskError> {
-    let mut ranges = every_range(description);
-    ranges.push((stator_environment::Family::State, crate::rows::own_range(description.id)));
-    remove_data(rows, ranges)
-}
-
-/// Returns the description of a stored partition without its Raft members, or `None` if this node has no state for the
-/// partition.
-pub fn stored_description(rows: &dyn Rows, partition: PartitionId) -> Result<Option<PartitionDescription>, DiskError> {
-    let view = ViewedRows(rows.view()?);
-    let state = PartitionState::load(partition, &view).map_err(damaged)?;
-    Ok(state.map(|state| PartitionDescription {
-        id: partition,
-        table: state.table(),
-        tokens: state.tokens(),
-        epoch: state.epoch(),
-        members: Vec::new(),
-    }))
 }
 
 #[cfg(test)]

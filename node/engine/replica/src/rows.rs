@@ -77,29 +77,8 @@ pub(crate) fn put_owner(batch: &mut WriteBatch, partition: PartitionId, replica:
     batch.put(disk::Family::State, keys::owner_key(partition), replica.0.to_be_bytes().to_vec());
 }
 
-/// Indicates which replica, if any, owns the partition state stored on this node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StoredState {
-    Nothing,
-    /// The state belongs to the given replica.
-    Own,
-    /// The state belongs to a former replica of the partition.
-    OtherReplica,
-}
-
-/// Returns whether this node stores state for the partition, and whether that state belongs to `replica`.
-pub fn stored_state(rows: &dyn Rows, partition: PartitionId, replica: ReplicaId) -> Result<StoredState, DiskError> {
-    let row = |key: Bytes| rows.get(disk::Family::State, &key);
-    if row(keys::applied_key(partition))?.is_none() && row(keys::installing_key(partition))?.is_none() {
-        return Ok(StoredState::Nothing);
-    }
-    let owner = row(keys::owner_key(partition))?;
-    let is_own = owner.is_none_or(|owner| owner[..] == replica.0.to_be_bytes());
-    Ok(if is_own { StoredState::Own } else { StoredState::OtherReplica })
-}
-
-/// Returns the key range of a replica's local metadata: its applied log position, snapshot installation marker and
-/// replica id.
+/// Returns the key range of a replica's local metadata: its applied log position, snapshot installation marker,
+/// replica id and final state.
 pub(crate) fn own_range(partition: PartitionId) -> KeyRange {
     let end = keys::state_bounds(partition).0;
     KeyRange { start: Bytes::copy_from_slice(&partition.0.to_be_bytes()), end: Some(end.into()) }

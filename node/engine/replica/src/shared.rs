@@ -4,9 +4,20 @@
 //! both at the same applied position. Only the Raft state machine modifies them.
 
 use crate::{
-    effects_memory::EffectsMemory, metering::Metering, metrics::Metrics, region_clocks::RegionClocks,
-    replica::ReplicaDeps, request::Request, request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings,
-    snapshot::state_ranges, watchers::Watchers,
+    claims::{Claim, ItemRange, StoredReplica},
+    effects_memory::EffectsMemory,
+    metering::Metering,
+    metrics::Metrics,
+    region_clocks::RegionClocks,
+    replica::ReplicaDeps,
+    request::Request,
+    request_tokens::RequestTokens,
+    resize::Retirement,
+    rows,
+    rows::ViewedRows,
+    settings::Settings,
+    snapshot::state_ranges,
+    watchers::Watchers,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -17,7 +28,7 @@ use stator_consensus::{Applied, LogPosition};
 use stator_environment::{DiskError, Environment, Family, KeyRange, Rows};
 use stator_item::{PartitionId, RegionId, ReplicaId, TableId};
 use stator_partition::{Attempt, PartitionState, keys};
-use stator_rows::{ReadError, items::every_items_bounds};
+use stator_rows::ReadError;
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -55,6 +66,8 @@ pub struct ChangeFeedStatus {
     /// The Unix time in milliseconds of the latest backup barrier, a command that marks a consistent point in
     /// time for backups.
     pub barrier_ms: u64,
+    /// Whether the partition was split or merged, so that its change log gets no more records.
+    pub is_retired: bool,
     /// Whether the replica was closed, so that no further updates will come.
     pub closed: bool,
 }
@@ -84,6 +97,7 @@ pub(crate) struct Shared {
     health: Health,
     pub request_tokens: RequestTokens,
     pub effects_memory: Arc<EffectsMemory>,
+    pub retirement: Retirement,
 }
 
 /// Data that applying log entries produces besides the partition's state.
@@ -114,6 +128,20 @@ impl Shared {
         replica: ReplicaId,
         deps: &ReplicaDeps,
     ) -> Result<Shared, DiskError> {
+        let claim = Claim::Active(ItemRange::of(&description));
+        Shared::open_with(description, replica, deps, claim)
+    }
+
+    /// Like `open`, but a replica without stored state gets `new_claim`.
+    pub fn open_with(
+        description: PartitionDescription,
+        replica: ReplicaId,
+        deps: &ReplicaDeps,
+        new_claim: Claim,
+    ) -> Result<Shared, DiskError> {
+        let claim =
+            StoredReplica::read(&*deps.rows, description.id, new_claim)?.map_or(new_claim, |stored| stored.claim);
+        deps.claims.insert(description.id, StoredReplica { id: Some(replica), claim });
         let fresh = PartitionState::new(description.id, description.table, description.tokens);
         let shared = Shared {
             partition: description.id,
@@ -141,6 +169,7 @@ impl Shared {
             },
             request_tokens: RequestTokens::new(deps.request_tokens.clone()),
             effects_memory: deps.effects_memory.clone(),
+            retirement: Retirement::new(deps.claims.clone()),
         };
         shared.reload()?;
         Ok(shared)
@@ -169,6 +198,7 @@ impl Shared {
             *state = loaded;
         }
         self.no_expiry_before_s.store(0, Ordering::Release);
+        self.retirement.follow(&state);
         self.publish_feed_status(&state);
         self.request_tokens.set(state.requests_count());
         self.request_tokens.hold_all(self.environment.clock.elapsed());
@@ -201,11 +231,13 @@ impl Shared {
                 || !state.archive().chains.is_empty();
             let last_change = if is_read { state.last_change() } else { SequenceNumber(0) };
             let same = status.last_change == last_change
+                && status.is_retired == self.retirement.is_retired()
                 && status.barrier_ms == state.archive().barrier_ms
                 && status.indexes.iter().copied().eq(state.feeds())
                 && status.regions.iter().copied().eq(state.regions());
             if !same {
                 status.last_change = last_change;
+                status.is_retired = self.retirement.is_retired();
                 status.barrier_ms = state.archive().barrier_ms;
                 status.indexes = state.feeds().collect();
                 status.regions = state.regions().collect();
@@ -224,6 +256,11 @@ impl Shared {
     /// there. Retries are exempt, because the leader did not answer the first attempt.
     pub fn requires_leader(&self, request: &Request) -> bool {
         self.metering.enforces() && request.attempt == Attempt::First && request.command.capacity_kind().is_some()
+    }
+
+    /// Returns whether a valid leader lease is enough for a strong read. Call this after reading the lease.
+    pub fn may_use_lease(&self) -> bool {
+        self.settings.lease_reads && !self.retirement.is_retiring()
     }
 
     pub fn is_installing(&self) -> bool {
@@ -291,16 +328,15 @@ impl Shared {
         items.chain(state_ranges(self.partition)).collect()
     }
 
-    /// Returns all key ranges in which the partition can have rows, even if its table description is unknown.
-    pub fn every_range(&self) -> Vec<(Family, KeyRange)> {
-        every_range(&self.description)
+    /// Returns the item rows that this replica may write and delete.
+    pub fn claimed_items(&self) -> Option<ItemRange> {
+        self.retirement.claims.of(self.partition).active()
     }
-}
 
-/// Returns all key ranges in which a partition can have rows.
-pub(crate) fn every_range(description: &PartitionDescription) -> Vec<(Family, KeyRange)> {
-    let items = every_items_bounds(description.table, description.tokens);
-    items.iter().map(|bounds| (Family::Items, rows::range(bounds))).chain(state_ranges(description.id)).collect()
+    /// Returns all key ranges that a snapshot replaces, even if the table description is unknown.
+    pub fn every_range(&self) -> Vec<(Family, KeyRange)> {
+        self.claimed_items().into_iter().flat_map(ItemRange::key_ranges).chain(state_ranges(self.partition)).collect()
+    }
 }
 
 /// Converts a row read error into a `DiskError`, so that the node stops instead of continuing without the rows.

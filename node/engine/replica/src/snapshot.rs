@@ -4,11 +4,15 @@
 //! first, and a replica with this marker serves no requests, even after a restart, until a snapshot is completely
 //! installed.
 
-use crate::{rows, shared::Shared};
+use crate::{
+    claims::{Claim, encode_marker},
+    rows::{self, ViewedRows},
+    shared::{Shared, damaged},
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use stator_consensus::{Applied, SnapshotSink, SnapshotSource};
-use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, RowsView, WriteBatch};
-use stator_partition::keys;
+use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, RowsView, WriteBatch, disk::Write};
+use stator_partition::{keys, resize};
 use std::{ops::ControlFlow, sync::Arc};
 
 /// Format version, stored as the first byte of every snapshot chunk. Chunks of other versions are rejected.
@@ -131,7 +135,7 @@ impl Sink {
 /// Durably records that a snapshot installation is in progress, and then deletes the replica's state.
 fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
     let mut marker = WriteBatch::default();
-    marker.put(Family::State, keys::installing_key(shared.partition), Bytes::from_static(&[CHUNK_VERSION]));
+    marker.put(Family::State, keys::installing_key(shared.partition), encode_marker(shared.claimed_items()));
     rows::put_owner(&mut marker, shared.partition, shared.replica);
     disk.write(marker)?;
     disk.flush()?;
@@ -145,11 +149,21 @@ fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
 
 impl SnapshotSink for Sink {
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError> {
-        self.shared.rows.write(decode_chunk(chunk)?)
+        let batch = decode_chunk(chunk)?;
+        let is_item = |write: &Write| matches!(write, Write::Put { family: Family::Items, .. });
+        if self.shared.claimed_items().is_none() && batch.writes.iter().any(is_item) {
+            return Err(predates_retirement());
+        }
+        self.shared.rows.write(batch)
     }
 
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
         let disk = &self.shared.rows;
+        let stored = resize::stored_progress(self.shared.partition, &ViewedRows(disk.view()?)).map_err(damaged)?;
+        let (is_retired, has_claim) = (matches!(stored, Some((_, true))), self.shared.claimed_items().is_some());
+        if !is_retired && !has_claim {
+            return Err(predates_retirement());
+        }
         let mut batch = WriteBatch::default();
         batch.put(
             Family::State,
@@ -161,8 +175,18 @@ impl SnapshotSink for Sink {
         // state is either complete or still marked as partly installed.
         disk.write(batch)?;
         disk.flush()?;
-        self.shared.reload()
+        self.shared.reload()?;
+        if is_retired && has_claim {
+            self.shared.retirement.claims.set(self.shared.partition, Claim::None);
+        }
+        Ok(())
     }
+}
+
+/// Returns the error for a snapshot from a leader that has not applied its partition's retirement yet.
+fn predates_retirement() -> DiskError {
+    let reason = "the snapshot is from before the partition was split or merged".to_owned();
+    DiskError::Failed { action: "install a snapshot", reason }
 }
 
 /// Durably deletes the rows in these ranges. No task may still be reading or writing them.

@@ -2,6 +2,7 @@
 //! one batch.
 
 use crate::{
+    claims::Claim,
     rows,
     shared::{AppliedNotice, Shared},
     snapshot::{Sink, Source},
@@ -87,6 +88,20 @@ impl PartitionStateMachine {
         Ok(Some(AppliedNotice { term, number, had_effect }))
     }
 
+    /// Marks the claim as final if the applied entries have retired the partition, so that the node builds the
+    /// successors.
+    fn follow_retirement(&self, state: &PartitionState) {
+        let retirement = &self.shared.retirement;
+        let was_retired = retirement.is_retired();
+        retirement.follow(state);
+        if retirement.is_retired()
+            && !was_retired
+            && let Some(range) = self.shared.claimed_items()
+        {
+            retirement.claims.set(self.shared.partition, Claim::Final(range));
+        }
+    }
+
     fn apply_all(&self, entries: &[Committed]) -> Result<(), DiskError> {
         let Some(last) = entries.last().map(|entry| entry.position) else { return Ok(()) };
         let mut batch = WriteBatch::default();
@@ -122,6 +137,7 @@ impl PartitionStateMachine {
         if !apart.is_empty() {
             self.shared.rows.write(WriteBatch { writes: apart })?;
         }
+        self.follow_retirement(&state);
         self.shared.set_applied(applied);
         self.shared.publish_feed_status(&state);
         self.shared.request_tokens.set(state.requests_count());
@@ -152,7 +168,9 @@ impl StateMachine for PartitionStateMachine {
         if stator_mutants::is(Mutant::PurgeTooEarly) {
             return Ok(self.shared.applied().position);
         }
-        match self.shared.rows.get_durable(Family::State, &keys::applied_key(self.shared.partition))? {
+        let stored = self.shared.rows.get_durable(Family::State, &keys::applied_key(self.shared.partition))?;
+        // Check for a resize after the read, so that the position is not from after an entry that the check missed.
+        match stored.filter(|_| !self.shared.retirement.holds_log(&self.shared.state.read())) {
             Some(stored) => Ok(decode_applied(&stored)?.position),
             None => Ok(None),
         }

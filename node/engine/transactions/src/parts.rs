@@ -32,7 +32,8 @@ pub(crate) fn parts<T>(
     let mut known: BTreeMap<(TableId, Token), usize> = BTreeMap::new();
     for (at, (location, item)) in items.into_iter().enumerate() {
         let TokenRange { first, .. } = client
-            .partition_tokens(location.table, location.token)
+            .partition_of(location.table, location.token)
+            .map(|partition| partition.tokens)
             .ok_or_else(|| Refusal::Unavailable("the table's partitions are not known yet".to_owned()))?;
         let part = *known.entry((location.table, first)).or_insert(parts.len());
         if part == parts.len() {

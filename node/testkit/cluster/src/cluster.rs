@@ -3,9 +3,10 @@
 use crate::MemoryPartitions;
 use parking_lot::Mutex;
 use stator_catalog::{
-    Catalog, Change, ClusterIdentity, NodeInfo, Outcome, Secret, Stamp, TableDescription, TableStatus, TokenRange,
+    Catalog, Change, ClusterIdentity, NodeInfo, Outcome, PartitionDescription, Secret, Stamp, TableDescription,
+    TableStatus,
 };
-use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, Tables};
+use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, SubmitOptions, Tables};
 use stator_commands::{Command, Refusal, Reply};
 use stator_environment::{BoxFuture, Clock, SystemClock};
 use stator_item::{PartitionId, TableId, Timestamp, Token};
@@ -48,9 +49,14 @@ pub trait Partitions: Send + Sync + 'static {
         Timestamp::MIN
     }
 
-    /// Returns the range of partition key hashes (tokens) of the partition that holds `token`.
-    fn tokens(&self, catalog: &Catalog, table: TableId, token: Token) -> Option<TokenRange> {
-        catalog.routing().partition(table, token).map(|partition| partition.tokens)
+    /// Returns the partition that holds the partition key hash `token`.
+    fn by_token(&self, catalog: &Catalog, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        catalog.routing().partition(table, token).cloned()
+    }
+
+    /// Returns the partition with this id.
+    fn by_id(&self, catalog: &Catalog, id: PartitionId) -> Option<Arc<PartitionDescription>> {
+        catalog.partition(id).cloned()
     }
 }
 
@@ -222,8 +228,22 @@ impl<P: Partitions> PartitionClient for FakeCluster<P> {
         Box::pin(self.answer(PartitionRequest { table, token, partition, command, consistency, start_ts, deadline }))
     }
 
-    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
-        self.partitions.tokens(&self.catalog(), table, token)
+    fn submit_to(
+        &self,
+        partition: PartitionId,
+        command: Command,
+        options: SubmitOptions,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        let SubmitOptions { consistency, start_ts, deadline, follow } = options;
+        let Some(found) = self.partitions.by_id(&self.catalog(), partition) else {
+            return Box::pin(async { Err(Refusal::Retired { successors: Vec::new() }) });
+        };
+        let (table, token, partition) = (found.table, follow.unwrap_or(found.tokens.first), Some(partition));
+        Box::pin(self.answer(PartitionRequest { table, token, partition, command, consistency, start_ts, deadline }))
+    }
+
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        self.partitions.by_token(&self.catalog(), table, token)
     }
 }
 

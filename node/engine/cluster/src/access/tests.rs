@@ -100,7 +100,10 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
 
         let leaders = [(CATALOG, NodeId(1)), (written.id, NodeId(2)), (empty, NodeId(3))];
         assert_eq!(node.leaders_on(&nodes(&[1, 2, 3, 9])).await, (leaders.into(), nodes(&[9])));
-        assert_eq!(node.partition_client().partition_tokens(table, key("a").token()), Some(written.tokens));
+        assert_eq!(
+            node.partition_client().partition_of(table, key("a").token()).map(|partition| partition.tokens),
+            Some(written.tokens)
+        );
         let mut digests = BTreeSet::new();
         for (id, other) in [1, 2, 3].map(|id| (id, cluster.node(id))) {
             assert_eq!(

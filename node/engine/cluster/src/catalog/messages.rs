@@ -51,6 +51,10 @@ pub(crate) enum Message {
     /// Requests the receiver's health report. If `probe` is set, the receiver also tests access to the backup archive.
     /// Since cluster format 5.
     Health { probe: bool },
+    /// Asks a member of a split's or merge's source to get ready for its retirement. Since cluster format 8.
+    GetReadyToResize { source: PartitionId, plan: PartitionId },
+    /// Asks whether the receiver's replica of a retired partition has passed its rows on. Since cluster format 8.
+    HasReleasedRows { partition: PartitionId },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

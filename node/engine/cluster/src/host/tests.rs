@@ -1,7 +1,8 @@
-use super::*;
+use super::{reconcile::BOOTSTRAP_TIMEOUT, *};
 use crate::{catalog::Message, leftovers::remove_leftovers, testing::*};
-use stator_catalog::InsightsMode;
+use stator_catalog::{InsightsMode, Member};
 use stator_environment::{Family, KeyRange};
+use stator_item::ReplicaId;
 
 /// Returns two lists: the partitions that have rows on the node, and the partitions that have a Raft log there.
 fn stored(cluster: &TestCluster, id: u64, catalog: &Catalog) -> [Vec<PartitionId>; 2] {

@@ -62,7 +62,9 @@ fn disk_failure_in_any_component_stops_the_node() {
         run_test(async |cluster| {
             cluster.add(&[1, 2]).await;
             if part == "leftovers" {
-                cluster.kill(2);
+                cluster.table(spec("deleted"), 1).await;
+                cluster.stop(2);
+                cluster.delete_table("deleted").await;
                 drop(cluster.launch(2).await);
             } else {
                 sleep(2 * SECOND).await;

@@ -7,7 +7,7 @@ mod reads;
 mod writes;
 
 use super::*;
-use crate::{StoredState, stored_state, testing::*};
+use crate::{ItemRange, StoredReplica, testing::*};
 use stator_catalog::TableDescription;
 use stator_commands::items::Count;
 
@@ -34,8 +34,8 @@ async fn replica_reports_its_table_token_range_and_description() {
     let host = Setup { partition: partition.clone(), ..Setup::default() }.single_voter().await;
     assert_eq!((host.replica.table_id(), host.replica.tokens()), (TABLE, partition.tokens));
     assert_eq!(host.replica.location(), ItemLocation { table: TABLE, token: partition.tokens.first });
-    assert_eq!(stored_description(&*host.node.disk, partition.id).unwrap(), Some(partition));
-    assert_eq!(stored_description(&*host.node.disk, PARTITION).unwrap(), None);
+    let stored = |id| StoredReplica::read(&*host.node.disk, id, Claim::None).unwrap().map(|stored| stored.claim);
+    assert_eq!((stored(partition.id), stored(PARTITION)), (Some(Claim::Active(ItemRange::of(&partition))), None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,22 +99,26 @@ async fn removing_a_partition_durably_deletes_all_its_rows_and_no_others() {
     fill(&node, &before, "a");
     fill(&node, &after, "a");
     let others = node.disk.all_rows();
-    let state = |number| stored_state(&*node.disk, PARTITION, Node::standalone(number).replica_id(PARTITION)).unwrap();
+    let state = || StoredReplica::read(&*node.disk, PARTITION, Claim::None).unwrap();
+    let (id, claim) = (Some(node.replica_id(PARTITION)), Claim::Active(ItemRange::of(&removed)));
     for is_installing in [false, true] {
         let machine = fill(&node, &removed, "a");
         if is_installing {
             machine.install().unwrap();
         }
-        assert_eq!((state(1), state(2)), (StoredState::Own, StoredState::OtherReplica));
+        assert_eq!(state(), Some(StoredReplica { id, claim }));
         node.disk.flush().unwrap();
-        remove(&*node.disk, &removed).unwrap();
+        // Use the claims that a restarted node would read.
+        let claims = Claims::default();
+        claims.load(&*node.disk).unwrap();
+        claims.remove(&*node.disk, &[removed.id]).unwrap();
         node.disk.memory.crash(|_| 0);
         assert_eq!(node.disk.all_rows(), others);
-        assert_eq!(state(1), StoredState::Nothing);
+        assert_eq!(state(), None);
     }
     fill(&node, &removed, "a");
     node.disk.set(stator_environment::Family::State, stator_partition::keys::owner_key(PARTITION), None);
-    assert_eq!(state(2), StoredState::Own, "rows without a recorded owner must count as this replica's");
+    assert_eq!(state(), Some(StoredReplica { id: None, claim }), "rows without a recorded owner keep their claim");
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,7 +31,7 @@ async fn applying_raft_entries_saves_the_log_position_and_the_resulting_state_at
     };
     machine.apply(vec![members(0, "first"), members(1, "second"), committed(3, 2, None)]).unwrap();
     assert!(
-        crate::stored_description(&*node.disk, PARTITION).unwrap().is_some(),
+        StoredReplica::read(&*node.disk, PARTITION, Claim::None).unwrap().is_some(),
         "applying the first entries must store the partition's state"
     );
     assert_eq!(machine.durable().unwrap(), None);

@@ -1,8 +1,7 @@
 use super::*;
-use crate::{StoredState, state_machine::PartitionStateMachine, stored_state, testing::*};
+use crate::{StoredReplica, state_machine::PartitionStateMachine, testing::*};
 use stator_catalog::{PartitionDescription, TokenRange};
 use stator_consensus::{Digest, StateMachine};
-use stator_environment::disk::Write;
 use std::sync::atomic::Ordering;
 
 fn chunks(source: &dyn SnapshotSource, bytes_max: usize) -> Vec<Bytes> {
@@ -137,7 +136,8 @@ async fn partly_installed_snapshot_exposes_no_state_even_after_a_crash() {
         node.disk.memory.crash(|_| survivors);
         let receiver = node.machine(&partition());
         assert!(has_no_state(&receiver), "{taken} chunks, {survivors} batches");
-        assert_eq!(stored_state(&*node.disk, PARTITION, node.replica_id(PARTITION)).unwrap(), StoredState::Own);
+        let stored = StoredReplica::read(&*node.disk, PARTITION, Claim::None).unwrap().unwrap();
+        assert_eq!((stored.id, stored.claim.active().is_some()), (Some(node.replica_id(PARTITION)), true));
 
         install(&receiver, &*source, 1_000);
         node.disk.memory.crash(|_| 0);

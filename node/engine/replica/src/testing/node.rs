@@ -153,6 +153,7 @@ impl Node {
             flushes: Arc::default(),
             request_tokens: Arc::default(),
             effects_memory: Arc::default(),
+            claims: Arc::default(),
             failure: Arc::default(),
         };
         Node { id, deps, clock, disk, network }

@@ -230,8 +230,15 @@ impl Partitions for FakePartitions {
         at(NOW_MS + state.start_ts_count)
     }
 
-    fn tokens(&self, _catalog: &Catalog, _table: TableId, token: Token) -> Option<TokenRange> {
-        [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)
+    fn by_token(
+        &self,
+        _catalog: &Catalog,
+        table: TableId,
+        token: Token,
+    ) -> Option<std::sync::Arc<stator_catalog::PartitionDescription>> {
+        let tokens = [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)?;
+        let id = stator_item::PartitionId(2 * table.0 + u64::from(tokens == UPPER));
+        Some(stator_catalog::PartitionDescription { id, table, tokens, epoch: 1, members: Vec::new() }.into())
     }
 }
 

@@ -112,7 +112,7 @@ impl Archive {
     /// the end of the table.
     async fn page(&self, table: TableId, after: Bytes) -> Result<(BaseSnapshotPage, Option<Bytes>), ArchiveError> {
         let token = Token(after.first_chunk().map_or(0, |token| u64::from_be_bytes(*token)));
-        let tokens = self.partition_client.partition_tokens(table, token).ok_or(Refusal::NoSuchTable)?;
+        let tokens = self.partition_client.partition_of(table, token).ok_or(Refusal::NoSuchTable)?.tokens;
         let read = ReadBaseSnapshot { after, bytes_max: PAGE_BYTES };
         let page = self.partition_client.ask((table, token), read, Consistency::Strong, self.deadline()).await?;
         let end = match page.rows.last() {

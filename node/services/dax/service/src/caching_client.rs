@@ -10,8 +10,8 @@ use crate::{
     watches::Watches,
 };
 use prometheus_client::registry::Registry;
-use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, TableDescription, TokenRange};
-use stator_cluster::{Consistency, Deadline, Node, PartitionClient};
+use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, Resizes, TableDescription};
+use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions};
 use stator_commands::{
     Command, EntryNumber, Refusal, Reply, codec,
     items::{Delete, Get, PageRange, Put, UpdateItem},
@@ -19,7 +19,7 @@ use stator_commands::{
 };
 use stator_dax_state::DaxResources;
 use stator_environment::{BoxFuture, Network, Service};
-use stator_item::{IndexNumber, Key, NodeId, TableId, Timestamp, Token, key};
+use stator_item::{IndexNumber, Key, NodeId, PartitionId, TableId, Timestamp, Token, key};
 use stator_mutants::Mutant;
 use stator_replica::WaitPolicy;
 use std::{sync::Arc, time::Duration};
@@ -431,8 +431,23 @@ impl PartitionClient for CachingClient {
         self.forward((table, level), command, submit)
     }
 
-    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
-        self.accelerator.partition_client.partition_tokens(table, token)
+    fn submit_to(
+        &self,
+        partition: PartitionId,
+        command: Command,
+        options: SubmitOptions,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        let client = &self.accelerator.partition_client;
+        let catalog = self.accelerator.node.catalog();
+        let table = catalog.partition(partition).map(|known| known.table);
+        let table = table.or_else(|| Resizes(&catalog).planned(partition).map(|planned| planned.table));
+        let Some(table) = table else { return client.submit_to(partition, command, options) };
+        let (level, _) = self.cache_policy(table, Consistency::Strong);
+        self.forward((table, level), command, |command| client.submit_to(partition, command, options))
+    }
+
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        self.accelerator.partition_client.partition_of(table, token)
     }
 
     fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
@@ -448,6 +463,7 @@ impl PartitionClient for CachingClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_catalog::TokenRange;
     use stator_commands::items::{ItemsAs, Page};
     use stator_item::KeyPart;
 

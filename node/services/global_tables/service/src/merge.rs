@@ -108,7 +108,8 @@ impl RegionService {
         let mut full = Vec::new();
         for (index, item) in (0..).zip(items) {
             let token = item.key.token();
-            let first = self.partition_client.partition_tokens(table, token).map_or(token, |tokens| tokens.first);
+            let first =
+                self.partition_client.partition_of(table, token).map_or(token, |partition| partition.tokens.first);
             let part = open.entry(first).or_default();
             if !part.has_space_for(&item) {
                 full.push((first, std::mem::take(part)));

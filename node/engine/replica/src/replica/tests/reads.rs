@@ -183,7 +183,7 @@ async fn removing_replica_data_during_a_read_is_not_reported_as_missing_or_corru
         |_, machine| drop(machine.install()),
         |node, machine| {
             machine.shared.set_closed();
-            remove(&*node.disk, &partition()).unwrap();
+            node.deps.claims.remove(&*node.disk, &[PARTITION]).unwrap();
         },
         |node, machine| {
             machine.shared.set_closed();

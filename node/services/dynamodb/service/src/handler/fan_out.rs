@@ -98,7 +98,7 @@ pub(crate) async fn pages(
     let mut admitted_by = admit_pages(client, table_id, starts, consistency(read), deadline).await?;
     while let Some(token) = paging.next_token() {
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
-        let tokens = client.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
+        let tokens = client.partition_of(table_id, token).ok_or_else(ApiError::unavailable)?.tokens;
         let mut page = paging.page(tokens);
         if is_admitted(client, (table_id, token), &mut admitted_by) {
             page = page.into_admitted_page(paging.read_bytes());
@@ -180,7 +180,7 @@ async fn admit_pages(
 /// resulting range, up to [`ADMISSION_PARTITIONS_MAX`] hashes.
 fn partition_starts(client: &dyn PartitionClient, table_id: TableId, range: TokenRange) -> impl Iterator<Item = Token> {
     let starts = std::iter::successors(Some(range.first), move |token| {
-        let last = client.partition_tokens(table_id, *token)?.last;
+        let last = client.partition_of(table_id, *token)?.tokens.last;
         (last < range.last).then(|| Token(last.0 + 1))
     });
     starts.take(ADMISSION_PARTITIONS_MAX)
@@ -195,7 +195,12 @@ pub(crate) async fn search(
 ) -> Result<(), ApiError> {
     let index_id = vector_search.index_id();
     let mut waiting: Vec<(TokenRange, Option<Bytes>)> = match vector_search.token() {
-        Some(token) => client.partition_tokens(index_id, token).into_iter().map(|tokens| (tokens, None)).collect(),
+        Some(token) => client
+            .partition_of(index_id, token)
+            .map(|partition| partition.tokens)
+            .into_iter()
+            .map(|tokens| (tokens, None))
+            .collect(),
         None => partitions(client, index_id).map(|tokens| (tokens, None)).collect(),
     };
     if waiting.is_empty() {
@@ -257,7 +262,7 @@ pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline
 pub(crate) fn partitions(client: &dyn PartitionClient, table_id: TableId) -> impl Iterator<Item = TokenRange> {
     let mut next = Some(TokenRange::ALL.first);
     std::iter::from_fn(move || {
-        let tokens = client.partition_tokens(table_id, next?)?;
+        let tokens = client.partition_of(table_id, next?)?.tokens;
         next = tokens.last.0.checked_add(1).map(Token);
         Some(tokens)
     })

@@ -1,0 +1,197 @@
+//! Tracks which replica on this node owns which item rows.
+//!
+//! Item rows are keyed by table and token, so a retired partition and its successors have overlapping ranges. Only the
+//! replica with a *claim* on a range writes or deletes the rows in it, and the claims on a node never overlap.
+//!
+//! A claim is durable without a row of its own. It follows from the replica's state, from its final state while that
+//! exists, or from the marker of a snapshot installation.
+
+use crate::{
+    rows::{self, ViewedRows},
+    shared::damaged,
+    snapshot::{remove_data, state_ranges},
+    stored_partitions,
+};
+use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
+use stator_catalog::{PartitionDescription, TokenRange};
+use stator_environment::{DiskError, Family, KeyRange, Rows};
+use stator_item::{PartitionId, ReplicaId, TableId, Token};
+use stator_partition::{keys, resize};
+use stator_rows::items::every_items_bounds;
+use std::collections::BTreeMap;
+use tokio::sync::Notify;
+
+/// The item rows of a table or global index within a range of tokens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ItemRange {
+    pub table: TableId,
+    pub tokens: TokenRange,
+}
+
+impl ItemRange {
+    pub fn of(partition: &PartitionDescription) -> ItemRange {
+        ItemRange { table: partition.table, tokens: partition.tokens }
+    }
+
+    /// Returns all key ranges in which such rows can be, even if the table's description is unknown.
+    pub(crate) fn key_ranges(self) -> impl Iterator<Item = (Family, KeyRange)> {
+        every_items_bounds(self.table, self.tokens).into_iter().map(|bounds| (Family::Items, rows::range(&bounds)))
+    }
+}
+
+/// The item rows that a replica owns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Claim {
+    /// The partition is retired, and the replica has only its change log.
+    None,
+    /// The replica serves these rows, or replaces them with a snapshot.
+    Active(ItemRange),
+    /// The replica has applied `Retire`, and keeps these rows unchanged until the node has built the successors.
+    Final(ItemRange),
+}
+
+impl Claim {
+    pub fn range(self) -> Option<ItemRange> {
+        match self {
+            Claim::None => None,
+            Claim::Active(range) | Claim::Final(range) => Some(range),
+        }
+    }
+
+    pub fn active(self) -> Option<ItemRange> {
+        if let Claim::Active(range) = self { Some(range) } else { None }
+    }
+}
+
+/// A replica that is open on this node, or has rows here.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredReplica {
+    /// The replica's id. `None` for rows from a release that did not record it.
+    pub id: Option<ReplicaId>,
+    pub claim: Claim,
+}
+
+impl StoredReplica {
+    /// Reads a partition's stored replica. `fallback` is its claim if an older release began to install a snapshot,
+    /// because that release did not record claims.
+    pub(crate) fn read(
+        rows: &dyn Rows,
+        partition: PartitionId,
+        fallback: Claim,
+    ) -> Result<Option<StoredReplica>, DiskError> {
+        let row = |key: Bytes| rows.get(Family::State, &key);
+        let marker = row(keys::installing_key(partition))?;
+        if marker.is_none() && row(keys::applied_key(partition))?.is_none() {
+            return Ok(None);
+        }
+        let id = row(keys::owner_key(partition))?.and_then(|mut owner| owner.try_get_u64().ok()).map(ReplicaId);
+        if let Some(stored) = row(keys::final_state_key(partition))? {
+            let state = resize::FinalState::decode(partition, &stored).map_err(damaged)?.state;
+            let claim = Claim::Final(ItemRange { table: state.table(), tokens: state.tokens() });
+            return Ok(Some(StoredReplica { id, claim }));
+        }
+        if let Some(claim) = marker.and_then(decode_marker) {
+            return Ok(Some(StoredReplica { id, claim }));
+        }
+        let claim = match resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)? {
+            Some((_, true)) => Claim::None,
+            Some((progress, false)) => Claim::Active(ItemRange { table: progress.table, tokens: progress.tokens }),
+            None => fallback,
+        };
+        Ok(Some(StoredReplica { id, claim }))
+    }
+}
+
+/// The first byte of a snapshot installation's marker that records a claim. Older markers are the single byte 1.
+const MARKER_VERSION: u8 = 2;
+
+/// Encodes the marker of a snapshot installation: the version, then the table and both tokens of an active claim.
+pub(crate) fn encode_marker(claim: Option<ItemRange>) -> Bytes {
+    let mut marker = vec![MARKER_VERSION];
+    for number in claim.into_iter().flat_map(|ItemRange { table, tokens }| [table.0, tokens.first.0, tokens.last.0]) {
+        marker.put_u64(number);
+    }
+    marker.into()
+}
+
+fn decode_marker(mut marker: Bytes) -> Option<Claim> {
+    if marker.try_get_u8() != Ok(MARKER_VERSION) {
+        return None;
+    }
+    if marker.is_empty() {
+        return Some(Claim::None);
+    }
+    let mut number = || marker.try_get_u64().ok();
+    let (table, first, last) = (TableId(number()?), Token(number()?), Token(number()?));
+    Some(Claim::Active(ItemRange { table, tokens: TokenRange { first, last } }))
+}
+
+/// The claims of all replicas on a node.
+#[derive(Default)]
+pub struct Claims {
+    replicas: Mutex<BTreeMap<PartitionId, StoredReplica>>,
+    changed: Notify,
+}
+
+impl Claims {
+    /// Reads the claims of all stored replicas. Call this before any replica opens.
+    pub fn load(&self, rows: &dyn Rows) -> Result<(), DiskError> {
+        for partition in stored_partitions(rows)? {
+            if let Some(stored) = StoredReplica::read(rows, partition, Claim::None)? {
+                self.insert(partition, stored);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, partition: PartitionId) -> Option<StoredReplica> {
+        self.replicas.lock().get(&partition).copied()
+    }
+
+    /// Returns the claim of the partition's replica, which is `None` if there is no replica.
+    pub fn of(&self, partition: PartitionId) -> Claim {
+        self.get(partition).map_or(Claim::None, |stored| stored.claim)
+    }
+
+    /// Returns the partitions whose claims satisfy the condition, ordered by id.
+    pub fn partitions(&self, condition: impl Fn(Claim) -> bool) -> Vec<PartitionId> {
+        self.replicas.lock().iter().filter(|(_, stored)| condition(stored.claim)).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the partitions that claim any of these rows, ordered by id.
+    pub fn overlapping(&self, range: ItemRange) -> Vec<PartitionId> {
+        let overlaps =
+            |other: ItemRange| other.table == range.table && other.tokens.intersection(&range.tokens).is_some();
+        self.partitions(|claim| claim.range().is_some_and(overlaps))
+    }
+
+    /// Waits until a claim becomes final or is released. Only one task may wait.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    pub(crate) fn insert(&self, partition: PartitionId, stored: StoredReplica) {
+        self.replicas.lock().insert(partition, stored);
+    }
+
+    /// Changes a claim. The rows that imply the new claim must already be written.
+    pub(crate) fn set(&self, partition: PartitionId, claim: Claim) {
+        self.replicas.lock().entry(partition).and_modify(|stored| stored.claim = claim);
+        self.changed.notify_one();
+    }
+
+    /// Durably deletes these partitions' replicas and the item rows that they claim. None of them may be open.
+    pub fn remove(&self, rows: &dyn Rows, partitions: &[PartitionId]) -> Result<(), DiskError> {
+        let mut ranges = Vec::new();
+        for &partition in partitions {
+            ranges.extend(self.of(partition).range().into_iter().flat_map(ItemRange::key_ranges));
+            ranges.extend(state_ranges(partition));
+            ranges.push((Family::State, rows::own_range(partition)));
+        }
+        remove_data(rows, ranges)?;
+        self.replicas.lock().retain(|partition, _| !partitions.contains(partition));
+        self.changed.notify_one();
+        Ok(())
+    }
+}
