@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Timeout for a command to all partitions of a table, or for a catalog change.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A background job that runs on the catalog leader and processes long-running work items, such as restores or imports.
 pub trait Job: Send + Sync + 'static {

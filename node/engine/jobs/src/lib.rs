@@ -8,7 +8,8 @@
 //! - A [`WorkSource`] lists unfinished work, so that the monitor can report work that has stalled.
 //!
 //! This crate's own controllers complete table changes (`lifecycle`), limit the number of deleted tables whose streams
-//! are retained (`deleted_tables`), and move replicas and leaders (`placement`). It depends on no service.
+//! are retained (`deleted_tables`), move replicas and leaders (`placement`), and split and merge partitions
+//! (`resize`). It depends on no service.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -18,6 +19,7 @@ mod deleted_tables;
 mod lifecycle;
 mod monitor;
 mod placement;
+mod resize;
 
 pub use consumer::{Consumer, Pacer, PartitionLeader};
 pub use controller::{Job, broadcast, change_catalog, watch_catalog};
@@ -68,6 +70,8 @@ impl Jobs {
         node.run("tables", lifecycle::Lifecycle::new(node, settings).run());
         node.run("deleted tables", deleted_tables::DeletedTables::new(node, settings, registry).run());
         node.run("placement", placement::Placement::new(node, settings, registry).run());
+        node.run("resizes", resize::Resizer::new(node, settings, registry).run());
+        node.run("resize upkeep", resize::run_upkeep(node.clone()));
         let runner = Runner::new(node.clone(), registry);
         node.run("lags", runner.clone().report_lags());
         let work_sources: Vec<Box<dyn WorkSource>> = vec![Box::new(monitor::EngineWork)];

@@ -4,10 +4,10 @@
 //! Every step is idempotent: resending a known description, closing a closed partition or repeating a catalog change
 //! has no effect. So a new catalog leader can safely repeat any step.
 
-use crate::{Settings, broadcast, change_catalog, watch_catalog};
+use crate::{Settings, broadcast, change_catalog, controller::REQUEST_TIMEOUT, watch_catalog};
 use futures::future::join;
 use stator_catalog::{
-    Change, GlobalIndex, IndexStatus, TableDescription, TableStatus, TimeToLive, loading::is_loading,
+    Change, GlobalIndex, IndexStatus, Resizes, TableDescription, TableStatus, TimeToLive, loading::is_loading,
 };
 use stator_cluster::Node;
 use stator_commands::{
@@ -108,9 +108,9 @@ impl Lifecycle {
             table.global_indexes.iter().filter(|index| index.is_maintained() || table.status == TableStatus::Deleting);
         for table_id in indexes.map(|index| index.id).chain([table.id]) {
             match table.status {
-                TableStatus::Deleting => broadcast(&self.node, table_id, &Close).await?,
-                _ => broadcast(&self.node, table_id, &**table).await?,
-            };
+                TableStatus::Deleting => self.close(table_id).await?,
+                _ => drop(broadcast(&self.node, table_id, &**table).await?),
+            }
         }
         change_catalog(
             &self.node,
@@ -120,6 +120,28 @@ impl Lifecycle {
             },
         )
         .await
+    }
+
+    /// Closes all partitions of a table or index that is being deleted, including the retired ones.
+    async fn close(&self, table: TableId) -> Result<(), Refusal> {
+        // Let a pending split or merge end first, or its successors would stay open. No new one can be planned.
+        let catalog = self.node.catalog();
+        if Resizes(&catalog).has_plan(table) {
+            return Err(Refusal::Unavailable("a partition is being split or merged".to_owned()));
+        }
+        broadcast(&self.node, table, &Close).await?;
+        for retired in Resizes(&catalog).retired(table) {
+            match self
+                .node
+                .partition_client()
+                .ask_partition(retired.id, Close, self.node.deadline(REQUEST_TIMEOUT))
+                .await
+            {
+                Ok(()) | Err(Refusal::Retired { .. }) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(())
     }
 
     /// Advances the pending TTL and index changes of an ACTIVE table.
@@ -157,7 +179,7 @@ impl Lifecycle {
                 // The table is ACTIVE again, so all its partitions have already stopped writing to the index that is
                 // being deleted.
                 IndexStatus::Deleting => {
-                    broadcast(&self.node, index_id, &Close).await?;
+                    self.close(index_id).await?;
                     change_catalog(&self.node, Change::IndexDeleted { table, index: index_id }).await?;
                 }
                 _ => {}

@@ -1,12 +1,19 @@
 //! A change log consumer's handle to a partition that this node leads.
 
+use crate::controller::REQUEST_TIMEOUT;
+use stator_catalog::Resizes;
 use stator_changelog::SequenceNumber;
-use stator_commands::{Ask, Refusal};
+use stator_cluster::Node;
+use stator_commands::{Ask, Refusal, resize::Drain};
 use stator_consensus::Leadership;
 use stator_item::{RegionId, TableId};
 use stator_replica::{Backlog, ChangeFeedStatus, Replica};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// Initial interval at which a successor asks whether its predecessors are drained. It doubles up to the maximum.
+const DRAIN_POLL_MIN: Duration = Duration::from_millis(10);
+const DRAIN_POLL_MAX: Duration = Duration::from_secs(1);
 
 /// A handle to the local leader replica of a partition, valid for one Raft term. A change log consumer gets a new one
 /// each time it starts delivering.
@@ -87,6 +94,38 @@ impl PartitionLeader {
     /// partition does not replicate there.
     pub fn copy_number(&self, region: RegionId) -> Option<u64> {
         self.feed_status.borrow().regions.iter().find(|(to, _)| *to == region).map(|(_, copy)| *copy)
+    }
+
+    /// Returns whether the partition was split or merged, so that its change log gets no more records.
+    pub fn is_retired(&self) -> bool {
+        self.feed_status.borrow().is_retired
+    }
+
+    /// Returns whether `consumer` has processed all records of the partitions that owned this one's tokens before it.
+    /// Until then, this partition's records would overtake earlier changes to the same items.
+    pub async fn are_predecessors_drained(&self, node: &Node, consumer: Drain) -> Result<bool, Refusal> {
+        for ancestor in Resizes(&node.catalog()).ancestors(self.replica.description()) {
+            match node.partition_client().ask_partition(ancestor, consumer, node.deadline(REQUEST_TIMEOUT)).await {
+                // `Retired` means here that the ancestor is deleted, which it is only once it is drained.
+                Ok(true) | Err(Refusal::Retired { .. }) => {}
+                Ok(false) => return Ok(false),
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits until [the predecessors are drained](Self::are_predecessors_drained). Fails if the leadership ends or a
+    /// predecessor does not respond.
+    pub async fn wait_for_predecessors(&self, node: &Node, consumer: Drain) -> Result<(), Refusal> {
+        let mut wait = DRAIN_POLL_MIN;
+        while !self.are_predecessors_drained(node, consumer).await? {
+            if node.environment().timeout(wait, self.leadership_lost()).await.is_some() {
+                return Err(Refusal::NotLeader { leader: None });
+            }
+            wait = (2 * wait).min(DRAIN_POLL_MAX);
+        }
+        Ok(())
     }
 
     /// Sends a command directly to the local replica, which rejects it if it is no longer the leader.
