@@ -18,6 +18,7 @@ pub mod mutants;
 pub mod network;
 pub mod regions;
 pub mod replicas;
+pub mod resize;
 mod round_trip;
 pub mod run;
 pub mod scenarios;

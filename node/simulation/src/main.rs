@@ -66,6 +66,9 @@ struct Arguments {
     /// Kinds of faults to inject [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_enum)]
     kinds: Vec<Kind>,
+    /// Do not split, merge and move partitions at random moments. The tests of mutants run this way.
+    #[arg(long)]
+    no_resizes: bool,
     /// Inject only the seed's faults with these indexes.
     #[arg(long, num_args = 0.., value_delimiter = ',', requires = "seed")]
     faults: Option<Vec<usize>>,
@@ -103,6 +106,7 @@ fn main() -> ExitCode {
         workloads: workloads_named(&arguments.workloads),
         kinds: arguments.kinds.clone(),
         only_faults: arguments.faults.clone(),
+        forces_resizes: !arguments.no_resizes,
         keep_trace: arguments.trace.is_some(),
         ..RunSettings::default()
     };

@@ -248,6 +248,8 @@ impl MutantTest {
                     fault_duration: Duration::from_secs(seconds),
                     workloads: workloads.to_vec(),
                     is_accelerated,
+                    // Resizes make runs slower, and make the states that these mutants need rarer.
+                    forces_resizes: false,
                     ..RunSettings::default()
                 };
                 let outcome = run(seed, &settings);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use stator_catalog::{Catalog, Member, PartitionDescription, learners, voters};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
-use stator_item::{NodeId, PartitionId};
+use stator_item::{NodeId, PartitionId, TableId, Token};
 use stator_replica::{check_stored, check_stored_indexes, stored_partitions};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
@@ -186,8 +186,25 @@ fn owner(catalog: &Catalog, family: Family, key: &[u8]) -> Option<PartitionId> {
         return number(0).map(PartitionId);
     }
     let (table, token) = (number(0)?, number(10)?);
-    let mut of_table = partitions(catalog).filter(|partition| partition.table.0 == table);
-    of_table
-        .find(|partition| (partition.tokens.first.0..=partition.tokens.last.0).contains(&token))
-        .map(|found| found.id)
+    catalog.routing().partition(TableId(table), Token(token)).map(|found| found.id)
+}
+
+/// Describes the state of every node and replica, to help debug a cluster that does not recover.
+pub(crate) async fn dump_state(cluster: &Cluster) -> String {
+    let mut lines = Vec::new();
+    for id in cluster.nodes() {
+        let Some(node) = cluster.node(id) else {
+            lines.push(format!("  node {id} is not running"));
+            continue;
+        };
+        lines.push(format!(
+            "  node {id} has catalog revision {}, ready: {}",
+            node.catalog().revision(),
+            node.is_ready()
+        ));
+        for replica in node.report_of(id).await.unwrap_or_default().replicas {
+            lines.push(format!("  node {id} {replica:?}"));
+        }
+    }
+    lines.join("\n")
 }

@@ -11,7 +11,8 @@ use crate::{
     limits::{limit_throughput, remove_limit},
     network::{NetworkConditions, SimulatedNetwork},
     regions::remote_region::RemoteRegion,
-    replicas::{compare, differences, integrity_errors},
+    replicas::{compare, differences, dump_state, integrity_errors},
+    resize::{await_resizes, force_resizes},
     round_trip::round_trip,
     successors::{promote_recovered_replicas, rotate_all_leaders},
     swarm::{Mix, mix},
@@ -52,6 +53,8 @@ pub struct RunSettings {
     pub kinds: Vec<Kind>,
     /// Indexes of the seed's faults to inject. `None` injects all of them.
     pub only_faults: Option<Vec<usize>>,
+    /// Whether partitions are split, merged and moved at random moments while faults are injected.
+    pub forces_resizes: bool,
     pub keep_trace: bool,
     pub cluster: AllSettings,
 }
@@ -65,6 +68,7 @@ impl Default for RunSettings {
             fault_duration: Duration::from_secs(30),
             kinds: Vec::new(),
             only_faults: None,
+            forces_resizes: true,
             keep_trace: false,
             cluster: AllSettings::default(),
         }
@@ -272,15 +276,14 @@ async fn run_clients(
 }
 
 async fn grow_and_inject_faults(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
+    let resizing = mix.forces_resizes.then(|| tokio::spawn(force_resizes(cluster.clone())));
     // Add the other nodes under load, as would happen in production.
     for rate in mix.clock_rates.iter().skip(1) {
         cluster.add(*rate).await?;
     }
     let favouring = mix.promotes_recovered_replicas.then(|| tokio::spawn(promote_recovered_replicas(cluster.clone())));
     inject_faults(cluster.clone(), &mix.faults).await;
-    if let Some(favouring) = favouring {
-        favouring.abort();
-    }
+    favouring.iter().chain(&resizing).for_each(|task| task.abort());
     cluster.world.trace_event(|| "healing all faults".to_owned());
     heal(cluster);
     // Reset the clocks, so that work scheduled by wall time does not wait for hours.
@@ -297,6 +300,7 @@ async fn final_checks(
 ) -> Result<(), String> {
     // Compare the replicas before the other checks, because some replica state is short-lived and may be gone
     // afterwards.
+    await_resizes(cluster, false).await?;
     check_divergence(cluster)?;
     read_after_idle(cluster, workloads).await;
     // Wait for the regions to converge first, because the final reads assume that no write is in flight.
@@ -319,6 +323,7 @@ async fn final_checks(
         final_reads(cluster, workloads).await?;
     }
     await_idle_archive(cluster, mix).await?;
+    await_resizes(cluster, true).await?;
     await_convergence(cluster, workloads).await?;
     if let Some(remote) = remote {
         remote.await_equal_items().await?;
@@ -361,26 +366,6 @@ pub(crate) async fn accelerate(cluster: &Cluster, table: String, level: Consiste
         acceleration: Acceleration { consistency: level, is_for_http: true },
     });
     node.change(change, node.deadline(Duration::from_secs(30))).await.map(|_| ()).map_err(|error| error.to_string())
-}
-
-/// Describes the state of every node and replica, to help debug a cluster that does not recover.
-async fn dump_state(cluster: &Cluster) -> String {
-    let mut lines = Vec::new();
-    for id in cluster.nodes() {
-        let Some(node) = cluster.node(id) else {
-            lines.push(format!("  node {id} is not running"));
-            continue;
-        };
-        lines.push(format!(
-            "  node {id} has catalog revision {}, ready: {}",
-            node.catalog().revision(),
-            node.is_ready()
-        ));
-        for replica in node.report_of(id).await.unwrap_or_default().replicas {
-            lines.push(format!("  node {id} {replica:?}"));
-        }
-    }
-    lines.join("\n")
 }
 
 fn session(cluster: &Arc<Cluster>, running: &WorkloadRun, at: usize, number: u64) -> Session {

@@ -11,7 +11,7 @@ mod caches;
 mod capacity;
 mod catching_up;
 pub(crate) mod consumers;
-mod context;
+pub(crate) mod context;
 mod damage;
 mod entries;
 mod impairments;

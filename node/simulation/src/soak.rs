@@ -102,6 +102,9 @@ fn command(seed: u64, settings: &RunSettings) -> String {
         let kinds = settings.kinds.iter().filter_map(Kind::to_possible_value);
         command += &format!(" --kinds {}", kinds.map(|kind| kind.get_name().to_owned()).collect::<Vec<_>>().join(","));
     }
+    if !settings.forces_resizes {
+        command += " --no-resizes";
+    }
     if let Some(faults) = &settings.only_faults {
         command += &format!(" --faults {}", faults.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
     }

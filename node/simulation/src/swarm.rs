@@ -44,6 +44,8 @@ pub struct Mix {
     pub flush_max: Duration,
     /// Whether replicas that were down or lagging are made leader as soon as they have caught up.
     pub promotes_recovered_replicas: bool,
+    /// Whether partitions are split, merged and moved at random moments.
+    pub forces_resizes: bool,
     /// Whether all partitions get a new leader at the end of the run, after which all data is read again.
     pub rotates_leaders: bool,
     /// Whether a workload's global table, if there is one, gets a replica in another region.
@@ -183,6 +185,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         cluster: vary(rng, &settings.cluster),
         flush_max: if rng.chance(300) { Duration::from_secs(60) } else { Duration::from_secs(5) },
         promotes_recovered_replicas: later_rng.chance(400),
+        forces_resizes: settings.forces_resizes,
         rotates_leaders: later_rng.chance(150),
         has_remote_region: later_rng.chance(400),
         limit: None,
