@@ -90,6 +90,18 @@ impl Command {
                 | Command::IsDrained(_)
                 | Command::Close(_)
                 | Command::TrimGaps(_)
+                | Command::DescribeShards(_)
+                | Command::FindRecord(_)
+                | Command::ReadShard(_)
+                | Command::MaintainStreams(_)
+                | Command::StartTrigger(_)
+                | Command::ChangeTrigger(_)
+                | Command::DescribeTrigger(_)
+                | Command::Replicate(_)
+                | Command::ReadRegionFeed(_)
+                | Command::MoveRegionFeed(_)
+                | Command::ReleaseLog(_)
+                | Command::DescribeRegionFeeds(_)
         )
     }
 

@@ -277,6 +277,10 @@ mutants! {
     ExpireWithoutLease = "expire-without-lease",
     /// Injected bug: a table is restored to a point in time at which its write timestamps were ahead of the clock.
     IgnoreClockSkew = "ignore-clock-skew",
+    /// Injected bug: after a split, a trigger delivers the successors' records before those of their predecessor.
+    TriggerSkipsPredecessor = "trigger-skips-predecessor",
+    /// Injected bug: after a split, a successor announces a watermark although its predecessor has unsent changes.
+    WatermarkSkipsPredecessor = "watermark-skips-predecessor",
 }
 
 /// Returns the responses of all partitions, or only the first one if `mutant` is active.

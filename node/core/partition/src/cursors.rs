@@ -61,3 +61,8 @@ pub fn mapping(state: &PartitionState, mapping: MappingId, stream: StreamLabel) 
         None => is_open.then_some(SequenceNumber(0)),
     }
 }
+
+/// Returns whether an event source mapping has opened a session in this partition, and has not been disabled since.
+pub fn has_session(state: &PartitionState, mapping: MappingId) -> bool {
+    state.parts.triggers.has_session(mapping)
+}

@@ -7,5 +7,4 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use state::shard_id;
 pub use state::{STREAM_BYTES_MAX, Streams, stream_bytes, stream_quota_used};

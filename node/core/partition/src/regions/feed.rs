@@ -59,7 +59,7 @@ fn read(
     let after = request.after.unwrap_or(sent.cursor).max(sent.cursor);
     let records = changes_after(after, request.bytes_max, state, rows)?;
     let up_to = records.last().map_or(after, |record| record.sequence);
-    let mut items = items_to_send((own, regions), table, &records, rows)?;
+    let mut items = items_to_send((own, state), table, &records, rows)?;
     let copied = match &request.copied {
         Some((copy, copied)) if *copy == sent.copy => copied.clone().max(sent.copied.clone()),
         _ => sent.copied.clone(),
@@ -71,7 +71,8 @@ fn read(
     let more = up_to < state.progress.last_change || copied != Backfill::Done;
     // While a transaction has intents in this partition, send no watermark (the time up to which the other region has
     // all writes). The transaction's writes will be versioned with its commit time, which may be in the past.
-    let is_resolved = !more && !state.parts.transactions.has_intents;
+    // A retired partition sends none either, because its successors have the intents and the later writes.
+    let is_resolved = !more && !state.parts.transactions.has_intents && !state.is_retired();
     Ok(Ok(RegionFeed {
         items,
         after,
@@ -88,7 +89,7 @@ fn read(
 /// of regions that have left the global table. No other region will send those. The table is copied to the remaining
 /// regions when a region leaves, but that is not enough: the departed region's writes can still arrive after the copy.
 fn items_to_send(
-    (own, regions): (RegionId, &Regions),
+    (own, state): (RegionId, &ReadState),
     table: &TableDescription,
     records: &[ChangeRecord],
     rows: &dyn ReadRows,
@@ -99,10 +100,12 @@ fn items_to_send(
         // Replicate only one fact about who made the write: the number of Lambda invocations that led to it. A local
         // TTL deletion therefore appears in other regions as an ordinary delete.
         let by = ChangedBy::from_hops(record.by.hops());
-        if is_written_by(own, version) {
+        let is_forwarded = is_orphaned(own, &state.parts.regions, version);
+        // A retired partition has no items with which to compare a forwarded write.
+        if is_written_by(own, version) || is_forwarded && state.is_retired() {
             let key = key_of_record(table, record)?;
             items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
-        } else if is_orphaned(own, regions, version) {
+        } else if is_forwarded {
             // Forward a write of a region that has left the global table only if it is still the item's current
             // version. Tombstones may be dropped before such a write arrives, so an outdated version could resurrect a
             // deleted item.

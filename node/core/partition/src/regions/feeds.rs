@@ -3,6 +3,8 @@
 //! Guarantees: every write that a region has not received is either in the change log or covered by a table copy. An
 //! unreachable region never blocks writes, and retains at most [`LOG_BYTES_MAX`] of change records.
 
+mod resize;
+
 use super::{
     fence::FINAL_VERSION,
     nothing_copied,
@@ -18,12 +20,13 @@ use crate::{
     state::{PartitionState, Progress, ReadState},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::{PartitionDescription, TokenRange};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal, Reply,
     global_indexes::Backfill,
     regions::{DescribeRegionFeeds, MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, Watermark},
+    resize::Drain,
 };
 use stator_format::{Record, first_version};
 use stator_item::{IndexNumber, RegionId};
@@ -194,7 +197,8 @@ impl Write for ReleaseLog {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let state = reader.state();
         let Some(sent) = state.parts.regions.sent_to(self.region) else { return Ok(ctx.refused(no_such_feed())) };
-        let is_too_much = state.change_log().bytes_after(sent.cursor) >= LOG_BYTES_MAX;
+        // A retired partition has no items to copy, and its change log no longer grows.
+        let is_too_much = state.change_log().bytes_after(sent.cursor) >= LOG_BYTES_MAX && !reader.is_retired();
         Ok(ctx.done(Ok(is_too_much.then_some(PartChange::Regions(RegionsChange::Copy(self.region))))))
     }
 }
@@ -383,6 +387,7 @@ impl Part for Regions {
 
     fn apply(&mut self, change: RegionsChange, at: &mut ApplyContext<'_>) {
         match change {
+            RegionsChange::Replicate(replicate) if at.is_retired => self.replicate_when_retired(&replicate, at),
             RegionsChange::Replicate(replicate) => self.replicate(replicate, at),
             RegionsChange::Move(to) => self.change(to.region, at, |sent| sent.advance(to)),
             RegionsChange::Copy(region) => {
@@ -427,15 +432,34 @@ impl Part for Regions {
         self.region().map(|_| TOMBSTONES)
     }
 
-    /// After a partition split, both children resume copying the table to another region at the same row key, each
-    /// within its own key range. A child whose items are all copied may still have tombstones to copy. The parent
-    /// partition sends the changes made before the split.
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     fn split(&self, at: &Split) -> (Regions, Regions) {
-        let mut half = self.clone();
-        for sent in half.0.iter_mut().flat_map(|regions| Arc::make_mut(regions).sent.values_mut()) {
-            sent.cursor = at.progress.last_change;
+        (self.continued_after(at.progress.last_change), self.continued_after(at.progress.last_change))
+    }
+
+    fn merge(left: &Regions, right: &Regions, at: &parts::Merge) -> Regions {
+        left.merged_with(right).continued_after(at.left.last_change.max(at.right.last_change))
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        self.0.iter().for_each(|regions| at.put(tag::REGIONS, &[], &**regions));
+    }
+
+    /// Leaves unfinished copies to the successors. The retired partition only sends its change records.
+    fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
+        self.update_cursors(|sent| sent.copied = Backfill::Done);
+        self.write_rows(at);
+    }
+
+    fn is_drained(&self, consumer: Drain, progress: &Progress) -> bool {
+        match consumer {
+            Drain::Region(region) => self.sent_to(region).is_none_or(|sent| sent.cursor >= progress.last_change),
+            Drain::All => !self.has_pending_work(progress.last_change),
+            _ => true,
         }
-        (half.clone(), half)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod deletes;
 mod helpers;
+mod resizes;
 mod sending;
 mod states;
 mod versions;

@@ -128,9 +128,12 @@ impl Write for DropTombstones {
             return Ok(ctx.refused(Refusal::Invalid("the command contains too many tombstones".to_owned())));
         }
         let state = reader.state();
-        let needed_from_ms = state.parts.regions.needed_from_ms(state.tokens());
+        let tokens = state.tokens();
+        let needed_from_ms = state.parts.regions.needed_from_ms(tokens);
         let mut effects = Effects::default();
-        for row_key in self.row_keys.iter().filter(|row_key| tombstones::is_tombstone(row_key)) {
+        // The partition that listed the tombstones may have been split since, so some may belong to a sibling.
+        let is_own = |row_key: &[u8]| key::row_key_token(row_key).is_ok_and(|(_, token)| tokens.contains(token));
+        for row_key in self.row_keys.iter().filter(|row_key| tombstones::is_tombstone(row_key) && is_own(row_key)) {
             // Reread the tombstone, because the item may have been written and deleted again since it was listed.
             let Some(stored) = reader.row(row_key)? else { continue };
             if tombstones::version(&stored)?.wall_ms < needed_from_ms {

@@ -8,13 +8,16 @@ use crate::{
     command::Write,
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{ApplyContext, Part, PartChange, Split, number, stored},
+    parts::{ApplyContext, Merge, Part, PartChange, Split, number, stored},
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{StreamLabel, TableDescription};
+use stator_catalog::{PartitionDescription, StreamLabel, TableDescription};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
-use stator_commands::streams::{MaintainStreams, shard_tail};
+use stator_commands::{
+    resize::Drain,
+    streams::{MaintainStreams, shard_tail},
+};
 use stator_format::first_version;
 use stator_item::PartitionId;
 use stator_rows::ReadError;
@@ -104,6 +107,16 @@ impl Streams {
         at.put(tag::STREAM, &label.0.to_be_bytes(), &StoredLineage(lineage.clone()));
         Arc::make_mut(&mut self.0).insert(label, lineage);
     }
+
+    /// Returns the first shards of the successor `partition`: a child for each open shard. A closed stream has none.
+    fn children(&self, partition: PartitionId, starting: SequenceNumber, now_ms: u64) -> Streams {
+        let child = |(label, lineage): (&StreamLabel, &Lineage)| {
+            let (parent, mut children) = (open_shards(lineage).next()?, Lineage::default());
+            children.open_child(child_id(parent, partition, now_ms), parent.id, starting).ok()?;
+            Some((*label, children))
+        };
+        Streams(Arc::new(self.0.iter().filter_map(child).collect()))
+    }
 }
 
 impl Part for Streams {
@@ -175,21 +188,34 @@ impl Part for Streams {
         starting.min().map(|starting| SequenceNumber(starting.0.saturating_sub(1)))
     }
 
-    /// On a partition split, gives each open shard a child in both new partitions. The parent shard is closed with the
-    /// old partition, which keeps the parent's records.
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     fn split(&self, at: &Split) -> (Streams, Streams) {
-        let half = |partition: PartitionId| {
-            let child_lineage = |lineage: &Lineage| {
-                let mut children = Lineage::default();
-                for parent in open_shards(lineage).take(1) {
-                    let (id, starting) = (shard_id(partition, at.now_ms), at.progress.last_change.next());
-                    children.open_child(id, parent.id, starting).expect("a new partition has no shards yet");
-                }
-                children
-            };
-            Streams(Arc::new(self.0.iter().map(|(label, lineage)| (*label, child_lineage(lineage))).collect()))
-        };
+        let half = |partition| self.children(partition, at.progress.last_change.next(), at.now_ms);
         (half(at.partitions.0), half(at.partitions.1))
+    }
+
+    /// The catalog plans no merge for a table with a stream, because a shard has only one parent. A stream that was
+    /// enabled after the plan still continues.
+    fn merge(left: &Streams, _right: &Streams, at: &Merge) -> Streams {
+        left.children(at.partition, at.left.last_change.max(at.right.last_change).next(), at.now_ms)
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        for (label, lineage) in self.0.iter() {
+            at.put(tag::STREAM, &label.0.to_be_bytes(), &StoredLineage(lineage.clone()));
+        }
+    }
+
+    /// Closes the open shards. The retired partition serves their records until they are dropped.
+    fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
+        self.close(at);
+    }
+
+    fn is_drained(&self, consumer: Drain, _progress: &Progress) -> bool {
+        !matches!(consumer, Drain::All) || self.0.is_empty()
     }
 }
 
@@ -205,10 +231,14 @@ fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64)
 
 fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    // The child shard's id must sort after its parent's, even if the parent was opened in the same millisecond.
-    let child = (shard_id(at.partition, at.now_ms.max(shard.id.created_ms + 1)), ending.next());
+    let child = (child_id(shard, at.partition, at.now_ms), ending.next());
     let closed = ShardClose { ending, at_ms: at.now_ms };
     lineage.split(shard.id, closed, &[child]).expect("the child shard starts after its parent's last record");
+}
+
+/// Returns a shard id that sorts after the parent's, even if the parent was opened in the same millisecond.
+fn child_id(parent: &Shard, partition: PartitionId, now_ms: u64) -> ShardId {
+    shard_id(partition, now_ms.max(parent.id.created_ms + 1))
 }
 
 fn open_shards(lineage: &Lineage) -> impl Iterator<Item = &Shard> {
@@ -217,6 +247,6 @@ fn open_shards(lineage: &Lineage) -> impl Iterator<Item = &Shard> {
 
 /// Builds a shard id. It is unique because shards of one partition differ in creation time, and shards created in the
 /// same millisecond differ in partition.
-pub(crate) fn shard_id(partition: PartitionId, created_ms: u64) -> ShardId {
+fn shard_id(partition: PartitionId, created_ms: u64) -> ShardId {
     ShardId { created_ms, tail: shard_tail(partition) }
 }

@@ -4,14 +4,14 @@ use crate::{
     command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{ApplyContext, Part, PartChange, Split, stored},
-    state::{PartitionState, ReadState},
-    streams::shard_id,
+    parts::{ApplyContext, Merge, Part, PartChange, Split, stored},
+    state::{PartitionState, Progress, ReadState},
 };
-use stator_catalog::{MappingId, StartingPosition, StreamLabel};
+use stator_catalog::{MappingId, PartitionDescription, StartingPosition, StreamLabel};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     Refusal, Reply,
+    resize::Drain,
     triggers::{DescribeTrigger, StartTrigger, Trigger, TriggerChange, TriggerPosition},
 };
 use stator_rows::{ReadError, ReadRows};
@@ -65,6 +65,19 @@ impl Read for DescribeTrigger {
 impl Triggers {
     pub(crate) fn saved_position(&self, mapping: MappingId) -> Option<&TriggerPosition> {
         self.0.get(&mapping).map(|trigger| &trigger.position)
+    }
+
+    pub(crate) fn has_session(&self, mapping: MappingId) -> bool {
+        self.0.get(&mapping).is_some_and(|trigger| trigger.session != 0)
+    }
+
+    /// Returns the mappings of `sources` for a successor whose change log begins after `last_change`. Their positions
+    /// name no shard, so the first session looks for one. It finds none if the stream has ended.
+    fn inherited(sources: &[&Triggers], last_change: SequenceNumber) -> Triggers {
+        let restart = |(mapping, trigger): (&MappingId, &Trigger)| {
+            (*mapping, Trigger { session: 0, position: TriggerPosition::at(None, last_change), ..*trigger })
+        };
+        Triggers(Arc::new(sources.iter().flat_map(|source| source.0.iter()).map(restart).collect()))
     }
 
     /// Validates `change` and returns whether it would modify the state. Unapplied log entries can be ignored here,
@@ -158,16 +171,34 @@ impl Part for Triggers {
         })
     }
 
-    /// Divides the event source mappings' state when the partition splits. In each new partition, every mapping starts
-    /// at that partition's first shard. The old partition still delivers the records of the parent shards.
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     fn split(&self, at: &Split) -> (Triggers, Triggers) {
-        let half = |partition| {
-            let for_child = |trigger: &Trigger| {
-                let shard = Some(shard_id(partition, at.now_ms));
-                Trigger { session: 0, position: TriggerPosition::at(shard, at.progress.last_change), ..trigger.clone() }
-            };
-            Triggers(Arc::new(self.0.iter().map(|(mapping, trigger)| (*mapping, for_child(trigger))).collect()))
-        };
-        (half(at.partitions.0), half(at.partitions.1))
+        let half = Triggers::inherited(&[self], at.progress.last_change);
+        (half.clone(), half)
+    }
+
+    fn merge(left: &Triggers, right: &Triggers, at: &Merge) -> Triggers {
+        Triggers::inherited(&[left, right], at.left.last_change.max(at.right.last_change))
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        for (mapping, trigger) in self.0.iter() {
+            at.put(tag::TRIGGER, &mapping.0.to_be_bytes(), trigger);
+        }
+    }
+
+    /// Keeps all mappings, because the retired partition delivers the records of its shards.
+    fn retire(&mut self, _at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {}
+
+    /// A mapping is drained once it has left its last shard, which includes the final call of a tumbling window. No
+    /// mapping delays the partition's deletion: the shards do, and a mapping has no records to read after they expire.
+    fn is_drained(&self, consumer: Drain, progress: &Progress) -> bool {
+        let Drain::Mapping(mapping) = consumer else { return true };
+        // An unknown mapping is being deleted. Its records were not delivered, so the successors must not begin.
+        let position = self.saved_position(mapping);
+        position.is_some_and(|position| position.shard.is_none() && position.done >= progress.last_change)
     }
 }

@@ -2,6 +2,7 @@
 //! may move a checkpoint.
 
 mod changes;
+mod resizes;
 
 use crate::testing::{Leader, STREAM, command, table};
 use bytes::Bytes;

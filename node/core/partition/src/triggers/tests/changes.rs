@@ -8,7 +8,6 @@ use stator_commands::{
     streams::{DescribeShards, MaintainStreams},
     triggers::{FINISHED_MAX, RETRIES_MAX, Retry, SequenceRange},
 };
-use stator_item::Token;
 
 fn start_trigger(mapping: MappingId, starting: StartingPosition, is_disabled: bool) -> StartTrigger {
     StartTrigger { mapping, stream: STREAM, starting, is_disabled }
@@ -159,14 +158,4 @@ fn partition_accepts_at_most_10000_event_source_mappings() {
     assert_eq!(refusal(&mut leader, begin(0)), None);
     register(&mut leader, 10_000);
     assert!(is_invalid(&mut leader, begin(0)) && changes_nothing(&mut leader, begin(1)));
-}
-
-#[test]
-fn after_a_split_a_trigger_continues_at_the_first_shard_of_each_new_partition() {
-    let (mut leader, initial) = opened();
-    for half in halves(&leader, Token(5)) {
-        let position = TriggerPosition::at(Some(half.streams.get(STREAM).unwrap().shards()[0].id), SequenceNumber(5));
-        leader.replica.state.parts = half;
-        assert_eq!(stored_trigger(&leader), Some(Trigger { session: 0, position, ..initial }));
-    }
 }
