@@ -4,7 +4,7 @@
 //! two nodes may work on the same item, so every step must be safe to run twice or late.
 
 use stator_catalog::{Catalog, Change};
-use stator_cluster::Node;
+use stator_cluster::{Node, PartitionOutcome};
 use stator_commands::{Ask, Refusal};
 use stator_environment::ScopedTask;
 use stator_item::TableId;
@@ -113,4 +113,21 @@ pub async fn broadcast<A: Ask + Clone>(
         }
     }
     Ok(answers)
+}
+
+/// Like [`broadcast`], for a command that retired partitions serve. They get it too, and so do the successors of a
+/// partition that retires meanwhile.
+pub async fn broadcast_with_retired<A: Ask + Clone>(
+    node: &Node,
+    table: TableId,
+    command: &A,
+) -> Result<Vec<PartitionOutcome<Option<A::Answer>>>, Refusal> {
+    let (client, catalog) = (node.partition_client(), node.catalog());
+    let outcomes = client.ask_with_retired((&catalog, table), command, node.deadline(REQUEST_TIMEOUT)).await;
+    let answer = |PartitionOutcome { partition, is_retired, outcome }| match outcome {
+        Ok(answer) => Ok(PartitionOutcome { partition, is_retired, outcome: Some(answer) }),
+        Err(Refusal::NoSuchTable) => Ok(PartitionOutcome { partition, is_retired, outcome: None }),
+        Err(refusal) => Err(refusal),
+    };
+    outcomes.into_iter().map(answer).collect()
 }

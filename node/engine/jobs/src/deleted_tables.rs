@@ -4,7 +4,7 @@
 //! Above the limit, tables with empty streams are evicted first, then those that were deleted earliest. A table whose
 //! streams a service uses, for example through an event source mapping, is never evicted.
 
-use crate::{Settings, broadcast};
+use crate::{Settings, broadcast_with_retired};
 use futures::future::join_all;
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
@@ -118,7 +118,8 @@ fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
 async fn has_records(node: &Node, table: &TableDescription) -> Result<bool, Refusal> {
     for stream in &table.streams {
         let show = DescribeShards { stream: stream.label, after: None, shards_max: u64::MAX };
-        let shards: Vec<Shard> = broadcast(node, table.id, &show).await?.into_iter().flatten().flatten().collect();
+        let answers = broadcast_with_retired(node, table.id, &show).await?;
+        let shards: Vec<Shard> = answers.into_iter().filter_map(|answer| answer.outcome).flatten().collect();
         if shards.iter().any(|shard| shard.closed.is_none_or(|closed| shard.starting <= closed.ending)) {
             return Ok(true);
         }

@@ -22,7 +22,7 @@ mod placement;
 mod resize;
 
 pub use consumer::{Consumer, Pacer, PartitionLeader};
-pub use controller::{Job, broadcast, change_catalog, watch_catalog};
+pub use controller::{Job, broadcast, broadcast_with_retired, change_catalog, watch_catalog};
 pub use monitor::{MONITOR_INTERVAL, Scan, WorkSource, describe, scan_partitions};
 
 use consumer::Runner;
