@@ -162,6 +162,7 @@ impl Partitions for Streams {
                 let next = ending.is_none_or(|ending| next <= ending).then_some(SequenceNumber(next));
                 Ok(Reply::ShardRecords(Box::new(ShardRecords { records, next })))
             }
+            Command::Count(_) => Ok(Reply::Counts(Vec::new())),
             other => panic!("{other:?}"),
         }
     }
@@ -235,16 +236,18 @@ async fn tail_fails_on_missing_stream_invalid_position_expired_records_or_too_ma
     assert!(matches!(start("thing", TailFrom::Latest).await, Err(TailError::NoStream(_))));
     let mut position = start("things", TailFrom::Beginning).await.expect("the tail should start").position().clone();
     assert!(matches!(start("thing", TailFrom::Position(position.clone())).await, Err(TailError::OtherStream)));
-    let (partition, other) = (*position.next.keys().next().expect("one"), PartitionId(u64::MAX));
+    let (partition, deleted) = (*position.next.keys().next().expect("one"), PartitionId(u64::MAX));
     position.next.insert(partition, SequenceNumber(FIRST - 1));
     let mut trimmed = start("things", TailFrom::Position(position.clone())).await.expect("the tail should start");
     let ended = async { while !matches!(trimmed.next().await, Some(Err(TailError::Trimmed))) {} };
     tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the tail should end with an error");
-    for other in [other, cluster.partitions_of("others")[0]] {
+    let with = |partition| {
         let mut position = position.clone();
-        position.next.insert(other, SequenceNumber(0));
-        assert!(matches!(start("things", TailFrom::Position(position)).await, Err(TailError::OtherStream)));
-    }
+        position.next.insert(partition, SequenceNumber(1));
+        TailFrom::Position(position)
+    };
+    assert!(matches!(start("things", with(cluster.partitions_of("others")[0])).await, Err(TailError::OtherStream)));
+    assert!(matches!(start("things", with(deleted)).await, Err(TailError::Trimmed)));
     drop(trimmed);
     let many: Vec<_> = futures::future::join_all((0..TAILS_MAX).map(|_| start("things", TailFrom::Latest))).await;
     assert!(

@@ -6,17 +6,28 @@ pub mod tail;
 
 use crate::JobSettings;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
+use stator_catalog::{Catalog, PartitionDescription, Resizes};
 use stator_cluster::{
     Node,
     health::{STREAM_QUOTA_WARN_PERCENT, stream_quota_bytes},
 };
-use stator_commands::{TRIM_GAPS_FORMAT, TrimGaps, streams::MaintainStreams};
+use stator_commands::{Refusal, TRIM_GAPS_FORMAT, TrimGaps, streams::MaintainStreams};
 use stator_environment::{AgeClock, Register};
+use stator_item::PartitionId;
 use stator_partition::{
     PartitionState,
     streams::{stream_bytes, stream_quota_used},
 };
+use stator_replica::Replica;
 use std::{sync::Arc, time::Duration};
+
+/// Timeout for dropping the expired shards of a partition's retired ancestors.
+const ANCESTORS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Looks up a partition that the catalog lists or plans. The successors of a split have shards before its plan ends.
+pub(crate) fn known_partition(catalog: &Catalog, id: PartitionId) -> Option<&PartitionDescription> {
+    catalog.partition(id).map(Arc::as_ref).or_else(|| Resizes(catalog).planned(id))
+}
 
 /// The background task that rolls over and drops stream shards.
 pub(crate) struct ShardMaintenance {
@@ -71,7 +82,8 @@ impl ShardMaintenance {
                 tracing::warn!(%partition, bytes = used_bytes, quota_bytes,
                     "a stream is near its quota, at which the table's writes are throttled; raise --stream-quota");
             }
-            if is_due && let Err(refusal) = replica.ask(MaintainStreams { roll_before_ms, drop_before_ms }).await {
+            let command = MaintainStreams { roll_before_ms, drop_before_ms };
+            if is_due && let Err(refusal) = self.roll_and_drop(&replica, command).await {
                 tracing::debug!(%partition, %refusal, "could not roll over or drop stream shards; will retry");
             }
             if has_gaps
@@ -86,6 +98,26 @@ impl ShardMaintenance {
         }
         set(&self.bytes, all_bytes);
         set(&self.retained_bytes_max, retained_bytes_max);
+    }
+
+    /// Drops the partition's shards only after those of its ancestors, because readers must see parents disappear
+    /// before their children. Rolls shards over even if an ancestor is unavailable.
+    async fn roll_and_drop(&self, replica: &Replica, command: MaintainStreams) -> Result<(), Refusal> {
+        let mut ancestors = Ok(());
+        if replica.applied(|state| state.are_streams_due(0, command.drop_before_ms)) == Some(true) {
+            ancestors = self.drop_in_ancestors(replica, command.drop_before_ms).await;
+        }
+        let drop_before_ms = if ancestors.is_ok() { command.drop_before_ms } else { 0 };
+        replica.ask(MaintainStreams { drop_before_ms, ..command }).await.and(ancestors)
+    }
+
+    async fn drop_in_ancestors(&self, replica: &Replica, drop_before_ms: u64) -> Result<(), Refusal> {
+        let ancestors = Resizes(&self.node.catalog()).ancestors(replica.description());
+        let (client, deadline) = (self.node.partition_client(), self.node.deadline(ANCESTORS_TIMEOUT));
+        for ancestor in ancestors {
+            client.ask_partition(ancestor, MaintainStreams { roll_before_ms: 0, drop_before_ms }, deadline).await?;
+        }
+        Ok(())
     }
 }
 

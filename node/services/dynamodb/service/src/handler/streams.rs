@@ -1,13 +1,13 @@
 //! The DynamoDB Streams API. Finds streams in the catalog, and reads shards and records from the table's partitions.
 
-use super::{OperationHandler, fan_out};
-use futures::{StreamExt, stream};
+use super::OperationHandler;
+use crate::consumers::streams::known_partition;
 use stator_catalog::{Catalog, StreamDescription, TableDescription};
 use stator_changelog::{Shard, ShardId};
-use stator_cluster::{Consistency, RECORD_WAIT_MAX};
+use stator_cluster::{RECORD_WAIT_MAX, SubmitOptions};
 use stator_commands::{
-    Ask, Command, Refusal, Reply,
-    streams::{DescribeShards, FindRecord, ReadShard, ShardRecords},
+    Ask, Refusal, Reply,
+    streams::{FindRecord, ReadShard, ShardRecords},
 };
 use stator_dynamodb_api::{
     ApiError,
@@ -17,11 +17,8 @@ use stator_dynamodb_api::{
     },
 };
 use stator_gateway::PAGE_BYTES_MAX;
-use stator_item::{TableId, Token};
+use stator_item::{PartitionId, TableId};
 use std::{sync::Arc, time::Duration};
-
-/// Maximum number of partitions that DescribeStream queries concurrently for their shards.
-const DESCRIBE_CONCURRENT_MAX: usize = 16;
 
 type TableStream = (Arc<TableDescription>, StreamDescription);
 
@@ -37,20 +34,24 @@ pub(super) async fn describe_stream(handler: &mut OperationHandler<'_>) -> Resul
     // Refresh the catalog, because the local copy may have a stale stream status.
     handler.newest_catalog().await;
     let (table, described) = find_stream(handler, &input.stream).await?;
-    let tokens: Vec<Token> = match input.children_of {
-        // Child shards are stored in the same partition as their parent shard.
-        Some(parent) => vec![shard_token(handler, table.id, parent)?],
-        None => fan_out::partitions(&*handler.service.partition_client, table.id).map(|tokens| tokens.first).collect(),
-    };
+    let (client, catalog) = (&handler.service.partition_client, handler.gateway.tables.catalog());
     let command = input.command(&described);
-    let shared = &*handler;
-    let ask = |token| ask_partition(shared, table.id, token, command.clone());
-    let mut outcomes = stream::iter(tokens).map(ask).buffer_unordered(DESCRIBE_CONCURRENT_MAX);
+    // A shard's children are in its own partition or in that partition's successors.
+    let of_parent = input.children_of.and_then(|parent| partition_of(&catalog, table.id, parent));
+    let outcomes = match of_parent {
+        Some(partition) => {
+            client.ask_with_descendants((&catalog, [partition].into()), &command, handler.deadline).await
+        }
+        None => client.ask_with_retired((&catalog, table.id), &command, handler.deadline).await,
+    };
     let mut shards: Vec<Shard> = Vec::new();
-    while let Some(outcome) = outcomes.next().await {
-        shards.extend(DescribeShards::parse_outcome(outcome)?);
+    for listed in outcomes {
+        shards.extend(listed.outcome?);
     }
-    drop(outcomes);
+    // The partition of an expired shard may have been deleted, while the shard's children are still listed.
+    if input.children_of.is_some() && of_parent.is_none() && !shards.iter().any(|one| one.parent == input.children_of) {
+        return Err(Refusal::NoSuchShard.into());
+    }
     input.render((&*table, &described), &handler.gateway.owner()?, shards, &mut handler.out);
     Ok(())
 }
@@ -60,8 +61,10 @@ pub(super) async fn get_shard_iterator(handler: &mut OperationHandler<'_>) -> Re
     let (table, described) = find_stream(handler, &input.stream).await?;
     let now_ms = handler.gateway.environment.clock.wall_ms();
     let command = input.command(&described, now_ms)?;
-    let token = shard_token(handler, table.id, input.shard)?;
-    let from = FindRecord::parse_outcome(ask_partition(handler, table.id, token, command).await)?;
+    let partition = find_partition(handler, table.id, input.shard).await.ok_or(Refusal::NoSuchShard)?;
+    let outcome =
+        handler.service.partition_client.submit_to(partition, command, SubmitOptions::strong(handler.deadline));
+    let from = FindRecord::parse_outcome(deleted_as_no_shard(outcome.await))?;
     input.render((table.id, &described), from, (&iterator_key(handler)?, now_ms), &mut handler.out);
     Ok(())
 }
@@ -94,7 +97,7 @@ async fn read_records(
     wait: Duration,
 ) -> Result<ShardRecords, ApiError> {
     let gateway = handler.gateway;
-    let token = shard_token(handler, iterator.table, iterator.shard).map_err(|_| ApiError::TrimmedDataAccess)?;
+    let partition = find_partition(handler, iterator.table, iterator.shard).await.ok_or(ApiError::TrimmedDataAccess)?;
     // If too many requests are already long-polling for records, this one gets no semaphore permit and returns without
     // waiting.
     let permit = if wait.is_zero() { None } else { gateway.long_poll_permit() };
@@ -103,12 +106,9 @@ async fn read_records(
         let started_at = gateway.environment.clock.elapsed();
         let poll_wait = until.saturating_sub(started_at).min(RECORD_WAIT_MAX);
         let command = input.command(iterator, poll_wait.as_millis() as u64);
-        let deadline = gateway.request_deadline();
-        let outcome = handler
-            .service
-            .partition_client
-            .submit(iterator.table, token, command, Consistency::Strong, deadline)
-            .await;
+        let options = SubmitOptions::strong(gateway.request_deadline());
+        let outcome =
+            deleted_as_no_shard(handler.service.partition_client.submit_to(partition, command, options).await);
         let outcome = handler.call.reply_memory.admit(outcome, PAGE_BYTES_MAX);
         let read = ReadShard::parse_outcome(outcome).map_err(GetRecords::refusal)?;
         let now = gateway.environment.clock.elapsed();
@@ -146,20 +146,23 @@ async fn find_in_catalog(
     }
 }
 
-/// Returns a key hash (token) that routes to the partition that holds, or once held, the stream shard.
-fn shard_token(handler: &OperationHandler<'_>, table: TableId, shard: ShardId) -> Result<Token, ApiError> {
-    let catalog = handler.gateway.tables.catalog();
-    let partition = catalog.partition(shard_partition(shard)).filter(|partition| partition.table == table);
-    partition.map(|partition| partition.tokens.first).ok_or_else(|| Refusal::NoSuchShard.into())
+/// Returns the partition that holds, or once held, the stream shard. Checks with the catalog leader before it returns
+/// `None`, because the partition may come from a split that this node has not heard of.
+async fn find_partition(handler: &OperationHandler<'_>, table: TableId, shard: ShardId) -> Option<PartitionId> {
+    match partition_of(&handler.gateway.tables.catalog(), table, shard) {
+        Some(partition) => Some(partition),
+        None => partition_of(&*handler.newest_catalog().await, table, shard),
+    }
 }
 
-async fn ask_partition(
-    handler: &OperationHandler<'_>,
-    table: TableId,
-    token: Token,
-    command: Command,
-) -> Result<Reply, Refusal> {
-    handler.service.partition_client.submit(table, token, command, Consistency::Strong, handler.deadline).await
+fn partition_of(catalog: &Catalog, table: TableId, shard: ShardId) -> Option<PartitionId> {
+    let partition = known_partition(catalog, shard_partition(shard));
+    partition.filter(|partition| partition.table == table).map(|partition| partition.id)
+}
+
+/// A partition refuses a stream read as `Retired` only after it has been deleted, when all its shards have expired.
+fn deleted_as_no_shard(outcome: Result<Reply, Refusal>) -> Result<Reply, Refusal> {
+    outcome.map_err(|refusal| if matches!(refusal, Refusal::Retired { .. }) { Refusal::NoSuchShard } else { refusal })
 }
 
 fn iterator_key(handler: &OperationHandler<'_>) -> Result<IteratorKey, ApiError> {

@@ -8,7 +8,7 @@ use stator_aws::reader::{self, Member, Shape, StringRule, Structure};
 use stator_aws::render::{self, List, Object};
 use stator_catalog::{StreamDescription, StreamStatus, TableDescription};
 use stator_changelog::{Shard, ShardId};
-use stator_commands::{Command, streams::DescribeShards};
+use stator_commands::streams::DescribeShards;
 
 const LIMIT_MAX: u64 = 100;
 
@@ -62,9 +62,9 @@ impl DescribeStream {
 
     /// Returns the command to send to each partition. It requests one shard more than the limit, to detect a further
     /// page.
-    pub fn command(&self, stream: &StreamDescription) -> Command {
+    pub fn command(&self, stream: &StreamDescription) -> DescribeShards {
         let after = self.after.max(self.children_of);
-        Command::DescribeShards(DescribeShards { stream: stream.label, after, shards_max: self.limit + 1 })
+        DescribeShards { stream: stream.label, after, shards_max: self.limit + 1 }
     }
 
     /// Writes the response body. `shards` holds the shards that all partitions returned, in any order.

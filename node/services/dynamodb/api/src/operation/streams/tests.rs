@@ -242,10 +242,7 @@ fn describe_stream_pages_through_shards_in_creation_order() {
     };
     let both = vec![child.clone(), parent.clone()];
     let (command, response) = describe(json!({}), both.clone());
-    assert_eq!(
-        command,
-        Command::DescribeShards(DescribeShards { stream: stream().label, after: None, shards_max: 101 })
-    );
+    assert_eq!(command, DescribeShards { stream: stream().label, after: None, shards_max: 101 });
     let parent_json = json!({
         "ShardId": "shardId-00000001541626099285-00000007",
         "SequenceNumberRange": {
@@ -277,10 +274,7 @@ fn describe_stream_pages_through_shards_in_creation_order() {
     assert_eq!(first["StreamDescription"]["LastEvaluatedShardId"], json!(SHARD.to_string()));
     let filter = json!({"ShardFilter": {"Type": "CHILD_SHARDS", "ShardId": SHARD.to_string()}});
     let (command, children) = describe(filter, both);
-    assert_eq!(
-        command,
-        Command::DescribeShards(DescribeShards { stream: stream().label, after: Some(SHARD), shards_max: 101 })
-    );
+    assert_eq!(command, DescribeShards { stream: stream().label, after: Some(SHARD), shards_max: 101 });
     assert_eq!(children["StreamDescription"]["Shards"], json!([child_json]));
     assert_eq!(children["StreamDescription"].get("LastEvaluatedShardId"), None);
 }

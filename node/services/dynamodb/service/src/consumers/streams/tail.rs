@@ -1,22 +1,23 @@
 //! Tails a whole stream for clients of Stator's own API. Each partition has a reader that long-polls for records.
 //!
-//! Guarantees: a tail returns every record after its start position exactly once, in order within each partition. A
-//! client that stops reading does not delay other tails, and holds at most [`READS_MAX`] batches plus one record per
-//! partition in memory.
+//! Guarantees: a tail returns every record after its start position exactly once, in order within each partition, and
+//! reads a retired partition to its end before its successors. A client that stops reading does not delay other tails,
+//! and holds at most [`READS_MAX`] batches plus one record per partition in memory.
 
 mod reader;
 
+use super::known_partition;
 use futures::{StreamExt, TryStreamExt, stream};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
-use reader::Reader;
-use stator_catalog::{Catalog, StreamDescription};
+use reader::{Event, Events, Reader};
+use stator_catalog::{Catalog, PartitionDescription, Resizes, StreamDescription};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
 use stator_commands::{Refusal, streams::StreamRecord};
 use stator_dynamodb_api::operation::streams::StreamPosition;
 use stator_environment::{Environment, Register};
-use stator_item::{PartitionId, TableId};
-use std::{sync::Arc, time::Duration};
+use stator_item::{PartitionId, TableId, Token};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// Maximum number of batches, of up to 1 MB each, buffered for one client.
@@ -90,8 +91,14 @@ pub struct TailRead {
 pub struct Tail {
     pub stream: StreamDescription,
     position: StreamPosition,
+    /// The last token and the id of each partition in `position`, by first token. The ranges do not overlap.
+    ranges: BTreeMap<Token, (Token, PartitionId)>,
     records_left: u64,
-    reads: mpsc::Receiver<Result<TailRead, TailError>>,
+    deps: TailDeps,
+    /// The number of readers that have not sent their last event.
+    running: usize,
+    sender: Events,
+    events: mpsc::Receiver<Event>,
     _open: OpenTailGuard,
 }
 
@@ -103,24 +110,35 @@ impl Tail {
         let clock = &deps.environment.clock;
         let catalog = deps.tables.newest(Deadline(clock.elapsed() + CATALOG_TIMEOUT)).await;
         let (table, stream) = find(&catalog, table, &from, clock.wall_ms())?;
-        let reader = |partition| Reader { deps: deps.clone(), table, stream: stream.label, partition };
-        let partitions = catalog.partitions().filter(|partition| partition.table == table);
-        let partitions: Vec<PartitionId> = partitions.map(|partition| partition.id).collect();
-        let next = match from {
+        let (sender, events) = mpsc::channel(READS_MAX);
+        let mut tail = Tail {
+            stream,
+            position: StreamPosition { table, stream: stream.label, next: BTreeMap::new() },
+            ranges: BTreeMap::new(),
+            records_left: records_max,
+            deps: deps.clone(),
+            running: 0,
+            sender,
+            events,
+            _open: open,
+        };
+        let starts = match from {
             TailFrom::Position(position) => position.next,
-            TailFrom::Beginning => partitions.into_iter().map(|partition| (partition, SequenceNumber(0))).collect(),
+            TailFrom::Beginning => BTreeMap::new(),
             TailFrom::Latest => {
-                let ends = stream::iter(partitions).map(|partition| reader(partition).end());
-                ends.buffer_unordered(END_LOOKUPS_MAX).try_collect().await?
+                let readers: Vec<Reader> = catalog.routing().partitions(table).map(|one| tail.reader(one.id)).collect();
+                stream::iter(readers).map(Reader::end).buffer_unordered(END_LOOKUPS_MAX).try_collect().await?
             }
         };
-        let (sender, reads) = mpsc::channel(READS_MAX);
-        for (partition, next) in &next {
-            let reading = reader(*partition).run(*next, sender.clone());
-            deps.environment.tasks.spawn("tail", Box::pin(reading));
+        for (partition, next) in starts {
+            match known_partition(&catalog, partition) {
+                Some(partition) if partition.table == table => tail.follow(partition, next),
+                Some(_) => return Err(TailError::OtherStream),
+                None => check_unread(next)?,
+            }
         }
-        let position = StreamPosition { table, stream: stream.label, next };
-        Ok(Tail { stream, position, records_left: records_max, reads, _open: open })
+        tail.follow_remaining(&catalog);
+        Ok(tail)
     }
 
     /// Returns the position after the records returned so far, from which another tail can resume.
@@ -130,19 +148,73 @@ impl Tail {
 
     /// Returns the next batch of records, or `None` at the end. Cancel-safe: dropping the future loses no records.
     pub async fn next(&mut self) -> Option<Result<TailRead, TailError>> {
-        if self.records_left == 0 {
-            return None;
-        }
-        let read = self.reads.recv().await?.map(|mut read| {
-            read.records.truncate(usize::try_from(self.records_left).unwrap_or(usize::MAX));
-            self.records_left -= read.records.len() as u64;
-            if let Some(last) = read.records.last() {
-                self.position.next.insert(read.partition, last.sequence.next());
+        while self.records_left > 0 && self.running > 0 {
+            match self.events.recv().await? {
+                Event::Read(read) => return Some(Ok(self.advance(read))),
+                Event::Ended => {}
+                Event::Retired { partition, successors } => {
+                    self.forget(partition);
+                    successors.iter().for_each(|(successor, next)| self.follow(successor, *next));
+                }
+                Event::Deleted { partition, catalog } => {
+                    self.forget(partition);
+                    self.follow_remaining(&catalog);
+                }
+                Event::Failed(error) => {
+                    self.running -= 1;
+                    return Some(Err(error));
+                }
             }
-            read
-        });
-        Some(read)
+            self.running -= 1;
+        }
+        None
     }
+
+    fn advance(&mut self, mut read: TailRead) -> TailRead {
+        read.records.truncate(usize::try_from(self.records_left).unwrap_or(usize::MAX));
+        self.records_left -= read.records.len() as u64;
+        if let Some(last) = read.records.last() {
+            self.position.next.insert(read.partition, last.sequence.next());
+        }
+        read
+    }
+
+    fn reader(&self, partition: PartitionId) -> Reader {
+        Reader { deps: self.deps.clone(), table: self.position.table, stream: self.stream.label, partition }
+    }
+
+    /// Starts reading a partition at `next`, unless it overlaps a partition that is being read. So the successor of a
+    /// merge starts once, after its second source.
+    fn follow(&mut self, partition: &PartitionDescription, next: SequenceNumber) {
+        let before = self.ranges.range(..=partition.tokens.last).next_back();
+        if before.is_some_and(|(_, (last, _))| *last >= partition.tokens.first) {
+            return;
+        }
+        self.ranges.insert(partition.tokens.first, (partition.tokens.last, partition.id));
+        self.position.next.insert(partition.id, next);
+        self.running += 1;
+        let reading = self.reader(partition.id).run(next, self.sender.clone());
+        self.deps.environment.tasks.spawn("tail", Box::pin(reading));
+    }
+
+    /// Starts reading the oldest partition of each token range that has no reader.
+    fn follow_remaining(&mut self, catalog: &Catalog) {
+        let table = self.position.table;
+        for partition in Resizes(catalog).retired(table).chain(catalog.routing().partitions(table)) {
+            self.follow(partition, SequenceNumber(0));
+        }
+    }
+
+    fn forget(&mut self, partition: PartitionId) {
+        self.position.next.remove(&partition);
+        self.ranges.retain(|_, (_, id)| *id != partition);
+    }
+}
+
+/// Checks the position `next` in a partition that has been deleted after a split or merge. A tail that had begun to
+/// read it cannot continue, because the partition's last sequence number is no longer known.
+fn check_unread(next: SequenceNumber) -> Result<(), TailError> {
+    if next == SequenceNumber(0) { Ok(()) } else { Err(TailError::Trimmed) }
 }
 
 /// Returns the stream to tail and the id of its table, which may have been deleted.
@@ -154,9 +226,7 @@ fn find(
 ) -> Result<(TableId, StreamDescription), TailError> {
     if let TailFrom::Position(position) = from {
         let found = catalog.stream_of(position.table, position.stream, now_ms).filter(|(owner, _)| owner.name == table);
-        let is_valid =
-            position.next.keys().all(|id| catalog.partition(*id).is_some_and(|found| found.table == position.table));
-        return found.filter(|_| is_valid).map(|(owner, stream)| (owner.id, *stream)).ok_or(TailError::OtherStream);
+        return found.map(|(owner, stream)| (owner.id, *stream)).ok_or(TailError::OtherStream);
     }
     let streams = catalog.streams(now_ms).filter(|(owner, _)| owner.name == table);
     let latest = streams.max_by_key(|(_, stream)| stream.label).map(|(owner, stream)| (owner.id, *stream));

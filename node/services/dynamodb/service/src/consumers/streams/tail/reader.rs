@@ -1,16 +1,16 @@
 //! Reads the shards of one partition in order, for a stream tail.
 
-use super::{TailDeps, TailError, TailRead};
-use stator_catalog::StreamLabel;
+use super::{TailDeps, TailError, TailRead, check_unread};
+use stator_catalog::{Catalog, PartitionDescription, StreamLabel};
 use stator_changelog::{SequenceNumber, Shard, ShardId};
-use stator_cluster::{Consistency, Deadline, RECORD_WAIT_MAX};
+use stator_cluster::{Deadline, RECORD_WAIT_MAX};
 use stator_commands::{
     Ask, Refusal,
     streams::{DescribeShards, FindRecord, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords},
 };
 use stator_dynamodb_api::operation::streams::NextRead;
 use stator_item::{PartitionId, TableId};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// Timeout for a request to a partition, including any time without a leader.
@@ -20,7 +20,25 @@ const POLL_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of shards to list. No partition reaches it, because old shards are dropped.
 const SHARDS_MAX: u64 = 1_000;
 
-pub(super) type Reads = mpsc::Sender<Result<TailRead, TailError>>;
+/// A message from a reader to its tail. Every event but `Read` is the reader's last.
+pub(super) enum Event {
+    Read(TailRead),
+    /// The stream has ended, and all records of the partition are read.
+    Ended,
+    /// All records of the retired partition are read. Each successor comes with its first sequence number.
+    Retired {
+        partition: PartitionId,
+        successors: Vec<(PartitionDescription, SequenceNumber)>,
+    },
+    /// The retired partition was deleted before any record was read. `catalog` has its descendants.
+    Deleted {
+        partition: PartitionId,
+        catalog: Arc<Catalog>,
+    },
+    Failed(TailError),
+}
+
+pub(super) type Events = mpsc::Sender<Event>;
 
 pub(super) struct Reader {
     pub deps: TailDeps,
@@ -31,15 +49,13 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Reads records until the partition's last shard ends or the `Tail` that receives them is dropped.
-    pub async fn run(self, next: SequenceNumber, reads: Reads) {
+    pub async fn run(self, next: SequenceNumber, events: Events) {
         tokio::select! {
             biased;
-            () = reads.closed() => {}
-            outcome = self.read_all(next, &reads) => {
-                if let Err(error) = outcome {
-                    // Sending fails only if the receiver, the client's `Tail`, was dropped.
-                    let _ = reads.send(Err(error)).await;
-                }
+            () = events.closed() => {}
+            outcome = self.read_all(next, &events) => {
+                // Sending fails only if the receiver, the client's `Tail`, was dropped.
+                let _ = events.send(outcome.unwrap_or_else(Event::Failed)).await;
             }
         }
     }
@@ -53,17 +69,48 @@ impl Reader {
         Ok((self.partition, end))
     }
 
-    async fn read_all(&self, mut next: SequenceNumber, reads: &Reads) -> Result<(), TailError> {
+    async fn read_all(&self, mut next: SequenceNumber, events: &Events) -> Result<Event, TailError> {
         loop {
-            match NextRead::find(next, &self.shards().await?) {
-                NextRead::At(shard, from) => next = self.read_shard(shard, from, reads).await?,
+            // The list of shards is final only if the stream was disabled, or the partition retired, before the
+            // listing.
+            let is_enabled = self.is_enabled();
+            let listed = async {
+                let successors = self.deps.partition_client.successors_of(self.partition, self.deadline()).await;
+                Ok((successors.map_err(|refusal| self.failed(refusal))?, self.shards().await?))
+            };
+            let (successors, shards) = match listed.await {
+                Err(TailError::Unavailable(_, Refusal::Retired { .. })) => return self.deleted(next).await,
+                listed => listed?,
+            };
+            match NextRead::find(next, &shards) {
+                NextRead::At(shard, from) => next = self.read_shard(shard, from, events).await?,
                 NextRead::Trimmed => return Err(TailError::Trimmed),
+                NextRead::Exhausted if !successors.is_empty() => return self.retired(successors, next).await,
                 // The catalog marks a stream as enabled before the partition opens it, and as disabled only after the
                 // partition closes it. So while the catalog shows the stream as enabled, more shards may appear.
-                NextRead::Exhausted if self.is_enabled() => self.pause().await,
-                NextRead::Exhausted => return Ok(()),
+                NextRead::Exhausted if is_enabled => self.pause().await,
+                NextRead::Exhausted => return Ok(Event::Ended),
             }
         }
+    }
+
+    /// Returns the event that continues the tail in the successors. Their sequence numbers continue at `next`.
+    async fn retired(&self, successors: Vec<PartitionDescription>, next: SequenceNumber) -> Result<Event, TailError> {
+        let mut starts = Vec::new();
+        for successor in successors {
+            // A successor without shards gets no position, because it is deleted soon after it retires in turn.
+            let reader = Reader { deps: self.deps.clone(), partition: successor.id, ..*self };
+            let has_shards = next != SequenceNumber(0) && !reader.shards().await?.is_empty();
+            starts.push((successor, if has_shards { next } else { SequenceNumber(0) }));
+        }
+        Ok(Event::Retired { partition: self.partition, successors: starts })
+    }
+
+    async fn deleted(&self, next: SequenceNumber) -> Result<Event, TailError> {
+        check_unread(next)?;
+        // If the catalog still lists the partition, the tail starts another reader for it.
+        self.pause().await;
+        Ok(Event::Deleted { partition: self.partition, catalog: self.deps.tables.newest(self.deadline()).await })
     }
 
     /// Reads a shard to its end. Returns the position after the last record.
@@ -71,20 +118,20 @@ impl Reader {
         &self,
         shard: ShardId,
         mut next: SequenceNumber,
-        reads: &Reads,
+        events: &Events,
     ) -> Result<SequenceNumber, TailError> {
         let mut is_behind = true;
         loop {
             // Before reading a full batch, reserve space for it in the queue to the client. While long-polling, reserve
             // nothing, because other partitions may need the space, and request only one record.
-            let slot = if is_behind { Some(reserve_slot(reads).await) } else { None };
+            let slot = if is_behind { Some(reserve_slot(events).await) } else { None };
             let (records_max, wait) = if is_behind { (RECORDS_MAX, Duration::ZERO) } else { (1, RECORD_WAIT_MAX) };
             let (wait_ms, started) = (wait.as_millis() as u64, self.elapsed());
             let read = ReadShard { stream: self.stream, shard, from: next, records_max, wait_ms };
             let ShardRecords { records, next: next_position } = match self.ask(read).await {
                 Ok(read) => *read,
                 // The shard was dropped in the meantime. The caller lists the remaining shards.
-                Err(Refusal::NoSuchShard | Refusal::Trimmed) => {
+                Err(Refusal::NoSuchShard | Refusal::Trimmed | Refusal::Retired { .. }) => {
                     self.pause().await;
                     return Ok(next);
                 }
@@ -100,9 +147,9 @@ impl Reader {
                 next = last.sequence.next();
                 let slot = match slot {
                     Some(slot) => slot,
-                    None => self::reserve_slot(reads).await,
+                    None => self::reserve_slot(events).await,
                 };
-                slot.send(Ok(TailRead { shard, records, partition: self.partition }));
+                slot.send(Event::Read(TailRead { shard, records, partition: self.partition }));
             }
             if next_position.is_none() {
                 return Ok(next);
@@ -117,10 +164,11 @@ impl Reader {
 
     /// Sends a command to the partition's leader, following leader changes.
     async fn ask<A: Ask>(&self, command: A) -> Result<A::Answer, Refusal> {
-        let deadline = Deadline(self.elapsed() + REQUEST_TIMEOUT);
-        let catalog = self.deps.tables.catalog();
-        let token = catalog.partition(self.partition).ok_or(Refusal::NoSuchTable)?.tokens.first;
-        self.deps.partition_client.ask((self.table, token), command, Consistency::Strong, deadline).await
+        self.deps.partition_client.ask_partition(self.partition, command, self.deadline()).await
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline(self.elapsed() + REQUEST_TIMEOUT)
     }
 
     fn elapsed(&self) -> Duration {
@@ -144,8 +192,8 @@ impl Reader {
 
 /// Reserves space for one batch in the queue to the client. Never returns if the client's `Tail` was dropped, because
 /// `run` then cancels this reader.
-async fn reserve_slot(reads: &Reads) -> mpsc::Permit<'_, Result<TailRead, TailError>> {
-    match reads.reserve().await {
+async fn reserve_slot(events: &Events) -> mpsc::Permit<'_, Event> {
+    match events.reserve().await {
         Ok(slot) => slot,
         Err(_) => std::future::pending().await,
     }
