@@ -8,7 +8,7 @@ use stator_commands::{
     triggers::{DescribeTrigger, StartTrigger, TriggerChange},
 };
 use stator_environment::InFlight;
-use stator_jobs::{broadcast, change_catalog, watch_catalog};
+use stator_jobs::{broadcast_with_retired, change_catalog, watch_catalog};
 use stator_lambda_state::{LambdaCatalog, Mapping, MappingChange, MappingState};
 use std::{sync::Arc, time::Duration};
 
@@ -38,23 +38,23 @@ pub(crate) async fn run(node: Arc<Node>, poll_interval: Duration) {
 }
 
 /// Applies an event source mapping's pending state to all partitions of its table, then records completion in the
-/// catalog.
+/// catalog. That includes the retired partitions, which still have stream records.
 async fn advance(node: &Node, mapping: &Mapping) -> Result<(), Refusal> {
     let (id, stream, starting) = (mapping.id, mapping.stream, mapping.starting);
     match mapping.state {
         MappingState::Creating => {
             let is_disabled = !mapping.enabled;
             let begin = StartTrigger { mapping: id, stream, starting, is_disabled };
-            broadcast(node, mapping.table, &begin).await?;
+            broadcast_with_retired(node, mapping.table, &begin).await?;
         }
         MappingState::Deleting => {
-            broadcast(node, mapping.table, &TriggerChange::End { mapping: id }).await?;
+            broadcast_with_retired(node, mapping.table, &TriggerChange::End { mapping: id }).await?;
         }
         // Each partition's leader sees in the catalog that the mapping is being disabled, finishes its invocations, and
         // then marks the mapping as disabled in the partition.
         MappingState::Disabling => {
-            let triggers = broadcast(node, mapping.table, &DescribeTrigger { mapping: id }).await?;
-            if !triggers.into_iter().flatten().flatten().all(|trigger| trigger.is_disabled) {
+            let triggers = broadcast_with_retired(node, mapping.table, &DescribeTrigger { mapping: id }).await?;
+            if !triggers.into_iter().filter_map(|answer| answer.outcome).flatten().all(|trigger| trigger.is_disabled) {
                 return Ok(());
             }
         }

@@ -8,7 +8,7 @@ use crate::{
     provisioned::pending_allocations,
 };
 use prometheus_client::registry::Registry;
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, Resizes};
 use stator_cluster::{
     Node,
     progress::{PendingWork, WorkId, WorkKind},
@@ -17,7 +17,7 @@ use stator_environment::{BoxFuture, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Jobs, MONITOR_INTERVAL, Scan, WorkSource, scan_partitions};
 use stator_lambda_state::{LambdaCatalog, Mapping};
-use stator_partition::cursors;
+use stator_partition::{cursors, resize::predecessors};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The settings of triggers.
@@ -82,6 +82,9 @@ fn unprocessed_records(scan: &mut Scan, mappings: &BTreeMap<TableId, Vec<&Mappin
         let function = function_name(&mapping.settings.function);
         let name = || format!("mapping {} from table {} to function {function}", mapping.id, mapping.table_name);
         let work = scan.log(WorkKind::Mapping, mapping.id.0, processed.0, name);
-        scan.pending.extend(work.map(|work| work.paused_if(!mapping.runs())));
+        // A successor of a split waits for its predecessor, which reports its own records.
+        let is_waiting = !cursors::has_session(scan.state, mapping.id)
+            && predecessors(scan.state).iter().any(|id| Resizes(scan.catalog).is_retired(*id));
+        scan.pending.extend(work.map(|work| work.waiting_if(is_waiting).paused_if(!mapping.runs())));
     }
 }

@@ -1,19 +1,27 @@
 //! Runs one event source mapping on one partition that this node leads.
 
 use super::{
-    Triggers, expired,
+    Triggers, expired, function_name,
     session::{Session, SessionEnd, SessionError},
 };
+use stator_aws::arn::Owner;
 use stator_catalog::MappingId;
 use stator_changelog::SequenceNumber;
 use stator_commands::{
+    resize::Drain,
     streams::DescribeShards,
     triggers::{DescribeTrigger, Trigger, TriggerChange, TriggerPosition},
 };
 use stator_jobs::PartitionLeader;
-use stator_lambda_state::{LambdaCatalog, Mapping, MappingState};
+use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingState};
+use stator_mutants::Mutant;
+use stator_partition::cursors;
+use stator_trigger::Source;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// Interval at which a successor of a split asks whether its predecessors have delivered all their records.
+const PREDECESSORS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct MappedPartition<'a> {
     pub triggers: &'a Arc<Triggers>,
@@ -36,25 +44,62 @@ impl<'a> MappedPartition<'a> {
     pub async fn serve(mut self) -> Result<(), SessionError> {
         while self.leader.is_leader() {
             self.catalog.borrow_and_update();
+            let was_retired = self.leader.is_retired();
             let end = match self.current() {
-                Some(mapping) if mapping.runs() => Session::serve(&mut self, &mapping).await?,
+                Some(mapping) if mapping.runs() && self.may_deliver().await? => {
+                    Session::serve(&mut self, &mapping).await?
+                }
+                Some(mapping) if mapping.runs() => self.wait_for_predecessors().await,
                 Some(_) => self.disable().await?,
                 None => SessionEnd::Idle,
             };
             if end == SessionEnd::Idle {
-                self.wait_for_change().await;
+                self.wait_for_change(was_retired).await;
             }
         }
         Ok(())
     }
 
-    /// Waits until leadership is lost or the catalog changes.
-    async fn wait_for_change(&mut self) {
-        tokio::select! {
-            () = self.leader.leadership_lost() => {}
-            // An error means that the node is shutting down, which also cancels this task.
-            _ = self.catalog.changed() => {}
+    /// Returns whether the partition's predecessors have delivered all their records, which are older than its own.
+    async fn may_deliver(&self) -> Result<bool, SessionError> {
+        let has_begun = self.leader.replica.applied(|state| cursors::has_session(state, self.mapping)) == Some(true);
+        if has_begun || stator_mutants::is(Mutant::TriggerSkipsPredecessor) {
+            return Ok(true);
         }
+        Ok(self.leader.are_predecessors_drained(&self.triggers.node, Drain::Mapping(self.mapping)).await?)
+    }
+
+    /// Reports the records that wait for the predecessors, and pauses until it is time to ask those again.
+    async fn wait_for_predecessors(&self) -> SessionEnd {
+        let waiting = self.current().and_then(|mapping| {
+            let done = self.leader.replica.applied(|state| cursors::mapping(state, mapping.id, mapping.stream))??;
+            self.leader.last_change().0.checked_sub(done.0)
+        });
+        self.leader.record_backlog(waiting.unwrap_or(0), None);
+        self.triggers.node.environment().sleep(PREDECESSORS_POLL_INTERVAL).await;
+        SessionEnd::Stopped
+    }
+
+    /// Waits until leadership is lost, the catalog changes or the partition retires.
+    async fn wait_for_change(&mut self, was_retired: bool) {
+        while self.leader.is_leader() && self.leader.is_retired() == was_retired {
+            tokio::select! {
+                () = self.leader.changed() => {}
+                // An error means that the node is shutting down, which also cancels this task.
+                _ = self.catalog.changed() => return,
+            }
+        }
+    }
+
+    /// Moves a position without a shard to the end of the retired partition's change log, so that the successors may
+    /// begin. The records that it passes belong to no shard of the mapping's stream.
+    pub async fn finish_retired(&self, session: u64, position: &TriggerPosition) -> Result<(), SessionError> {
+        let last_change = self.leader.last_change();
+        if position.done >= last_change {
+            return Ok(());
+        }
+        let position = Box::new(TriggerPosition::at(None, last_change));
+        self.change(TriggerChange::Move { mapping: self.mapping, session, position }).await
     }
 
     pub fn elapsed(&self) -> Duration {
@@ -108,4 +153,18 @@ impl<'a> MappedPartition<'a> {
     pub async fn change(&self, change: TriggerChange) -> Result<(), SessionError> {
         Ok(self.leader.ask(change).await?)
     }
+}
+
+pub(super) fn source(mapped: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, SessionError> {
+    let catalog = mapped.triggers.node.catalog();
+    let identity = catalog.identity().ok_or(SessionError::NoStream)?;
+    let owner = Owner::new(&identity.region, &identity.account_id);
+    // `stream_of` also finds the stream of a deleted table, as long as the catalog retains that stream.
+    let stream = catalog.stream_of(mapping.table, mapping.stream, 0).ok_or(SessionError::NoStream)?;
+    Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
+}
+
+pub(super) fn function_id(triggers: &Triggers, mapping: &Mapping) -> Option<FunctionId> {
+    let catalog = triggers.node.catalog();
+    catalog.functions().get(function_name(&mapping.settings.function)).map(|function| function.id)
 }

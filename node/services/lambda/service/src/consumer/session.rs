@@ -5,14 +5,13 @@ use super::{
     BufferUsage, Triggers,
     calls::Caller,
     destination::ReportError,
-    expired, function_name,
-    mapped::MappedPartition,
+    expired,
+    mapped::{MappedPartition, function_id, source},
     permission::PolicyChecker,
     saves::{Checkpoint, LastResult},
 };
 use crate::InvokeError;
 use futures::stream::{FuturesUnordered, StreamExt};
-use stator_aws::arn::Owner;
 use stator_catalog::Change;
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_cluster::Deadline;
@@ -22,7 +21,7 @@ use stator_commands::{
     triggers::{TriggerChange, TriggerPosition},
 };
 use stator_environment::BoxFuture;
-use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingChange, ProcessingResult};
+use stator_lambda_state::{FunctionId, Mapping, MappingChange, ProcessingResult};
 use stator_partition::cursors;
 use stator_replica::LeadershipTransferGuard;
 use stator_trigger::{Action, Batches, CallResult, Discard, Filter, FilterError, Now, Source};
@@ -132,7 +131,8 @@ impl Session<'_, '_> {
             mapping.clone(),
             source.clone(),
         ));
-        let mut position = trigger.position;
+        // Check this before listing the shards, because only a retired partition opens no more of them.
+        let (mut position, is_retired) = (trigger.position, mapped.leader.is_retired());
         if position.shard.is_none() {
             position = mapped.first_unread_shard(mapping, number, position).await?;
         }
@@ -165,6 +165,9 @@ impl Session<'_, '_> {
                 ShardEnd::Stopped => return Ok(SessionEnd::Stopped),
                 ShardEnd::Done => position = session.next_shard().await?,
             }
+        }
+        if is_retired {
+            mapped.finish_retired(number, &position).await?;
         }
         mapped.leader.record_backlog(0, None);
         Ok(SessionEnd::Idle)
@@ -288,7 +291,9 @@ impl Session<'_, '_> {
     /// Starts reading more records if any are available and the buffer has space.
     fn read(&mut self, now: &Now) {
         let Some((from, records_max)) = self.batches.next_read().filter(|_| self.buffer.may_grow()) else { return };
-        if self.is_reading || self.paused_until.is_some() || now.last_change < from || self.read_after > now.elapsed {
+        // A retired partition gets no further record, so read anyway to find the end of its shard.
+        let is_caught_up = now.last_change < from && !self.mapped.leader.is_retired();
+        if self.is_reading || self.paused_until.is_some() || is_caught_up || self.read_after > now.elapsed {
             return;
         }
         if self.is_denied() {
@@ -480,18 +485,4 @@ impl Session<'_, '_> {
             Event::ResultSaved
         }));
     }
-}
-
-fn source(mapped: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, SessionError> {
-    let catalog = mapped.triggers.node.catalog();
-    let identity = catalog.identity().ok_or(SessionError::NoStream)?;
-    let owner = Owner::new(&identity.region, &identity.account_id);
-    // `stream_of` also finds the stream of a deleted table, as long as the catalog retains that stream.
-    let stream = catalog.stream_of(mapping.table, mapping.stream, 0).ok_or(SessionError::NoStream)?;
-    Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
-}
-
-fn function_id(triggers: &Triggers, mapping: &Mapping) -> Option<FunctionId> {
-    let catalog = triggers.node.catalog();
-    catalog.functions().get(function_name(&mapping.settings.function)).map(|function| function.id)
 }
