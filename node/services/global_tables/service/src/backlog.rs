@@ -1,13 +1,13 @@
 //! The replication backlog: local writes that linked regions have not received yet.
 
 use futures::{StreamExt, stream};
-use stator_cluster::{Consistency, Deadline, Node};
+use stator_cluster::{Deadline, Node, PartitionOutcome};
 use stator_commands::regions::{DescribeRegionFeeds, RegionFeedStatus};
 use stator_item::RegionId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Maximum number of partitions that are queried concurrently.
-const CONCURRENT_QUERIES_MAX: usize = 32;
+/// Maximum number of tables that are queried concurrently.
+const CONCURRENT_QUERIES_MAX: usize = 16;
 
 /// The replication backlog of one remote region. It may be overestimated, because partitions save their progress only
 /// once a second.
@@ -34,21 +34,22 @@ pub async fn backlogs(node: &Arc<Node>, deadline: Deadline) -> BTreeMap<RegionId
     for (table, global) in catalog.regions().tables() {
         let partners: Vec<RegionId> = global.partners(own).collect();
         partners.iter().for_each(|region| backlogs.entry(*region).or_default().tables += 1);
-        let partitions = catalog.routing().partitions(table).filter(|_| !partners.is_empty());
-        queries.extend(partitions.map(|partition| (table, partition.tokens.first, partners.clone())));
+        queries.extend((!partners.is_empty()).then_some((table, partners)));
     }
-    let answers = stream::iter(queries).map(|(table, token, partners)| async move {
-        (
-            partners,
-            node.partition_client().ask((table, token), DescribeRegionFeeds, Consistency::Strong, deadline).await,
-        )
+    let (client, catalog) = (&node.partition_client(), &*catalog);
+    let answers = stream::iter(queries).map(|(table, partners)| async move {
+        (partners, client.ask_with_retired((catalog, table), &DescribeRegionFeeds, deadline).await)
     });
     let mut answers = answers.buffer_unordered(CONCURRENT_QUERIES_MAX);
-    while let Some((partners, answer)) = answers.next().await {
-        let feeds = answer.unwrap_or_default();
-        for region in partners {
-            let backlog = backlogs.entry(region).or_default();
-            backlog.add(feeds.iter().find(|feed| feed.region == region));
+    while let Some((partners, partitions)) = answers.next().await {
+        for PartitionOutcome { is_retired, outcome, .. } in partitions {
+            for region in &partners {
+                let feed = outcome.iter().flatten().find(|feed| feed.region == *region);
+                // A retired partition sends nothing to a region that joined later.
+                if feed.is_some() || !is_retired || outcome.is_err() {
+                    backlogs.entry(*region).or_default().add(feed);
+                }
+            }
         }
     }
     backlogs

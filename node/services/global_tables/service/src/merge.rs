@@ -3,12 +3,12 @@
 use crate::{conflicts::Conflict, messages::Answer, service::RegionService};
 use futures::future::join_all;
 use stator_catalog::{GlobalTable, ReplicaStatus, TableDescription, TokenRange};
-use stator_cluster::{Consistency, Deadline};
+use stator_cluster::Deadline;
 use stator_commands::{
     Refusal,
     regions::{ItemVersion, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply, Watermark},
 };
-use stator_item::{RegionId, TableId, Token};
+use stator_item::{PartitionId, RegionId, TableId};
 use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -50,8 +50,8 @@ impl RegionService {
     pub(crate) async fn merge(&self, from: RegionId, group: u128, items: Vec<ItemVersion>) -> Answer {
         let Some(table) = self.table_of(group, from) else { return no_replica() };
         let deadline = self.node.deadline(MERGE_TIMEOUT);
-        let parts = self.split_by_partition(table.id, items);
-        let merges = parts.iter().map(|(token, part)| self.merge_part((&table, *token), part, deadline));
+        let Some(parts) = self.split_by_partition(table.id, items) else { return no_replica() };
+        let merges = parts.iter().map(|(partition, part)| self.merge_part((&table, *partition), part, deadline));
         let outcomes = join_all(merges).await;
         let has_advanced = outcomes.iter().any(Result::is_ok);
         let mut busy = Vec::new();
@@ -63,6 +63,8 @@ impl RegionService {
                 Err(Refusal::Overloaded) if has_advanced && !stator_mutants::is(Mutant::MergeAllOrNothing) => {
                     busy.extend(&part.indexes)
                 }
+                // The partition was split or merged. When the items arrive again, the router knows its successors.
+                Err(Refusal::Retired { .. }) => busy.extend(&part.indexes),
                 // The sending region retries the whole message. This is safe, because merging a replicated item is
                 // idempotent.
                 Err(refusal) => return Answer::Refused(refusal.to_string()),
@@ -77,9 +79,7 @@ impl RegionService {
         let catalog = self.node.catalog();
         let overlapping =
             catalog.routing().partitions(table.id).filter(|partition| partition.tokens.intersection(&tokens).is_some());
-        let calls = overlapping.map(|partition| {
-            self.partition_client.ask((table.id, partition.tokens.first), watermark, Consistency::Strong, deadline)
-        });
+        let calls = overlapping.map(|partition| self.partition_client.ask_partition(partition.id, watermark, deadline));
         match join_all(calls).await.into_iter().collect::<Result<(), Refusal>>() {
             Ok(()) => Answer::Done,
             Err(refusal) => Answer::Refused(refusal.to_string()),
@@ -102,34 +102,36 @@ impl RegionService {
         catalog.table_by_id(id).cloned()
     }
 
-    /// Groups items by partition, in batches that each fit in one command.
-    fn split_by_partition(&self, table: TableId, items: Vec<ItemVersion>) -> Vec<(Token, PartitionBatch)> {
-        let mut open: BTreeMap<Token, PartitionBatch> = BTreeMap::new();
+    /// Groups items by partition, in batches that each fit in one command. Returns `None` if the table is gone.
+    fn split_by_partition(
+        &self,
+        table: TableId,
+        items: Vec<ItemVersion>,
+    ) -> Option<Vec<(PartitionId, PartitionBatch)>> {
+        let mut open: BTreeMap<PartitionId, PartitionBatch> = BTreeMap::new();
         let mut full = Vec::new();
         for (index, item) in (0..).zip(items) {
-            let token = item.key.token();
-            let first =
-                self.partition_client.partition_of(table, token).map_or(token, |partition| partition.tokens.first);
-            let part = open.entry(first).or_default();
+            let partition = self.partition_client.partition_of(table, item.key.token())?.id;
+            let part = open.entry(partition).or_default();
             if !part.has_space_for(&item) {
-                full.push((first, std::mem::take(part)));
+                full.push((partition, std::mem::take(part)));
             }
             part.push(index, item);
         }
         full.extend(open);
-        full
+        Some(full)
     }
 
     /// Merges one batch of replicated items into its partition. Returns the message indexes of the items that the
     /// sending region must retry.
     async fn merge_part(
         &self,
-        (table, token): (&TableDescription, Token),
+        (table, partition): (&TableDescription, PartitionId),
         part: &PartitionBatch,
         deadline: Deadline,
     ) -> Result<Vec<u32>, Refusal> {
         let merge = Merge { items: part.items.clone() };
-        let merged = self.partition_client.ask((table.id, token), merge, Consistency::Strong, deadline).await?;
+        let merged = self.partition_client.ask_partition(partition, merge, deadline).await?;
         let MergeReply { busy, conflicts } = merged;
         for conflict in conflicts {
             let Some(item) = part.items.get(conflict.item as usize) else { continue };

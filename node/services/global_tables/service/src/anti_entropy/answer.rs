@@ -5,8 +5,9 @@ use super::{
     replicas::active_replicas,
 };
 use crate::messages::Answer;
-use stator_catalog::{anti_entropy::PassChange, global_table};
-use stator_cluster::{Consistency, Deadline, Node};
+use stator_catalog::{SCALE_OUT_FORMAT, anti_entropy::PassChange, global_table};
+use stator_changelog::SequenceNumber;
+use stator_cluster::{Consistency, Deadline, Node, PartitionOutcome};
 use stator_commands::{
     Ask, Refusal,
     regions::{
@@ -17,7 +18,7 @@ use stator_commands::{
         },
     },
 };
-use stator_item::{Key, RegionId, TableId, Token};
+use stator_item::{Key, PartitionId, RegionId, TableId, Token};
 use std::{sync::Arc, time::Duration};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,9 +68,7 @@ pub(super) async fn answer(
             Response::Floor(partitions.ask_all(AdvanceVersionFloor).await?.into_iter().min().unwrap_or(0))
         }
         Operation::Deliveries => {
-            let (feeds, others) =
-                (partitions.ask_all(DescribeRegionFeeds).await?, regions.get(1..).unwrap_or_default());
-            Response::Deliveries(feeds.iter().map(|feeds| delivery(feeds, others)).collect::<Result<_, _>>()?)
+            Response::Deliveries(partitions.deliveries(regions.get(1..).unwrap_or_default()).await?)
         }
         Operation::Digest(read) => Response::Digest(partitions.digest(read).await?),
         Operation::Versions(read) => Response::Versions(partitions.versions(read).await?),
@@ -93,6 +92,12 @@ fn delivery(feeds: &[RegionFeedStatus], others: &[RegionId]) -> Result<Delivery,
     Ok(Delivery { last_change, delivered: cursors.min().flatten() })
 }
 
+/// Returns the progress of a retired partition. It copies nothing, and has no feed to a region that joined later.
+fn retired_delivery(feeds: &[RegionFeedStatus]) -> Delivery {
+    let last_change = feeds.first().map_or(SequenceNumber(0), |feed| feed.last_change);
+    Delivery { last_change, delivered: feeds.iter().map(|feed| feed.cursor).chain([last_change]).min() }
+}
+
 fn check_count(count: usize) -> Result<(), Refusal> {
     if count > KEYS_MAX {
         Err(Refusal::Invalid(format!("a request may contain at most {KEYS_MAX} keys")))
@@ -112,19 +117,44 @@ impl TablePartitions<'_> {
         self.node.partition_client().ask((self.table, token), command, Consistency::Strong, self.deadline).await
     }
 
+    async fn ask_partition<A: Ask>(&self, partition: PartitionId, command: A) -> Result<A::Answer, Refusal> {
+        self.node.partition_client().ask_partition(partition, command, self.deadline).await
+    }
+
     async fn ask_all<A: Ask + Clone>(&self, command: A) -> Result<Vec<A::Answer>, Refusal> {
         let catalog = self.node.catalog();
         let answers = self.node.partition_client().ask_all((&catalog, self.table), &command, self.deadline).await;
         if answers.is_empty() { Err(Refusal::NoSuchTable) } else { answers.into_iter().collect() }
     }
 
+    async fn deliveries(&self, others: &[RegionId]) -> Result<Vec<Delivery>, Refusal> {
+        let (client, catalog) = (self.node.partition_client(), self.node.catalog());
+        let outcomes = client.ask_with_retired((&catalog, self.table), &DescribeRegionFeeds, self.deadline).await;
+        if outcomes.is_empty() {
+            return Err(Refusal::NoSuchTable);
+        }
+        let mut deliveries = Vec::new();
+        if catalog.format() >= SCALE_OUT_FORMAT {
+            deliveries.extend(Delivery::fingerprint(outcomes.iter().map(|one| one.partition)));
+        }
+        for PartitionOutcome { is_retired, outcome, .. } in outcomes {
+            deliveries.push(if is_retired { retired_delivery(&outcome?) } else { delivery(&outcome?, others)? });
+        }
+        Ok(deliveries)
+    }
+
     /// Splits a list into runs of consecutive entries that belong to the same partition. A list that is sorted by
-    /// partition key hash has few runs.
-    fn runs<T: Clone>(&self, all: &[T], key: impl Fn(&T) -> &Key) -> Vec<(Token, Vec<T>)> {
-        let catalog = self.node.catalog();
-        let partition = |one: &T| catalog.routing().partition(self.table, key(one).token()).map(|found| found.id);
-        let runs = all.chunk_by(|one, next| partition(one) == partition(next));
-        runs.filter_map(|run| Some((key(run.first()?).token(), run.to_vec()))).collect()
+    /// partition key hash has few runs. If a partition retires meanwhile, the request fails and the pass repeats it.
+    fn runs<T: Clone>(&self, all: &[T], key: impl Fn(&T) -> &Key) -> Result<Vec<(PartitionId, Vec<T>)>, Refusal> {
+        let (client, mut runs) = (self.node.partition_client(), Vec::<(PartitionId, Vec<T>)>::new());
+        for one in all {
+            let partition = client.partition_of(self.table, key(one).token()).ok_or(Refusal::NoSuchTable)?.id;
+            match runs.last_mut() {
+                Some((last, run)) if *last == partition => run.push(one.clone()),
+                _ => runs.push((partition, vec![one.clone()])),
+            }
+        }
+        Ok(runs)
     }
 
     /// Computes the digest of a key range. The range may span several partitions, because the coordinator's region may
@@ -150,8 +180,8 @@ impl TablePartitions<'_> {
     async fn versions(&self, read: ReadVersions) -> Result<Vec<Option<StoredVersion>>, Refusal> {
         check_count(read.keys.len())?;
         let (mut versions, mut item_bytes_max) = (Vec::new(), read.item_bytes_max.min(READ_BYTES_MAX));
-        for (token, keys) in self.runs(&read.keys, |key| key) {
-            let part = self.ask(token, ReadVersions { keys, item_bytes_max }).await?;
+        for (partition, keys) in self.runs(&read.keys, |key| key)? {
+            let part = self.ask_partition(partition, ReadVersions { keys, item_bytes_max }).await?;
             let items = part.iter().flatten().filter_map(|stored| stored.content.as_ref()?.item.as_ref());
             item_bytes_max = item_bytes_max.saturating_sub(items.map(|item| item.len() as u64).sum());
             versions.extend(part);
@@ -162,9 +192,10 @@ impl TablePartitions<'_> {
     async fn repair(&self, repair: Repair) -> Result<RepairReply, Refusal> {
         check_count(repair.items.len())?;
         let (mut busy, mut first) = (Vec::new(), 0);
-        for (token, items) in self.runs(&repair.items, |item| &item.key) {
+        for (partition, items) in self.runs(&repair.items, |item| &item.key)? {
             let count = items.len() as u32;
-            busy.extend(self.ask(token, Repair { items }).await?.busy.into_iter().map(|index| first + index));
+            let repaired = self.ask_partition(partition, Repair { items }).await?;
+            busy.extend(repaired.busy.into_iter().map(|index| first + index));
             first += count;
         }
         Ok(RepairReply { busy })
@@ -174,7 +205,6 @@ impl TablePartitions<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_changelog::SequenceNumber;
 
     #[test]
     fn replication_progress_is_reported_only_if_exactly_the_expected_regions_are_backfilled() {

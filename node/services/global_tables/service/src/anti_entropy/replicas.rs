@@ -4,7 +4,7 @@
 use super::{
     PassError,
     answer::{UNKNOWN_TABLE, answer},
-    protocol::{Delivery, Operation, Request, Response},
+    protocol::{Delivery, Operation, Request, Response, are_delivered, have_same_partitions},
 };
 use crate::{
     messages::{Answer, Message},
@@ -149,14 +149,16 @@ impl<'a> Replicas<'a> {
 
     async fn await_delivery_from(&self, region: usize) -> Result<(), PassError> {
         let (environment, deadline) = (self.node.environment(), self.node.deadline(DELIVERY_TIMEOUT));
-        let mut first: Option<Vec<Delivery>> = None;
+        let mut first: Vec<Delivery> = Vec::new();
         while environment.clock.elapsed() < deadline.0 {
             let Response::Deliveries(now) = self.ask(region, Operation::Deliveries).await? else {
                 return Err(self.unexpected(region));
             };
-            let first = first.get_or_insert_with(|| now.clone());
-            let is_delivered = |(first, now): (&Delivery, &Delivery)| now.delivered >= Some(first.last_change);
-            if first.len() == now.len() && first.iter().zip(&now).all(is_delivered) {
+            // After a split or merge, wait for the changes up to this response. They include all earlier ones.
+            if !have_same_partitions(&first, &now) {
+                first.clone_from(&now);
+            }
+            if are_delivered(&first, &now) {
                 return Ok(());
             }
             environment.sleep(POLL_INTERVAL).await;

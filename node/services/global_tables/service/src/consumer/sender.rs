@@ -3,7 +3,8 @@
 //! Resending is safe, because the receiving region keeps the higher version of each item. A sender therefore saves its
 //! change log position (cursor) only periodically, and a new sender starts at the saved one. The watermark, a timestamp
 //! below which all writes are delivered, is announced to the region only once it is saved, because a new sender resends
-//! everything after the saved cursor.
+//! everything after the saved cursor. The successor of a split or merge sends its changes at once, but saves no
+//! watermark until its predecessors have sent all of theirs.
 
 use super::{Regions, window::SendWindow};
 use crate::{Answer, Message, ShareError};
@@ -13,6 +14,7 @@ use stator_commands::{
     Refusal,
     global_indexes::Backfill,
     regions::{ItemVersion, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog},
+    resize::Drain,
 };
 use stator_environment::{Environment, RegionError};
 use stator_item::RegionId;
@@ -32,6 +34,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two watermark messages, which announce that all writes below a timestamp are delivered. The
 /// receiving region uses them to drop tombstones, which is not urgent.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(10);
+/// Timeout for asking whether the predecessors are drained. It is short because no changes are sent meanwhile.
+const PREDECESSORS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// An error that stops the task that replicates one partition to another region.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +75,8 @@ struct Sender<'a> {
     /// The last watermark (timestamp below which all writes are delivered) that was announced to the region, and when
     /// it was announced.
     announced: (Option<u64>, Duration),
+    /// Whether the region is known to have all changes of the partition's predecessors.
+    are_predecessors_drained: bool,
 }
 
 /// Sends changes to the region until this leadership term ends or the table no longer has a replica there.
@@ -92,6 +98,7 @@ pub(super) async fn send(regions: &Regions, leader: &mut PartitionLeader, region
         saved: None,
         saved_at,
         announced: (None, saved_at),
+        are_predecessors_drained: is(Mutant::WatermarkSkipsPredecessor),
     };
     let sent = sender.run().await;
     if sent.is_err() {
@@ -266,10 +273,20 @@ impl Sender<'_> {
     }
 
     async fn save(&mut self) -> Result<(), SendError> {
-        if let Some(Position { up_to, watermark_ms, copy, copied }) = self.position.clone() {
+        if !self.are_predecessors_drained {
+            let drained = self.leader.are_predecessors_drained(&self.regions.node, Drain::Region(self.region));
+            let drained = self.environment().timeout(PREDECESSORS_TIMEOUT, drained).await;
+            self.are_predecessors_drained = drained == Some(Ok(true));
+        }
+        // While the watermark is withheld, the saved position differs from the current one, so the save is repeated.
+        let position = self.position.clone().map(|position| Position {
+            watermark_ms: position.watermark_ms.filter(|_| self.are_predecessors_drained),
+            ..position
+        });
+        if let Some(Position { up_to, watermark_ms, copy, copied }) = position.clone() {
             self.leader.ask(MoveRegionFeed { region: self.region, to: up_to, watermark_ms, copy, copied }).await?;
         }
-        self.saved.clone_from(&self.position);
+        self.saved = position;
         self.saved_at = self.elapsed();
         Ok(self.limit_log().await?)
     }

@@ -12,14 +12,14 @@ use stator_catalog::{
     global_table::{self, REPLICA_DELETION_FORMAT, is_disassociating, is_leaving},
 };
 use stator_changelog::SequenceNumber;
-use stator_cluster::Node;
+use stator_cluster::{Node, PartitionOutcome};
 use stator_commands::{
     Refusal,
     regions::{DescribeRegionFeeds, FenceWrites, RegionFeedStatus, Replicate},
 };
 use stator_environment::{InFlight, Register};
-use stator_item::{RegionId, TableId};
-use stator_jobs::{broadcast, watch_catalog};
+use stator_item::{PartitionId, RegionId, TableId};
+use stator_jobs::{broadcast, broadcast_with_retired, watch_catalog};
 use stator_mutants::Mutant;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,8 +66,11 @@ struct Departure {
     since: Duration,
     /// The sequence number of each partition's last change when the replica started to become a standalone table
     /// (disassociation). The table keeps accepting writes, so the other regions only need to catch up to these numbers.
-    last_changes: Option<Vec<SequenceNumber>>,
+    last_changes: Option<BTreeMap<PartitionId, SequenceNumber>>,
 }
+
+/// One partition's answer to [`DescribeRegionFeeds`], or `None` if the partition is closed.
+type Feeds = PartitionOutcome<Option<Vec<RegionFeedStatus>>>;
 
 /// The replication configuration that a table's partitions have acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -180,7 +183,7 @@ impl Replicas {
         let known = self.state.lock().partitions.get(&table.id).filter(|known| known.version == version).cloned();
         if known.is_none() {
             for replicate in replicate_commands(&global, own) {
-                broadcast(&self.node, table.id, &replicate).await?;
+                broadcast_with_retired(&self.node, table.id, &replicate).await?;
             }
         }
         // Save the partitions' acknowledgement of the new replica list now, before waiting for any other region. The
@@ -191,7 +194,7 @@ impl Replicas {
         // Only an ACTIVE replica may mark a new replica as ACTIVE, because one that is still being backfilled may
         // itself lack items.
         if !creating.is_empty() && global.has_status(own, &ReplicaStatus::Active) {
-            let feeds = broadcast(&self.node, table.id, &DescribeRegionFeeds).await?;
+            let feeds = broadcast_with_retired(&self.node, table.id, &DescribeRegionFeeds).await?;
             for region in creating {
                 if !all_feeds(
                     stator_mutants::first_only(&feeds, Mutant::ActivateAfterFirstPartition),
@@ -280,10 +283,11 @@ impl Replicas {
                 return Ok(());
             }
         }
-        let feeds = broadcast(&self.node, table, &DescribeRegionFeeds).await?;
+        let feeds = broadcast_with_retired(&self.node, table, &DescribeRegionFeeds).await?;
         let last_changes = leaving.last_changes.unwrap_or_else(|| last_changes(&feeds));
-        let is_caught_up = |(index, feed): (usize, &RegionFeedStatus)| {
-            feed.has(last_changes.get(index).copied().unwrap_or(feed.last_change))
+        // A partition that was started later has only later changes.
+        let is_caught_up = |(partition, feed): (PartitionId, &RegionFeedStatus)| {
+            feed.has(last_changes.get(&partition).copied().unwrap_or_default())
         };
         let is_delivered = global.receivers(own).all(|region| {
             all_feeds(stator_mutants::first_only(&feeds, Mutant::LeaveAfterFirstPartition), region, is_caught_up)
@@ -415,22 +419,18 @@ fn awaits_deleting_replica(global: &GlobalTable, own: RegionId) -> bool {
 }
 
 /// Returns whether every partition replicates to `region` with a status that satisfies `predicate`, which also gets the
-/// partition's index.
-fn all_feeds(
-    feeds: &[Option<Vec<RegionFeedStatus>>],
-    region: RegionId,
-    predicate: impl Fn((usize, &RegionFeedStatus)) -> bool,
-) -> bool {
-    feeds
-        .iter()
-        .enumerate()
-        .all(|(index, feeds)| feeds.iter().flatten().any(|feed| feed.region == region && predicate((index, feed))))
+/// partition's id. A retired partition is ignored if the region joined after it retired.
+fn all_feeds(feeds: &[Feeds], region: RegionId, predicate: impl Fn((PartitionId, &RegionFeedStatus)) -> bool) -> bool {
+    feeds.iter().all(|feeds| match feeds.outcome.iter().flatten().find(|feed| feed.region == region) {
+        Some(feed) => predicate((feeds.partition, feed)),
+        None => feeds.is_retired,
+    })
 }
 
 /// Returns the sequence number of each partition's last change.
-fn last_changes(feeds: &[Option<Vec<RegionFeedStatus>>]) -> Vec<SequenceNumber> {
-    let last = |feeds: &Option<Vec<RegionFeedStatus>>| feeds.iter().flatten().map(|feed| feed.last_change).max();
-    feeds.iter().map(|feeds| last(feeds).unwrap_or_default()).collect()
+fn last_changes(feeds: &[Feeds]) -> BTreeMap<PartitionId, SequenceNumber> {
+    let last = |feeds: &Feeds| feeds.outcome.iter().flatten().map(|feed| feed.last_change).max();
+    feeds.iter().map(|feeds| (feeds.partition, last(feeds).unwrap_or_default())).collect()
 }
 
 /// Returns the global table state to send to other regions, with backfilled replicas marked ACTIVE. The local catalog

@@ -58,6 +58,22 @@ fn partitions_are_configured_to_replicate_to_the_other_active_regions() {
     assert_eq!(replicate_commands(&table, RegionId(1)), [Replicate { version, region: RegionId(1), to, lost }]);
 }
 
+/// Numbers the answers of partitions that have not retired, from 1.
+fn of_partitions(answers: impl IntoIterator<Item = Option<Vec<RegionFeedStatus>>>) -> Vec<Feeds> {
+    let of_partition = |(id, outcome)| Feeds { partition: PartitionId(id), is_retired: false, outcome };
+    (1..).zip(answers).map(of_partition).collect()
+}
+
+#[test]
+fn retired_partition_counts_only_for_the_regions_that_it_sends_to() {
+    let (cursor, last_change) = (SequenceNumber(5), SequenceNumber(6));
+    let feed =
+        RegionFeedStatus { region: RegionId(2), is_backfilled: true, cursor, last_change, oldest_pending_ms: None };
+    let retired = [Feeds { partition: PartitionId(1), is_retired: true, outcome: Some(vec![feed]) }];
+    let is_delivered = |region| all_feeds(&retired, RegionId(region), |(_, feed)| feed.has(last_change));
+    assert_eq!([2, 3].map(is_delivered), [false, true]);
+}
+
 #[test]
 fn last_change_of_a_partition_is_the_highest_one_reported_for_any_region() {
     let feed = |last| RegionFeedStatus {
@@ -67,10 +83,11 @@ fn last_change_of_a_partition_is_the_highest_one_reported_for_any_region() {
         last_change: SequenceNumber(last),
         oldest_pending_ms: None,
     };
-    let feeds = [Some(vec![feed(5), feed(7)]), Some(vec![feed(3)])];
+    let of_other_region = RegionFeedStatus { region: RegionId(3), ..feed(5) };
+    let feeds = of_partitions([Some(vec![of_other_region, feed(7)]), Some(vec![feed(3)])]);
     let last = last_changes(&feeds);
-    assert_eq!(last, [SequenceNumber(7), SequenceNumber(3)]);
-    assert!(all_feeds(&feeds, RegionId(2), |(index, feed)| feed.last_change == last[index]));
+    assert_eq!(last, [(PartitionId(1), SequenceNumber(7)), (PartitionId(2), SequenceNumber(3))].into());
+    assert!(all_feeds(&feeds, RegionId(2), |(id, feed)| feed.last_change == last[&id]));
 }
 
 #[test]
@@ -88,6 +105,7 @@ fn replica_becomes_active_once_all_partitions_have_backfilled_it() {
         (vec![Some(vec![feed(2, true)]), Some(vec![feed(3, true)])], false),
         (vec![Some(vec![feed(2, true)]), None], false),
     ] {
+        let feeds = of_partitions(feeds);
         assert_eq!(all_feeds(&feeds, RegionId(2), |(_, feed)| feed.is_backfilled), expected, "{feeds:?}");
     }
     let table = global(&[
