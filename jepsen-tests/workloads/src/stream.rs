@@ -4,13 +4,12 @@
 
 mod deliveries;
 mod identity;
+mod lineage;
 mod reader;
 
 use crate::{
     checking::{item, number, text},
-    client::{
-        Answer, BoxFuture, Consistency, Expression, Failure, Item, Operation, Record, Shape, Shard, TransactItem,
-    },
+    client::{Answer, BoxFuture, Consistency, Expression, Failure, Item, Operation, Record, Shape, TransactItem},
     history::Event,
     keys::Keys,
     workload::{CheckResult, Session, Workload},
@@ -111,8 +110,8 @@ impl Workload for Streams {
 /// Checks that a table's stream matches the writes to the table and its final items. Requires each write to set a
 /// unique value `v`.
 pub(crate) fn check_stream(history: &[Event], table: &str, result: &mut CheckResult) {
-    check_shard_lists(history, result);
     let observed = ObservedStream::of(history, result);
+    lineage::check_lineage(history, &observed, result);
     observed.check_reads(result);
     check_images(&observed, result);
     check_writes(history, table, &observed, result);
@@ -121,40 +120,11 @@ pub(crate) fn check_stream(history: &[Event], table: &str, result: &mut CheckRes
     deliveries::check_deliveries(history, &observed, result);
 }
 
-const PARENTS: &str = "a child shard is listed after its parent, which is closed";
 const RECORDS: &str = "every read of a shard returns the same records in the same order";
 const IMAGES: &str = "a record's old image equals the previous record's new image";
 const COMPLETE: &str = "a stream contains every write exactly once";
 const ATOMIC: &str = "a stream contains all records of a transaction or none";
 const LAST: &str = "an item equals the new image of its last stream record";
-
-/// Checks the DescribeStream responses: a parent must be closed and listed before its children, and a shard may change
-/// only by being closed.
-fn check_shard_lists(history: &[Event], result: &mut CheckResult) {
-    let mut known: BTreeMap<&str, (&Shard, usize)> = BTreeMap::new();
-    for (at, event) in history.iter().enumerate() {
-        let Some(Answer::Shards { shards, .. }) = event.answer() else { continue };
-        for (position, shard) in shards.iter().enumerate() {
-            if let Some(parent) = &shard.parent
-                && let Some(listed) = shards.iter().position(|other| other.id == *parent)
-            {
-                let ending = &shards[listed].ending;
-                if listed > position || ending.as_ref().is_none_or(|ending| *ending >= shard.starting) {
-                    result.add_violation(PARENTS, format!("{shard:?}, and its parent {:?}", shards[listed]), vec![at]);
-                }
-            }
-            if let Some((before, first)) = known.insert(&shard.id, (shard, at)) {
-                let is_same = before.parent == shard.parent && before.starting == shard.starting;
-                // The history is ordered by start time, so a later event may hold an older response in which the shard
-                // is still open.
-                let ends_agree = before.ending.is_none() || shard.ending.is_none() || before.ending == shard.ending;
-                if !is_same || !ends_agree {
-                    result.add_violation(RECORDS, format!("{before:?} became {shard:?}"), vec![first, at]);
-                }
-            }
-        }
-    }
-}
 
 /// One GetRecords response, with the shard position from which it was read.
 struct Read<'a> {
@@ -233,8 +203,8 @@ impl<'a> ObservedStream<'a> {
         }
     }
 
-    /// Returns each item's records in order. Sorting by sequence number is enough, because an item belongs to one
-    /// partition, and sequence numbers increase across that partition's shards.
+    /// Returns each item's records in order. Sorting by sequence number is enough, because an item's records are in one
+    /// line of shards, and sequence numbers increase from parent to child.
     fn by_item(&self) -> BTreeMap<&'a Item, Vec<(&'a Record, usize)>> {
         let mut items: BTreeMap<&Item, Vec<(&Record, usize)>> = BTreeMap::new();
         for (record, at) in self.records.values() {

@@ -1,7 +1,10 @@
 //! Tests the stream checker with handwritten valid and invalid histories.
 
 use super::*;
-use crate::testing::{assert_valid, assert_violation, event, unknown, with_latest_s};
+use crate::{
+    client::Shard,
+    testing::{assert_valid, assert_violation, event, unknown, with_latest_s},
+};
 
 fn streams() -> Streams {
     Streams::new("t".to_owned())
@@ -110,6 +113,8 @@ fn each_kind_of_stream_anomaly_is_a_violation() {
         changed(3, listed(&[shard("a", None, 1, None), shard("b", Some("a"), 2, None)])),
         changed(3, listed(&[shard("b", Some("a"), 2, None), shard("a", None, 1, Some(1))])),
         changed(3, listed(&[shard("a", None, 1, Some(2)), shard("b", Some("a"), 2, None)])),
+        // An item whose records continue in a shard that does not descend from the earlier one.
+        changed(3, listed(&[shard("a", None, 1, Some(1)), shard("b", None, 2, None)])),
         // A shard that ends before its last record.
         [
             sequential(good()),
@@ -206,5 +211,20 @@ fn trigger_deliveries_must_follow_stream_order() {
     assert_valid(&streams(), &history(&[5, 6, 5, 6, 0]));
     for values in [&[6][..], &[6, 5], &[5, 6, 7]] {
         assert_violation(&streams(), &history(values));
+    }
+}
+
+#[test]
+fn child_may_start_at_its_parents_ending_number_only_after_a_split_of_an_empty_shard() {
+    let history = |child: &str, starting: u64, in_parent: &[Record]| {
+        let shards = [shard("1-a", None, starting, Some(2)), shard(child, Some("1-a"), 2, None)];
+        let writes = in_parent.iter().map(|_| written(streams().put(1, 5)));
+        let reads = [listed(&shards), get_iterator("1-a", "a0", None), records("a0", in_parent, None)];
+        sequential(writes.chain(reads).collect())
+    };
+    assert_valid(&streams(), &history("2-b", 2, &[]));
+    // A rollover, a parent with two sequence numbers, and a parent with one record.
+    for events in [history("2-a", 2, &[]), history("2-b", 1, &[]), history("2-b", 2, &[record(2, 0, 5)])] {
+        assert_violation(&streams(), &events);
     }
 }
