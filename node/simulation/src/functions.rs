@@ -157,6 +157,7 @@ impl Functions {
                 let report = format!(r#"{{"batchItemFailures":[{{"itemIdentifier":{identifier}}}]}}"#);
                 Ok(InvokeOutcome::Succeeded(report.into()))
             }
+            _ if event.get("window").is_some() => Ok(InvokeOutcome::Succeeded(Bytes::from_static(br#"{"state":{}}"#))),
             _ => Ok(InvokeOutcome::Succeeded(Bytes::from_static(b"{}"))),
         }
     }

@@ -195,6 +195,8 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         | Mutant::DropTombstonesEarly
         | Mutant::CountUnsentAsSent => scenarios::REGIONS,
         Mutant::TimestampFromOwnClock => scenarios::REGION_CLOCK_AHEAD,
+        Mutant::WatermarkSkipsPredecessor => scenarios::REGION_SPLIT,
+        Mutant::TriggerSkipsPredecessor => scenarios::TRIGGER_SPLIT,
         Mutant::CacheLeaseFromResponse => scenarios::LATE_CACHE_LEASE,
         Mutant::ForgetCacheLeases => scenarios::RESTART_DURING_CACHE_LEASE,
         Mutant::KeepNegativeEntry => scenarios::MISSING_ITEM,

@@ -187,6 +187,11 @@ scenarios! {
     REGION_POLICY_FIRST = "region-policy-first", crate::regions::faults::divergence::policy_first;
     /// Several partitions have a replication backlog for a region whose link is slow.
     REGION_SLOW_LINK = "region-slow-link", crate::regions::faults::divergence::slow_link;
+    /// A partition splits while it has a change that cannot be delivered, and its replica is then deleted.
+    REGION_SPLIT = "region-split", crate::regions::faults::splits::unsent_change;
+    /// A partition splits while its items are copied to a new replica. Then each region splits differently under
+    /// writes.
+    REGION_SPLIT_COPY = "region-split-copy", crate::regions::faults::splits::during_copy;
     /// A leader shuts down gracefully just after all other nodes have started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.
@@ -400,6 +405,14 @@ scenarios! {
     EXPIRY_WITHOUT_MAJORITY = "expiry-without-majority", consumers::expiry_without_majority;
     /// A new leader gets stream reads from every kind of starting position.
     STREAM_POSITIONS = "stream-positions", streams::stream_positions;
+    /// A stream is listed, read and tailed while its partitions split, and until the parent shards have expired.
+    STREAM_SPLIT = "stream-split", streams::split_stream;
+    /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
+    TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
+    /// A partition splits while a tumbling window is open.
+    WINDOW_SPLIT = "window-split", triggers::split_window;
+    /// A partition splits while a node has one of its items in the cache, and a successor overwrites that item at once.
+    CACHE_SPLIT = "cache-split", caches::split_under_cache;
     /// A stream reader waits for a record: once until it times out, and once until a record is written.
     WAITING_READER = "waiting-reader", streams::waiting_reader;
     /// Reads, writes and transactions use up the capacity of a table and its index.

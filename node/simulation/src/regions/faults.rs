@@ -2,6 +2,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod divergence;
+pub(crate) mod splits;
 pub(crate) mod two_regions;
 
 use super::{INITIAL_ITEMS, NAMES, Regions, SIX_HOURS_MS, run_with, run_with_settings};

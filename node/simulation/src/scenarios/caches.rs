@@ -2,14 +2,18 @@
 
 use super::{
     ScenarioResult,
+    api_client::check_eq,
     context::{
-        READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, never_quiescent, run_scenario, run_scenario_on,
+        LONG_TIMEOUT, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, never_quiescent, run_scenario,
+        run_scenario_on,
     },
 };
 use crate::{network::RequestPhase, run::accelerate};
 use stator_catalog::ConsistencyLevel;
+use stator_dynamodb_api::Operation;
 use stator_environment::Service;
-use stator_item::NodeId;
+use stator_item::{KeyPart, NodeId, Token};
+use stator_partition::resize::successors;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::sleep};
 
@@ -108,5 +112,32 @@ pub(super) fn missing_item(seed: u64) -> ScenarioResult {
         } else {
             ScenarioResult::default()
         }
+    })
+}
+
+pub(super) fn split_under_cache(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for value in 1..4 {
+            let (leader, cacher) = warm(ctx).await;
+            let (source, token) = (ctx.partition_of(PK), Token::of(&KeyPart::String(PK.to_owned())));
+            let has_retired = || {
+                let replica = ctx.cluster.node(leader).and_then(|node| node.locator().replica(source));
+                replica.and_then(|replica| replica.applied(|state| !successors(state).is_empty())).unwrap_or(true)
+            };
+            let race = async {
+                ctx.wait_until(LONG_TIMEOUT, |_| has_retired()).await;
+                let put = ctx.ask(
+                    leader,
+                    Operation::TransactWriteItems,
+                    ScenarioContext::put_all(&[PK], value),
+                    LONG_TIMEOUT,
+                );
+                (put.await.map(|(status, _)| status), ctx.read(cacher, PK, LONG_TIMEOUT).await)
+            };
+            let found = tokio::join!(ctx.split(ctx.table, token), race);
+            result.record(check_eq("(split, (write, cached read))", found, (true, (Some(200), Some(value)))));
+        }
+        result
     })
 }

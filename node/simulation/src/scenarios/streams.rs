@@ -1,6 +1,10 @@
 //! Scenarios for stream features that the workloads do not cover: other view types, other starting positions, and
 //! waiting for a record.
 
+mod splits;
+
+pub(super) use splits::split_stream;
+
 use super::{
     ScenarioResult,
     api_client::{check_eq, check_refused, create_streamed_table, number, poll_until, request_ok, with},

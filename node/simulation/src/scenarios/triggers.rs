@@ -4,12 +4,14 @@
 mod changes;
 mod failures;
 mod leadership;
+mod splits;
 
 pub(super) use changes::{
     changed_trigger, denied_trigger, mapping_before_stream, result_at_stream_end, saved_positions, trigger_behind,
 };
 pub(super) use failures::{denied_destination, destinations, failing_calls, many_calls, own_destination};
 pub(super) use leadership::{call_delays_transfer, call_of_isolated_leader};
+pub(super) use splits::{split_trigger, split_window};
 
 use super::{
     ScenarioResult,

@@ -1,0 +1,145 @@
+//! Scenarios in which the partitions of a global table split.
+
+use super::{FIRST, SYNC_TIME};
+use crate::{
+    regions::{INITIAL_ITEMS, NAMES, Regions, anti_entropy::await_passes, run_with_settings},
+    scenarios::{ScenarioResult, api_client::number, consumers::with_partitions},
+};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use stator_catalog::Resizes;
+use stator_dynamodb_api::Operation;
+use stator_global_tables_service::{Message, backlogs};
+use stator_item::{KeyPart, Token};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// The key of the item whose change the link drops.
+const UNSENT: &str = "unsent";
+
+async fn split(regions: &Regions, region: usize, token: Token) -> Result<(), String> {
+    let is_split = crate::resize::split(&regions.clusters[region], regions.table(region)?, token).await;
+    if is_split { Ok(()) } else { Err(format!("the partition in {} did not split", NAMES[region])) }
+}
+
+/// Drops the messages from the second region to the third that carry the item [`UNSENT`]. Returns the version time of
+/// that item and the highest watermark on the link, in milliseconds.
+fn drop_unsent(regions: &Regions) -> Arc<Mutex<(u64, u64)>> {
+    let link = (regions.clusters[1].site.region_id(), regions.clusters[2].site.region_id());
+    let seen = Arc::new(Mutex::new((0, 0)));
+    let observed = seen.clone();
+    regions.links.filter(Box::new(move |from, to, body| {
+        let (unsent_ms, watermark_ms) = &mut *observed.lock();
+        match stator_format::decode(body).ok().filter(|_| (from, to) == link) {
+            Some(Message::Watermark { up_to_ms, .. }) => *watermark_ms = up_to_ms.max(*watermark_ms),
+            Some(Message::Merge { items, .. }) => {
+                if let Some(item) = items.iter().find(|item| item.key.hash == KeyPart::String(UNSENT.to_owned())) {
+                    *unsent_ms = item.version.wall_ms;
+                    return false;
+                }
+            }
+            _ => {}
+        }
+        true
+    }));
+    seen
+}
+
+pub(crate) fn unsent_change(seed: u64) -> ScenarioResult {
+    run_with_settings(seed, &with_partitions(1), async |regions| {
+        regions.create_global_table().await?;
+        let seen = drop_unsent(regions);
+        regions.put(1, UNSENT, number(1)).await?;
+        split(regions, 1, Token::MIN).await?;
+        for round in 0..10 {
+            regions.put(1, "later", number(round)).await?;
+            sleep(Duration::from_secs(3)).await;
+        }
+        regions.await_value([2], "later", number(9)).await?;
+        let (unsent_ms, watermark_ms) = *seen.lock();
+        if watermark_ms > unsent_ms {
+            return Err(format!("the watermark {watermark_ms} was announced before a write at {unsent_ms} was sent"));
+        }
+        let node = regions.clusters[1].node(FIRST).ok_or("the first node is down")?;
+        let behind = backlogs(&node, node.deadline(SYNC_TIME)).await.remove(&regions.clusters[2].site.region_id());
+        if behind.is_none_or(|behind| behind.changes != 1) {
+            return Err(format!("the retired partition has one unsent change, but the backlog is {behind:?}"));
+        }
+        let table = regions.table(1)?;
+        regions.send_until_ok(1, Operation::DeleteTable, json!({})).await?;
+        sleep(2 * SYNC_TIME).await;
+        if node.catalog().table_by_id(table).is_none() {
+            return Err("a replica was deleted although its retired partition had an unsent change".to_owned());
+        }
+        regions.links.filter(Box::new(|_, _, _| true));
+        regions.await_value([2], UNSENT, number(1)).await?;
+        let is_deleted = node.wait_for_catalog(|now| now.table_by_id(table).is_none(), node.deadline(8 * SYNC_TIME));
+        if is_deleted.await { Ok(()) } else { Err("the replica was never deleted".to_owned()) }
+    })
+}
+
+pub(crate) fn during_copy(seed: u64) -> ScenarioResult {
+    let mut settings = with_partitions(1);
+    // Copy one item per message.
+    settings.global_tables.region_batch_bytes = 1;
+    (settings.dynamodb.streams_poll_interval, settings.dynamodb.shard_retention) = (Duration::from_secs(1), SYNC_TIME);
+    run_with_settings(seed, &settings, async |regions| {
+        regions.create_table().await?;
+        regions.links.limit(regions.clusters[0].site.region_id(), regions.clusters[1].site.region_id(), 500);
+        regions.request_replica("table", NAMES[1]).await?;
+        let has_begun = async {
+            while regions.rows(1).unwrap_or(0) < 2 + seed as usize % 3 * 8 {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(8 * SYNC_TIME, has_begun).await.map_err(|_| "the copy never began")?;
+        split(regions, 0, Token::MIN).await?;
+        regions.await_replica("table", NAMES[1]).await?;
+        if regions.rows(1)? != INITIAL_ITEMS {
+            return Err(format!("the replica became active with {} of {INITIAL_ITEMS} items", regions.rows(1)?));
+        }
+        regions.links.heal_all();
+        regions.create_replicas().await?;
+        let write = async {
+            for at in 0..INITIAL_ITEMS {
+                regions.delete(at % 3, &format!("before-{at}")).await?;
+                regions.put(at % 3, &format!("later-{at}"), number(at)).await?;
+                sleep(Duration::from_millis(100)).await;
+            }
+            Ok::<(), String>(())
+        };
+        let splits = async {
+            for (region, token) in [(1, Token::MIN), (0, Token::MAX), (1, Token::MIN), (2, Token::MIN)] {
+                split(regions, region, token).await?;
+            }
+            Ok::<(), String>(())
+        };
+        tokio::try_join!(write, splits)?;
+        regions.await_value(0..3, "before-0", Json::Null).await?;
+        await_cleanup(regions).await?;
+        let items = regions.await_equal_items().await?;
+        if items.len() != INITIAL_ITEMS {
+            return Err(format!("the regions agree on the wrong items: {items:?}"));
+        }
+        await_passes(regions, "table").await
+    })
+}
+
+/// Waits until no region has tombstones or retired partitions. Keeps writing, because that advances the watermarks.
+async fn await_cleanup(regions: &Regions) -> Result<(), String> {
+    let left = |region: usize| {
+        let catalog = regions.clusters[region].newest_catalog().unwrap_or_default();
+        Ok((regions.rows(region)?, Resizes(&catalog).retired(regions.table(region)?).count()))
+    };
+    let all_left = || (0..3).map(left).collect::<Result<Vec<_>, String>>();
+    for _ in 0..20 {
+        for (region, at) in (0..3).flat_map(|region| (0..INITIAL_ITEMS).map(move |at| (region, at))) {
+            regions.put(region, &format!("later-{at}"), number(at)).await?;
+        }
+        sleep(SYNC_TIME).await;
+        if all_left()? == [(INITIAL_ITEMS, 0); 3] {
+            return Ok(());
+        }
+    }
+    Err(format!("(rows, retired partitions) by region: {:?}", all_left()?))
+}
