@@ -93,6 +93,8 @@ pub(crate) struct Membership {
     pub leaving: BTreeSet<NodeId>,
     /// Past recoveries from a lost majority (`stator recover`), oldest first.
     pub recoveries: Vec<crate::Recovery>,
+    /// See [`history_hash`](crate::recovery::history_hash).
+    pub history_hash: u64,
 }
 
 /// The state of certificate authority (CA) rotation. The current CA is not stored here, but in the cluster's identity.

@@ -75,7 +75,7 @@ macro_rules! records {
 }
 
 // A new snapshot record must stay empty until the cluster format supports it. Record numbers missing from this list
-// belong to services (see `section::number`), except for 22, which is unused.
+// belong to services (see `section::number`).
 records! {
     1 Cluster "catalog's cluster" { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
     2 Nodes "catalog's nodes" {
@@ -116,6 +116,7 @@ records! {
     16 Leaving "catalog's leaving nodes" { membership.leaving: BTreeSet<NodeId> },
     17 Recoveries "catalog's recoveries" { membership.recoveries: Vec<crate::Recovery> },
     18 Archive "catalog's archive" { archive: Arc<crate::archive::Inventory>, per_table.loading: BTreeSet<TableId> },
+    22 History "catalog's history hash" { membership.history_hash: u64 },
     23 AntiEntropy "catalog's anti-entropy" { anti_entropy: crate::anti_entropy::AntiEntropy },
     24 ArchiveClocks "catalog's archive clocks" { archive_clocks: crate::archive::Clocks },
     25 ArchiveSessions "catalog's archive sessions" { archive_sessions: BTreeMap<NodeId, u64> },

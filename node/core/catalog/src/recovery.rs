@@ -73,6 +73,21 @@ pub fn recoveries(catalog: &Catalog) -> &[Recovery] {
     &catalog.membership.recoveries
 }
 
+/// Returns a hash of the times of all changes since the cluster has had [`SCALE_OUT_FORMAT`](crate::SCALE_OUT_FORMAT).
+/// A recovery may discard changes that some nodes have applied. The hash distinguishes their catalogs from the
+/// recovered catalog at the same revision, because the changes that replace the discarded ones are made later.
+pub fn history_hash(catalog: &Catalog) -> u64 {
+    catalog.membership.history_hash
+}
+
+/// Adds a change to the [`history_hash`], with the multiplier of Fibonacci hashing. Runs after every catalog change.
+pub(crate) fn extend_history(catalog: &mut Catalog, at: &Stamp) {
+    if catalog.format >= crate::SCALE_OUT_FORMAT {
+        let hash = &mut catalog.membership.history_hash;
+        *hash = (hash.rotate_left(32) ^ at.now_ms).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+}
+
 impl Recover {
     /// Returns the record of the possible data loss that this recovery would cause, without applying it.
     pub fn record(&self, catalog: &Catalog, at_ms: u64) -> Recovery {

@@ -119,6 +119,7 @@ fn reconcile(catalog: &mut Catalog, outcome: &Outcome, at: &Stamp) {
         return;
     }
     catalog.revision += 1;
+    crate::recovery::extend_history(catalog, at);
     crate::decommission::reconcile(catalog);
     crate::anti_entropy::reconcile(catalog);
     authority::reconcile(catalog, at);

@@ -4,7 +4,9 @@
 mod client;
 mod copy;
 mod messages;
+mod poller;
 mod state_machine;
+pub(crate) mod updates;
 mod watcher;
 
 pub(crate) use client::{CatalogClient, wake};
@@ -13,4 +15,4 @@ pub(crate) use messages::{ACCELERATOR_FORMAT, Answer, Message, OPERATIONS_FORMAT
 pub use messages::{ReplicaReport, Report};
 pub(crate) use state_machine::removed_key;
 pub use state_machine::stored_catalog;
-pub(crate) use watcher::{CatalogWatcher, LONG_POLL_TIMEOUT};
+pub(crate) use watcher::CatalogWatcher;

@@ -142,7 +142,7 @@ impl Node {
     }
 
     fn spawn_all(&self, watcher: CatalogWatcher) {
-        self.run("catalog", watcher.run());
+        self.run("catalog", watcher.run(self.router.metrics.clone()));
         self.run("addresses", introduce_all(self.client.clone()));
         self.run("replicas", self.host.clone().run());
         self.run("leftovers", remove_leftovers(self.host.clone()));

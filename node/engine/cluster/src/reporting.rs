@@ -1,7 +1,7 @@
 //! Handles requests from other nodes (`Service::Catalog`), and builds reports about the local replicas.
 
 use crate::{
-    catalog::{Answer, CatalogClient, LONG_POLL_TIMEOUT, Message, ReplicaReport, Report, decode, encode},
+    catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
     health, heartbeat,
     host::Host,
     members::{self, change_members, transfer_leadership},
@@ -36,12 +36,9 @@ impl Handler for CatalogHandler {
 async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer {
     match message {
         Message::Change(_) | Message::Revision => client.answer_as_leader(&message, HANDLER_TIMEOUT).await,
-        Message::Watch { newer_than } => {
-            let newer = client.copy.wait_for_revision(newer_than.saturating_add(1));
-            let _ = client.environment.timeout(LONG_POLL_TIMEOUT, newer).await;
-            let catalog = client.copy.catalog();
-            Answer::Catalog((catalog.revision() > newer_than).then(|| catalog.encode()))
-        }
+        Message::Watch { newer_than } => updates::answer_with_snapshot(client, newer_than).await,
+        Message::WatchChanges { since, with_digest } => updates::answer_with_changes(client, since, with_digest).await,
+        Message::CatalogPiece { digest, offset } => updates::answer_with_piece(client, digest, offset),
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::GetReadyToResize { source, plan } => resize::get_ready(host, source, plan).await,
         Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition),

@@ -1,8 +1,11 @@
 //! This node's copy of the catalog. It is updated by the local catalog replica or, on a node without one, by polling
 //! other nodes.
 
-use parking_lot::RwLock;
+use super::updates::Snapshots;
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use stator_catalog::Catalog;
+use stator_catalog_sync::{ChangeRing, Version};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -12,6 +15,9 @@ use tokio::sync::watch;
 /// A node's local copy of the catalog. Its revision never decreases.
 pub struct CatalogCopy {
     catalog: RwLock<Arc<Catalog>>,
+    /// The latest changes that led to `catalog`. Locked while `catalog` is replaced, so that the two always match.
+    ring: Mutex<ChangeRing>,
+    pub(super) snapshots: Snapshots,
     revision: watch::Sender<u64>,
     /// The newest catalog revision that another node has reported.
     newest_reported: AtomicU64,
@@ -21,6 +27,8 @@ impl CatalogCopy {
     pub(crate) fn new() -> Arc<CatalogCopy> {
         Arc::new(CatalogCopy {
             catalog: RwLock::new(Arc::new(Catalog::default())),
+            ring: Mutex::default(),
+            snapshots: Snapshots::default(),
             revision: watch::Sender::new(0),
             newest_reported: AtomicU64::new(0),
         })
@@ -52,12 +60,26 @@ impl CatalogCopy {
 
     /// Replaces the local copy with `catalog` if `catalog` has a newer revision.
     pub(crate) fn publish(&self, catalog: &Catalog) {
-        let mut copy = self.catalog.write();
-        if catalog.revision() > copy.revision() {
-            *copy = Arc::new(catalog.clone());
-            drop(copy);
+        self.publish_with_changes(catalog, ChangeRing::default());
+    }
+
+    /// Like [`CatalogCopy::publish`], and keeps `changes`, which must lead to `catalog`, for other nodes.
+    pub(crate) fn publish_with_changes(&self, catalog: &Catalog, changes: ChangeRing) {
+        let mut ring = self.ring.lock();
+        // Holding the former catalog also keeps it from being freed while readers are locked out.
+        let former = self.catalog();
+        if catalog.revision() > former.revision() {
+            ring.append(Version::of(&former), changes);
+            let catalog_copy = Arc::new(catalog.clone());
+            *self.catalog.write() = catalog_copy;
             self.revision.send_replace(catalog.revision());
         }
+    }
+
+    /// Returns the catalog and the encoded changes that lead to it from `version`, if they are all still known.
+    pub(crate) fn changes_since(&self, version: Version) -> Option<(Arc<Catalog>, Vec<Bytes>)> {
+        let ring = self.ring.lock();
+        Some((self.catalog(), ring.since(version)?))
     }
 
     /// Waits until the local catalog copy has reached at least `revision`.

@@ -7,6 +7,7 @@ use stator_capacity::{
     throttle::{CapacityGrant, Pool},
 };
 use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
+use stator_catalog_sync::{Changes, Piece, Version};
 use stator_format::{Record, first_version};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_replica::ConsumedHalfUnits;
@@ -24,7 +25,8 @@ pub(crate) enum Message {
     Change(Box<Change>),
     /// Requests the current catalog revision. The receiver first confirms that it still leads the catalog.
     Revision,
-    /// Long-polls for the whole catalog, at a revision above `newer_than`.
+    /// Long-polls for the whole catalog, at a revision above `newer_than`. Since cluster format 8, a large catalog is
+    /// answered with its first piece.
     Watch { newer_than: u64 },
     /// Checks whether the receiver is alive.
     Heartbeat,
@@ -55,6 +57,11 @@ pub(crate) enum Message {
     GetReadyToResize { source: PartitionId, plan: PartitionId },
     /// Asks whether the receiver's replica of a retired partition has passed its rows on. Since cluster format 8.
     HasReleasedRows { partition: PartitionId },
+    /// Long-polls for the catalog's changes after the version `since`, and for the digest of their result if
+    /// `with_digest` is set. Answered like `Watch` if the receiver lacks those changes. Since cluster format 8.
+    WatchChanges { since: Version, with_digest: bool },
+    /// Requests the piece at the byte `offset` of the catalog snapshot with this digest. Since cluster format 8.
+    CatalogPiece { digest: u128, offset: u64 },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,6 +111,8 @@ pub(crate) enum Answer {
     SnapshotProgress(BTreeMap<stator_item::ReplicaId, u64>),
     /// The encoded health report, or `None` if the node is still starting.
     Health(Option<bytes::Bytes>),
+    CatalogChanges(#[serde(with = "stator_format::versioned")] Changes),
+    CatalogPiece(#[serde(with = "stator_format::versioned")] Piece),
 }
 
 /// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].

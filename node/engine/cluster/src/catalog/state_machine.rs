@@ -7,18 +7,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, CatalogRefusal, Outcome, decode_change};
+use stator_catalog_sync::{ChangeRing, SNAPSHOT_BYTES_MAX};
 use stator_consensus::{Applied, Committed, Digest, Group, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, WriteBatch};
 use stator_format::{FormatError, Record, first_version};
 use stator_item::{PartitionId, ReplicaId};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
-/// Maximum number of catalog changes stored after the snapshot. Beyond this, a new snapshot replaces them.
-const JOURNAL_MAX: usize = 256;
+/// A new snapshot replaces the journal when the journal has more changes than this and is as large as the stored
+/// snapshot. The bytes written per change therefore do not grow with the catalog.
+const JOURNAL_CHANGES_MIN: usize = 256;
 /// Number of recent change outcomes that are kept so that their proposers can read them.
 const OUTCOMES_MAX: usize = 4_096;
-/// A larger snapshot is treated as corrupt. A catalog of 2,500 tables takes only a few megabytes.
-const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
 mod tag {
     pub const SNAPSHOT: u8 = 200;
@@ -62,10 +62,29 @@ struct StoredApplied(Applied);
 
 first_version!(1, OwnReplica => "local catalog replica record", StoredApplied => "catalog's applied position");
 
+/// The sizes of the stored snapshot and journal.
+#[derive(Default)]
+struct StoredSizes {
+    snapshot_bytes: usize,
+    journal_bytes: usize,
+    journal_count: usize,
+}
+
+impl StoredSizes {
+    fn add_to_journal(&mut self, change: &[u8]) {
+        self.journal_bytes += change.len();
+        self.journal_count += 1;
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        self.journal_count > JOURNAL_CHANGES_MIN && self.journal_bytes >= self.snapshot_bytes
+    }
+}
+
 struct State {
     catalog: Catalog,
     applied: Applied,
-    journal_count: usize,
+    stored: StoredSizes,
     outcomes: BTreeMap<u64, Result<Outcome, CatalogRefusal>>,
 }
 
@@ -137,18 +156,21 @@ impl CatalogStateMachine {
 
     fn write_snapshot(state: &mut State, batch: &mut WriteBatch) {
         batch.delete_range(Family::State, journal_range());
-        batch.put(Family::State, key(tag::SNAPSHOT, &[]), state.catalog.encode());
-        state.journal_count = 0;
+        let snapshot = state.catalog.encode();
+        state.stored = StoredSizes { snapshot_bytes: snapshot.len(), ..StoredSizes::default() };
+        batch.put(Family::State, key(tag::SNAPSHOT, &[]), snapshot);
     }
 }
 
 fn load(rows: &dyn Rows) -> Result<State, DiskError> {
     let damaged = |reason: String| DiskError::Damaged(format!("stored catalog: {reason}"));
-    let mut catalog = match rows.get(Family::State, &key(tag::SNAPSHOT, &[]))? {
+    let snapshot = rows.get(Family::State, &key(tag::SNAPSHOT, &[]))?;
+    let snapshot_bytes = snapshot.as_ref().map_or(0, |bytes| bytes.len());
+    let mut catalog = match snapshot {
         Some(bytes) => Catalog::decode(&bytes).map_err(|error| damaged(error.to_string()))?,
         None => Catalog::default(),
     };
-    let mut journal_count = 0;
+    let mut stored = StoredSizes { snapshot_bytes, ..StoredSizes::default() };
     let mut failed = None;
     rows.view()?.scan(
         Family::State,
@@ -158,7 +180,7 @@ fn load(rows: &dyn Rows) -> Result<State, DiskError> {
             Ok((change, at)) => {
                 // A change that was rejected when it was first applied is rejected again on replay.
                 let _ = catalog.step(change, &at);
-                journal_count += 1;
+                stored.add_to_journal(bytes);
                 ControlFlow::Continue(())
             }
             Err(error) => {
@@ -174,7 +196,7 @@ fn load(rows: &dyn Rows) -> Result<State, DiskError> {
         Some(bytes) => decode_applied(&bytes)?,
         None => Applied::default(),
     };
-    Ok(State { catalog, applied, journal_count, outcomes: BTreeMap::new() })
+    Ok(State { catalog, applied, stored, outcomes: BTreeMap::new() })
 }
 
 /// Reads the stored catalog and computes its digest. Returns `None` if this node has no replica of the catalog.
@@ -206,29 +228,28 @@ impl StateMachine for CatalogStateMachine {
 
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
         let mut state = self.state.lock();
-        let mut batch = WriteBatch::default();
+        let (mut batch, mut changes) = (WriteBatch::default(), ChangeRing::default());
         for committed in entries {
             state.applied.position = Some(committed.position);
             if let Some(membership) = committed.membership {
                 state.applied.membership = membership;
             }
             let Some(payload) = committed.payload else { continue };
-            let (change, at) = decode_change(&payload).map_err(|error| DiskError::Damaged(error.to_string()))?;
-            let outcome = state.catalog.step(change, &at);
+            let outcome = changes.step(&mut state.catalog, &payload).map_err(unreadable)?;
             let index = committed.position.index;
             state.outcomes.insert(index, outcome);
             if state.outcomes.len() > OUTCOMES_MAX {
                 state.outcomes.pop_first();
             }
+            state.stored.add_to_journal(&payload);
             batch.put(Family::State, key(tag::JOURNAL, &index.to_be_bytes()), payload);
-            state.journal_count += 1;
         }
-        if state.journal_count > JOURNAL_MAX {
+        if state.stored.needs_snapshot() {
             CatalogStateMachine::write_snapshot(&mut state, &mut batch);
         }
         batch.put(Family::State, key(tag::APPLIED, &[]), encode_applied(&state.applied));
         self.rows.write(batch)?;
-        self.copy.publish(&state.catalog);
+        self.copy.publish_with_changes(&state.catalog, changes);
         Ok(())
     }
 
@@ -294,7 +315,7 @@ impl SnapshotSink for SnapshotReceiver {
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
         let catalog = Catalog::decode(&self.bytes).map_err(|error| DiskError::Damaged(error.to_string()))?;
         let mut state = self.state.lock();
-        *state = State { catalog, applied, journal_count: 0, outcomes: BTreeMap::new() };
+        *state = State { catalog, applied, stored: StoredSizes::default(), outcomes: BTreeMap::new() };
         let mut batch = WriteBatch::default();
         CatalogStateMachine::write_snapshot(&mut state, &mut batch);
         batch.put(Family::State, key(tag::APPLIED, &[]), encode_applied(&state.applied));

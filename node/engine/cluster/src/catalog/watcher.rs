@@ -3,21 +3,21 @@
 
 use super::{
     client::{CatalogClient, CatalogReplica},
-    messages::{Answer, Message, decode, encode},
+    poller::Poller,
     state_machine::{CatalogStateMachine, OwnReplica},
 };
-use crate::{error::ClusterError, partition_client::Deadline, removed::LastRemoval};
+use crate::{error::ClusterError, metrics::Metrics, partition_client::Deadline, removed::LastRemoval};
 use stator_catalog::{Catalog, Change, FIRST_NODE, FIRST_REPLICA, Role};
 use stator_consensus::{ConsensusError, Group, Groups};
-use stator_environment::{RaftLog, ReplicaLogState, Rows, Service};
+use stator_environment::{RaftLog, ReplicaLogState, Rows};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// Timeout of one catalog request. The receiver of a long poll waits half as long for a newer catalog.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// If the local catalog replica delivers no update for this long and another node has a newer revision, this node
 /// fetches the catalog.
@@ -90,9 +90,9 @@ impl CatalogWatcher {
     }
 
     /// Keeps the catalog copy and the local catalog replica up to date until the node stops.
-    pub async fn run(self) {
+    pub async fn run(self, metrics: Arc<Metrics>) {
         let mut changes = self.client.copy.subscribe();
-        let mut next_node = 0;
+        let mut poller = Poller::new(self.client.clone(), metrics);
         loop {
             match self.reconcile_replica().await {
                 Ok(()) => {}
@@ -104,7 +104,7 @@ impl CatalogWatcher {
                 Err(error) => tracing::error!(%error, "cannot open or close this node's catalog replica"),
             }
             if self.is_behind() {
-                if !self.poll_catalog(&mut next_node).await {
+                if !poller.poll().await {
                     self.client.environment.sleep(RETRY_DELAY).await;
                 }
                 continue;
@@ -115,12 +115,12 @@ impl CatalogWatcher {
                 Some(Err(_)) => return,
                 // Fetch the catalog from another node, because the local replica may have been removed from the Raft
                 // group. A removed replica never receives the log entry that removed it.
-                None if self.client.copy.revision() < newest_reported => _ = self.poll_catalog(&mut next_node).await,
+                None if self.client.copy.revision() < newest_reported => _ = poller.poll().await,
                 // Poll each known node in turn. A stale catalog copy may list none of the nodes that have a newer
                 // catalog, and then heartbeats would never report the newer revision.
                 None if self.has_no_leader() => {
-                    self.poll_catalog(&mut next_node).await;
-                    next_node += 1;
+                    poller.poll().await;
+                    poller.next_node += 1;
                 }
                 None => {}
             }
@@ -175,40 +175,6 @@ impl CatalogWatcher {
     fn is_behind(&self) -> bool {
         let known = self.client.copy.revision();
         self.client.replica().is_none_or(|replica| replica.state_machine.revision() < known.max(replica.since))
-    }
-
-    /// Polls the node selected by `next_node` for a newer catalog. Advances `next_node` if that node does not respond
-    /// or lacks a revision that other nodes have. Returns `false` if no node responds.
-    async fn poll_catalog(&self, next_node: &mut usize) -> bool {
-        let client = &self.client;
-        let message = encode(&Message::Watch { newer_than: client.copy.revision() });
-        let catalog = client.copy.catalog();
-        let members = catalog.partition(PartitionId::CATALOG).map(|group| group.members.clone()).unwrap_or_default();
-        let mut nodes: Vec<NodeId> =
-            members.iter().map(|member| member.node).chain(client.contacts.iter().copied()).collect();
-        nodes.retain(|node| *node != client.node);
-        for _ in 0..nodes.len() {
-            let node = nodes[*next_node % nodes.len()];
-            let reply = client.network.call(node, Service::Catalog, message.clone(), REQUEST_TIMEOUT).await;
-            match reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
-                Some(Answer::Catalog(Some(bytes))) => match Catalog::decode(&bytes) {
-                    Ok(catalog) => {
-                        client.copy.publish(&catalog);
-                        return true;
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, %node, "cannot decode the catalog received from another node")
-                    }
-                },
-                Some(Answer::Catalog(None)) => {
-                    *next_node += usize::from(client.copy.revision() < client.copy.newest_reported());
-                    return true;
-                }
-                _ => {}
-            }
-            *next_node += 1;
-        }
-        false
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum Payload {
 
 impl Call {
     pub fn is_watch(&self) -> bool {
-        matches!(self.payload, Payload::Catalog(Message::Watch { .. }))
+        matches!(self.payload, Payload::Catalog(Message::Watch { .. } | Message::WatchChanges { .. }))
     }
 }
 

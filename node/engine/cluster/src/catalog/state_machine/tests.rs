@@ -81,11 +81,28 @@ fn applying_catalog_entries_gives_the_same_state_regardless_of_batching_and_rest
             if batch_length > 1 || applied.position.is_some_and(|position| position.index.is_multiple_of(29)) {
                 let restarted = open(&rows);
                 assert_eq!(visible_state(&restarted), expected);
-                assert!(keys(&rows, &journal_range()).len() <= JOURNAL_MAX);
+                assert!(keys(&rows, &journal_range()).len() <= JOURNAL_CHANGES_MIN);
                 machine = if restarts { restarted } else { machine };
             }
         }
     }
+}
+
+#[test]
+fn large_snapshot_is_rewritten_only_when_the_journal_is_as_large() {
+    let entry = |index: u64, bytes: usize| {
+        let (id, description) = (index.to_string(), "x".repeat(bytes));
+        let change = Change::CreateAccessKey { id, secret: Secret("s".into()), description, is_root: false };
+        let payload = Some(encode_change(&change, &Stamp { now_ms: index }).into());
+        Committed { position: LogPosition { term: 9, index }, payload, membership: None }
+    };
+    let (rows, _) = apply_to_new(&[log(450), vec![entry(450, 100_000)]].concat());
+    let journal_after = |entries: Vec<Committed>| {
+        open(&rows).apply(entries).unwrap();
+        keys(&rows, &journal_range()).len()
+    };
+    assert_eq!(journal_after((500..900).map(|index| entry(index, 100)).collect()), 400);
+    assert_eq!(journal_after(vec![entry(900, 60_000)]), 0);
 }
 
 #[test]

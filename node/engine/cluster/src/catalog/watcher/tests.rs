@@ -1,5 +1,8 @@
 use super::*;
-use crate::testing::*;
+use crate::{
+    catalog::{Answer, Message},
+    testing::*,
+};
 
 #[test]
 fn catalog_is_fetched_from_next_node_if_first_node_fails() {
@@ -119,7 +122,8 @@ fn restarted_node_that_finds_no_catalog_leader_polls_other_nodes_for_the_new_cat
         cluster.admit(&[4]).await;
         cluster.network.isolate(3);
         cluster.network.set_watch_delivery(3, Delivery::Late(ms(1)));
-        cluster.network.answer(1, |message| matches!(message, Message::Watch { .. }).then_some(Answer::Catalog(None)));
+        let is_watch = |message: &Message| matches!(message, Message::Watch { .. } | Message::WatchChanges { .. });
+        cluster.network.answer(1, move |message| is_watch(message).then_some(Answer::Catalog(None)));
         drop(cluster.launch(3).await);
         wait_until("node 3 has the new catalog", || cluster.node(3).catalog() == cluster.catalog()).await;
     });
