@@ -150,7 +150,7 @@ pub(crate) struct Replication {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Derived {
     /// The ids of user tables by name.
-    pub table_ids: BTreeMap<String, TableId>,
+    pub table_ids: Arc<BTreeMap<String, TableId>>,
     /// The map from partition key hashes to partitions.
     pub routing: Routing,
     /// The ids of system tables by name.
@@ -387,8 +387,8 @@ impl Catalog {
     /// Rebuilds the derived lookup fields from `tables` and `partitions`.
     pub(crate) fn derive(&mut self) {
         let named = self.tables.values().map(|table| (table.name.clone(), table.id));
-        (self.derived.system_table_ids, self.derived.table_ids) =
-            named.partition(|(name, _)| SystemTable::is_name(name));
+        let (system_tables, user_tables) = named.partition(|(name, _)| SystemTable::is_name(name));
+        (self.derived.system_table_ids, self.derived.table_ids) = (system_tables, Arc::new(user_tables));
         self.placement.rebuild_index();
         let resizes = crate::Resizes(self);
         self.derived.routing = Routing::of(self.partitions().filter(|partition| !resizes.is_retired(partition.id)));

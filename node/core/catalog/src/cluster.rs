@@ -79,9 +79,9 @@ pub struct AccessKey {
     pub is_root: bool,
 }
 
-/// All access keys by id.
+/// All access keys by id. Clones share them.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct AccessKeys(pub(crate) BTreeMap<String, AccessKey>);
+pub struct AccessKeys(pub(crate) Arc<BTreeMap<String, AccessKey>>);
 
 impl AccessKeys {
     /// Returns the access key with the given id.

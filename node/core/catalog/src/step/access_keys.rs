@@ -1,6 +1,7 @@
 //! Creates, copies, disables and deletes access keys.
 
 use crate::{ACCESS_KEYS_MAX, AccessKey, CatalogRefusal, Outcome, RegionRefusal, cluster::AccessKeys};
+use std::sync::Arc;
 
 impl AccessKeys {
     pub(super) fn create(&mut self, key: AccessKey) -> Result<Outcome, CatalogRefusal> {
@@ -14,7 +15,7 @@ impl AccessKeys {
             }
             None => {}
         }
-        self.0.insert(key.id.clone(), key);
+        Arc::make_mut(&mut self.0).insert(key.id.clone(), key);
         Ok(Outcome::Done)
     }
 
@@ -25,12 +26,12 @@ impl AccessKeys {
             return Err(RegionRefusal::AccessKeysMax { max: ACCESS_KEYS_MAX });
         }
         let changed = !keys.is_empty();
-        self.0.extend(keys.into_iter().map(|key| (key.id.clone(), key)));
+        Arc::make_mut(&mut self.0).extend(keys.into_iter().map(|key| (key.id.clone(), key)));
         Ok(super::done_if(changed))
     }
 
     pub(super) fn set_disabled(&mut self, id: String, disabled: bool) -> Result<Outcome, CatalogRefusal> {
-        let Some(key) = self.0.get_mut(&id) else {
+        let Some(key) = Arc::make_mut(&mut self.0).get_mut(&id) else {
             return Err(CatalogRefusal::NoSuchAccessKey(id));
         };
         let changed = std::mem::replace(&mut key.disabled, disabled) != disabled;
@@ -38,7 +39,7 @@ impl AccessKeys {
     }
 
     pub(super) fn delete(&mut self, id: String) -> Result<Outcome, CatalogRefusal> {
-        match self.0.remove(&id) {
+        match Arc::make_mut(&mut self.0).remove(&id) {
             Some(_) => Ok(Outcome::Done),
             None => Err(CatalogRefusal::NoSuchAccessKey(id)),
         }

@@ -41,7 +41,7 @@ impl Catalog {
         if let Some(policy) = policy {
             self.per_table.resource_policies.put((table.id, None), policy, &mut self.last_ids.resource_policy, at);
         }
-        self.derived.table_ids.insert(table.name.clone(), table.id);
+        Arc::make_mut(&mut self.derived.table_ids).insert(table.name.clone(), table.id);
         Ok(table)
     }
 
@@ -253,7 +253,7 @@ impl Catalog {
             return Outcome::Unchanged;
         }
         if let Some(table) = self.tables.remove(&id) {
-            self.derived.table_ids.remove(&table.name);
+            Arc::make_mut(&mut self.derived.table_ids).remove(&table.name);
             self.derived.system_table_ids.remove(&table.name);
             self.per_table.insights.remove(&id);
             self.per_table.accelerations.remove(&id);
