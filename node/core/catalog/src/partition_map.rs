@@ -205,3 +205,6 @@ impl std::fmt::Debug for History {
         formatter.write_str("History")
     }
 }
+
+#[cfg(test)]
+mod tests;

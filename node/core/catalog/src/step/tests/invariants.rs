@@ -18,6 +18,7 @@ pub(crate) fn check(before: &Catalog, after: &Catalog) {
     check_token_coverage(after);
     check_membership_consistency(after);
     check_ids_are_not_reused(before, after);
+    check_partition_lookups(before, after);
     check_versions_are_monotonic(before, after);
     for table in after.tables().filter(|table| before.table_by_id(table.id) != Some(table)) {
         check_table_consistency(table);
@@ -141,6 +142,23 @@ fn check_membership_consistency(catalog: &Catalog) {
         "the cluster format was not raised although all nodes support a newer one"
     );
     assert!(catalog.replication.unlinked_regions.keys().all(|id| catalog.regions().with_id(*id).is_none()));
+}
+
+/// Checks the index of replicas and the history of updates against a search of all partitions.
+fn check_partition_lookups(before: &Catalog, after: &Catalog) {
+    let located: BTreeSet<_> = replicas(after).map(|(_, (partition, node))| (node, partition)).collect();
+    for node in after.nodes().map(|node| node.id) {
+        let expected = located.iter().filter(|(host, _)| *host == node).map(|(_, partition)| *partition);
+        assert!(crate::partitions_on(after, node).eq(expected), "the index of node {node} is wrong");
+    }
+    let state = |catalog: &Catalog, id| {
+        let partition = catalog.partition(id)?.clone();
+        let lost: Vec<bool> = partition.members.iter().map(|member| catalog.is_lost(member.replica)).collect();
+        Some((partition, catalog.plan(id).cloned(), lost))
+    };
+    let ids = before.partitions().chain(after.partitions()).map(|partition| partition.id);
+    let changed: BTreeSet<_> = ids.filter(|id| state(before, *id) != state(after, *id)).collect();
+    assert!(crate::changed_partitions(before, after).is_superset(&changed));
 }
 
 fn check_ids_are_not_reused(before: &Catalog, after: &Catalog) {
