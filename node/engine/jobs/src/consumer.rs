@@ -78,15 +78,25 @@ impl Runner {
     pub async fn run<C: Consumer>(self: Arc<Runner>, consumer: Arc<C>) {
         let (mut replicas, mut catalog) = (self.node.locator().changes(), self.node.catalog_changes());
         let mut tasks: BTreeMap<(ReplicaId, C::Unit), ScopedTask> = BTreeMap::new();
+        // The units and the ids of the replicas for which `tasks` was last updated.
+        let mut known = (BTreeMap::new(), Vec::new());
         loop {
-            let desired = self.desired_tasks(&*consumer);
-            tasks.retain(|key, _| desired.contains_key(key));
-            for (key, replica) in desired {
-                tasks.entry(key).or_insert_with(|| {
-                    let serve = self.clone().serve(consumer.clone(), replica, key.1);
-                    self.node.environment().tasks.spawn(C::NAME, Box::pin(serve)).scoped()
-                });
+            let units = consumer.units(&self.node.catalog());
+            let local = if units.is_empty() { Vec::new() } else { self.node.replicas() };
+            let current = (units, local.iter().map(|replica| replica.group().replica()).collect());
+            // Most catalog changes concern neither, and updating thousands of tasks takes milliseconds.
+            if current != known {
+                known = current;
+                let desired = desired_tasks(&known.0, &local);
+                tasks.retain(|key, _| desired.contains_key(key));
+                for (key, replica) in desired {
+                    tasks.entry(key).or_insert_with(|| {
+                        let serve = self.clone().serve(consumer.clone(), replica, key.1);
+                        self.node.environment().tasks.spawn(C::NAME, Box::pin(serve)).scoped()
+                    });
+                }
             }
+            drop(local);
             let changed = tokio::select! {
                 changed = replicas.changed() => changed,
                 changed = catalog.changed() => changed,
@@ -95,21 +105,6 @@ impl Runner {
                 return;
             }
         }
-    }
-
-    /// Returns the pairs of local replica and destination (such as an index) that need a task.
-    fn desired_tasks<C: Consumer>(&self, consumer: &C) -> BTreeMap<(ReplicaId, C::Unit), Arc<Replica>> {
-        let units = consumer.units(&self.node.catalog());
-        if units.is_empty() {
-            return BTreeMap::new();
-        }
-        let replicas = self.node.replicas().into_iter();
-        let with_units = replicas.filter_map(|replica| Some((units.get(&replica.table_id())?, replica)));
-        with_units
-            .flat_map(|(units, replica)| {
-                units.iter().map(move |unit| ((replica.group().replica(), *unit), replica.clone()))
-            })
-            .collect()
     }
 
     /// Delivers one partition's changes to one destination whenever this node leads the partition, and restarts
@@ -135,6 +130,19 @@ impl Runner {
             }
         }
     }
+}
+
+/// Returns the pairs of local replica and destination (such as an index) that need a task.
+fn desired_tasks<U: Copy + Ord>(
+    units: &BTreeMap<TableId, Vec<U>>,
+    replicas: &[Arc<Replica>],
+) -> BTreeMap<(ReplicaId, U), Arc<Replica>> {
+    let with_units = replicas.iter().filter_map(|replica| Some((units.get(&replica.table_id())?, replica)));
+    with_units
+        .flat_map(|(units, replica)| {
+            units.iter().map(move |unit| ((replica.group().replica(), *unit), replica.clone()))
+        })
+        .collect()
 }
 
 /// Removes a destination's reported backlog when the task that delivers to the destination ends.
