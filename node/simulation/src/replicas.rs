@@ -5,7 +5,7 @@
 
 use crate::cluster::Cluster;
 use bytes::Bytes;
-use stator_catalog::{Catalog, Member, PartitionDescription, learners, voters};
+use stator_catalog::{Catalog, Member, PartitionDescription, learners, recovery::history_hash, voters};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
 use stator_item::{NodeId, PartitionId, TableId, Token};
@@ -66,7 +66,19 @@ pub fn compare(cluster: &Cluster) -> Comparison {
 /// operators. The hashes also cover the catalog's replicas.
 pub fn differences(cluster: &Cluster) -> Vec<String> {
     let Comparison { diverged, lagging } = compare(cluster);
-    [diverged, lagging, differing_states(cluster), differing_members(cluster)].concat()
+    [diverged, lagging, differing_states(cluster), differing_members(cluster), differing_catalogs(cluster)].concat()
+}
+
+/// Describes the nodes whose copies of the catalog differ from the newest one although they have its version. Nodes
+/// without a catalog replica compute their copies from the changes that they receive.
+fn differing_catalogs(cluster: &Cluster) -> Vec<String> {
+    let newest = cluster.newest_catalog().unwrap_or_default();
+    let version = |catalog: &Catalog| (catalog.revision(), history_hash(catalog));
+    let copies = cluster.nodes().into_iter().filter_map(|id| Some((id, cluster.node(id)?.catalog())));
+    copies
+        .filter(|(_, copy)| version(copy) == version(&newest) && copy.encode() != newest.encode())
+        .map(|(id, _)| format!("node {id} has a different catalog at revision {}", newest.revision()))
+        .collect()
 }
 
 /// Returns the problems that `stator check` would find in each node's rows. This catches replicas that are identical
