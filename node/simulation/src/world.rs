@@ -135,6 +135,7 @@ impl World {
             clock: clock as Arc<dyn Clock>,
             random: Arc::new(NodeRandom(Mutex::new(Rng::new(seed)))),
             tasks: Arc::new(NodeTasks::new(incarnation.clone())),
+            budget: Arc::default(),
         };
         (incarnation, environment)
     }

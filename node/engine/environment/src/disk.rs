@@ -95,10 +95,16 @@ pub trait RowsView: Send + Sync {
 
     /// Calls `visit` for each row in `range`, in ascending or descending key order.
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError>;
+
+    /// Scans in ascending key order without filling the cache, so that a bulk read does not evict the clients' rows.
+    fn scan_uncached(&self, family: Family, range: &KeyRange, visit: Visit<'_>) -> Result<(), DiskError> {
+        self.scan(family, range, Direction::Forward, visit)
+    }
 }
 
 /// A node's key-value store. A batch is atomic and is visible once `write` returns. It is durable once a flush that
 /// started after the write has finished. Batches become durable in write order, so a crash preserves a prefix of them.
+/// Ingested files are not part of that order: see [`SortedFiles::ingest`].
 pub trait Rows: Send + Sync + 'static {
     fn get_within(&self, tier: MaxReadTier, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
@@ -123,12 +129,44 @@ pub trait Rows: Send + Sync + 'static {
     /// thread.
     fn flush(&self) -> Result<(), DiskError>;
 
-    /// Returns the approximate size on disk of the rows in `range`, in bytes.
+    /// Starts an empty set of sorted files for `family`, to load many rows without passing them through the write
+    /// buffers. Use one set for each contiguous key range, because a file that spans other rows must be compacted with
+    /// them.
+    fn create_files(&self, family: Family) -> Result<Box<dyn SortedFiles>, DiskError>;
+
+    /// Frees the disk space of the deleted rows in `range` now instead of eventually, unless an old view still needs
+    /// them. Changes no row. Blocks for as long as it takes to read the range.
+    fn compact(&self, family: Family, range: &KeyRange) -> Result<(), DiskError>;
+
+    /// Returns the approximate size on disk of the rows in `range`, in bytes. Unflushed rows are not counted.
     fn size(&self, family: Family, range: &KeyRange) -> u64;
 
     /// Returns whether free disk space has fallen below the reserve needed for flushes, compactions and deletes. May
     /// block, so do not call it on an async runtime thread.
     fn is_nearly_full(&self) -> bool;
+}
+
+/// Rows in ascending key order, written to files that are invisible until they are ingested. Dropping the set deletes
+/// its files, and so does a restart. All calls block on the disk. After an error, the set must be dropped.
+///
+/// The files are not rate limited: the caller pays for them with [`throttle`](crate::Environment::throttle).
+pub trait SortedFiles: Send {
+    /// Appends a row.
+    ///
+    /// # Errors
+    /// [`DiskError::Full`] if the disk is too full. This happens early enough to leave the store usable.
+    /// [`DiskError::Failed`] if `key` is not greater than the previous key.
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), DiskError>;
+
+    /// Adds the rows to the store, where they replace rows with the same keys. Views that were taken earlier do not see
+    /// them. May wait seconds for compactions, once for every 64 MiB.
+    ///
+    /// The rows are durable when this returns, **even if earlier batches are not**, and after an error or a crash
+    /// only some of them may be there. So first flush a marker that says so, and the deletion of the range's old rows.
+    ///
+    /// # Errors
+    /// [`DiskError::Full`], as for `put`.
+    fn ingest(self: Box<Self>) -> Result<(), DiskError>;
 }
 
 /// Callback that is invoked once, when a Raft log write has become durable or has failed. It runs on the log's writer

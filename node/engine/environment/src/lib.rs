@@ -6,6 +6,7 @@
 
 pub mod age;
 pub mod agreed_time;
+pub mod budget;
 pub mod clock;
 pub mod disk;
 pub mod in_flight;
@@ -18,10 +19,11 @@ pub mod tasks;
 
 pub use age::AgeClock;
 pub use agreed_time::agreed_ms;
+pub use budget::{BackgroundBudget, Priority};
 pub use clock::{Clock, SystemClock};
 pub use disk::{
     Direction, DiskError, DoneCallback, Family, KeyRange, MaxReadTier, RaftLog, ReplicaLogState, Rows, RowsView,
-    WriteBatch,
+    SortedFiles, WriteBatch,
 };
 pub use in_flight::InFlight;
 pub use metrics::Register;
@@ -36,24 +38,40 @@ use std::{sync::Arc, time::Duration};
 /// The boxed future that the object-safe traits of this crate return.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A node's clock, random source and task spawner. The disk and the network have separate interfaces.
+/// A node's clock, random source, task spawner and budget for background I/O. The disk and the network have separate
+/// interfaces.
 #[derive(Clone)]
 pub struct Environment {
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub tasks: Arc<dyn Tasks>,
+    pub budget: Arc<BackgroundBudget>,
 }
 
 impl Environment {
     /// Returns the production environment: the system clock, the operating system's randomness and the current tokio
     /// runtime.
     pub fn system() -> Environment {
-        Environment { clock: Arc::new(SystemClock), random: Arc::new(SystemRandom), tasks: Arc::new(TokioTasks) }
+        Environment {
+            clock: Arc::new(SystemClock),
+            random: Arc::new(SystemRandom),
+            tasks: Arc::new(TokioTasks),
+            budget: Arc::default(),
+        }
     }
 
     /// Sleeps for `duration`, as measured by this node's clock.
     pub async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(self.clock.real_duration(duration)).await;
+    }
+
+    /// Waits until the node's [`BackgroundBudget`] allows `bytes` more bytes of background I/O. Call it once for each
+    /// piece of about 1 MiB or less.
+    pub async fn throttle(&self, bytes: usize, priority: Priority) {
+        let wait = self.budget.reserve(bytes as u64, priority, self.clock.elapsed());
+        if !wait.is_zero() {
+            self.sleep(wait).await;
+        }
     }
 
     /// Runs `future` for at most `duration`, as measured by this node's clock. Returns `None` on timeout.

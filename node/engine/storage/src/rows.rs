@@ -5,6 +5,7 @@
 //! are verified on every read from disk, and a mismatch is reported as `Damaged`.
 
 mod error;
+mod files;
 mod metrics;
 mod options;
 
@@ -14,15 +15,27 @@ mod tests;
 use crate::settings::Settings;
 use bytes::Bytes;
 use error::rocksdb_error;
+use files::RocksFiles;
 use metrics::RowsCollector;
 use options::Budget;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use rocksdb::{ColumnFamily, DB, FlushOptions, Range, ReadOptions, ReadTier, Snapshot, WriteOptions};
+use rocksdb::{
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, FlushOptions, Range, ReadOptions, ReadTier, Snapshot,
+    WriteOptions,
+};
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
+    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
     disk::{Visit, Write},
 };
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 pub(crate) const FAMILIES: [Family; 3] = [Family::Items, Family::Changes, Family::State];
 
@@ -32,6 +45,12 @@ const LAST_KEY: [u8; 32] = [0xff; 32];
 
 /// Default amount of disk space to keep free: enough for the largest flush, two log segments and a compaction.
 const RESERVE_BYTES: u64 = 1 << 30;
+
+/// Size of an ingested file, unless the disk is small. It equals RocksDB's default for the files that it writes itself.
+const FILE_BYTES: u64 = 64 << 20;
+
+/// A view that is older than this prevents the compaction of a deleted range, which would only rewrite the rows.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// An implementation of [`Rows`] backed by RocksDB.
 pub struct RocksRows {
@@ -45,6 +64,14 @@ struct Database {
     durable: ReadOptions,
     in_memory: ReadOptions,
     unlogged: WriteOptions,
+    /// The size at which a sorted file is closed, in bytes.
+    file_bytes: u64,
+    /// The number in the name of the next sorted file.
+    next_file: AtomicU64,
+    /// The number of calls of `flush` so far.
+    flushes_requested: AtomicU64,
+    /// The number of those calls whose writes are durable. The lock is held during a flush.
+    flushes_served: Mutex<u64>,
 }
 
 /// RocksDB's memory usage.
@@ -63,6 +90,7 @@ impl RocksRows {
         let families = FAMILIES.map(|family| (name(family), options::family(&budget, settings, family)));
         let db = DB::open_cf_with_opts(&options::database(&budget, settings), directory, families);
         let db = db.map_err(|error| rocksdb_error("open the RocksDB database", &error))?;
+        files::remove_leftovers(directory)?;
         let mut durable = ReadOptions::default();
         durable.set_read_tier(ReadTier::Persisted);
         let mut unlogged = WriteOptions::default();
@@ -75,6 +103,10 @@ impl RocksRows {
                 durable,
                 in_memory: read_options(MaxReadTier::Memory),
                 unlogged,
+                file_bytes: settings.small_file_bytes.unwrap_or(FILE_BYTES),
+                next_file: AtomicU64::new(0),
+                flushes_requested: AtomicU64::new(0),
+                flushes_served: Mutex::new(0),
             }),
         })
     }
@@ -110,6 +142,40 @@ impl Database {
         };
         let found = found.map_err(|error| rocksdb_error("read a row", &error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    /// Flushes all column families. Callers that wait at the same time share one flush, because each flush closes a
+    /// write buffer, and RocksDB stalls all writers while three closed buffers are waiting.
+    fn flush(&self) -> Result<(), DiskError> {
+        let request = self.flushes_requested.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut served = self.flushes_served.lock();
+        if *served >= request {
+            return Ok(());
+        }
+        let requested = self.flushes_requested.load(Ordering::SeqCst);
+        let families = FAMILIES.into_iter().map(|family| self.family(family)).collect::<Result<Vec<_>, _>>()?;
+        let flushed = self.db.flush_cfs_opt(&families, &FlushOptions::default());
+        flushed.map_err(|error| rocksdb_error("flush the rows", &error))?;
+        *served = requested;
+        Ok(())
+    }
+
+    /// Returns the free disk space and the reserve, or `None` if the file system does not report its size.
+    fn free_and_reserve_bytes(&self) -> Option<(u64, u64)> {
+        let disk = rustix::fs::statvfs(self.db.path()).ok().filter(|disk| disk.f_blocks > 0)?;
+        let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Some((free, self.reserve_bytes.unwrap_or(RESERVE_BYTES.min(all / 4))))
+    }
+
+    fn level_0_files(&self, family: Family) -> Result<u64, DiskError> {
+        let count = self.db.property_int_value_cf(self.family(family)?, "rocksdb.num-files-at-level0");
+        Ok(count.map_err(|error| rocksdb_error("count the files of level 0", &error))?.unwrap_or(0))
+    }
+
+    fn has_old_view(&self) -> bool {
+        // The property is a Unix time in seconds, or 0 without views.
+        let taken_s = self.db.property_int_value("rocksdb.oldest-snapshot-time").ok().flatten().unwrap_or(0);
+        taken_s > 0 && UNIX_EPOCH + Duration::from_secs(taken_s) + VIEW_AGE_MAX < SystemTime::now()
     }
 }
 
@@ -147,19 +213,28 @@ impl Rows for RocksRows {
     }
 
     fn flush(&self) -> Result<(), DiskError> {
-        let families = FAMILIES.map(|family| self.database.family(family));
-        let families = families.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let flushed = self.database.db.flush_cfs_opt(&families, &FlushOptions::default());
-        flushed.map_err(|error| rocksdb_error("flush the rows", &error))
+        self.database.flush()
+    }
+
+    fn create_files(&self, family: Family) -> Result<Box<dyn SortedFiles>, DiskError> {
+        Ok(Box::new(RocksFiles::new(Arc::clone(&self.database), family)))
+    }
+
+    fn compact(&self, family: Family, range: &KeyRange) -> Result<(), DiskError> {
+        if is_empty(range) || self.database.has_old_view() {
+            return Ok(());
+        }
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        // The range tombstone may already be in the last level, beside the rows that a view kept alive.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        let handle = self.database.family(family)?;
+        self.database.db.compact_range_cf_opt(handle, Some(&range.start), Some(end(range)), &options);
+        Ok(())
     }
 
     fn is_nearly_full(&self) -> bool {
-        // Some file systems do not report their size.
-        let Some(disk) = rustix::fs::statvfs(self.database.db.path()).ok().filter(|disk| disk.f_blocks > 0) else {
-            return false;
-        };
-        let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        free < self.database.reserve_bytes.unwrap_or(RESERVE_BYTES.min(all / 4))
+        self.database.free_and_reserve_bytes().is_some_and(|(free, reserve)| free < reserve)
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {
@@ -210,10 +285,28 @@ impl RowsView for RocksView {
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {
+        self.scan_with(read_options(self.tier), family, range, direction, visit)
+    }
+
+    fn scan_uncached(&self, family: Family, range: &KeyRange, visit: Visit<'_>) -> Result<(), DiskError> {
+        let mut options = read_options(self.tier);
+        options.fill_cache(false);
+        self.scan_with(options, family, range, Direction::Forward, visit)
+    }
+}
+
+impl RocksView {
+    fn scan_with(
+        &self,
+        mut options: ReadOptions,
+        family: Family,
+        range: &KeyRange,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), DiskError> {
         if is_empty(range) {
             return Ok(());
         }
-        let mut options = read_options(self.tier);
         options.set_snapshot(&self.snapshot);
         options.set_iterate_lower_bound(&range.start[..]);
         if let Some(end) = &range.end {
@@ -263,6 +356,11 @@ impl RowsStats for Database {
                 "rows_compaction_pending_bytes",
                 "Estimated bytes that pending RocksDB compactions must rewrite",
                 sum("rocksdb.estimate-pending-compaction-bytes"),
+            ),
+            (
+                "rows_level_0_files",
+                "Most SST files in level 0 of any column family. RocksDB throttles writes at 20",
+                FAMILIES.into_iter().filter_map(|family| self.level_0_files(family).ok()).max().unwrap_or(0),
             ),
             ("rows_stalled", "1 while RocksDB has stopped writes, otherwise 0", property("rocksdb.is-write-stopped")),
             (

@@ -68,7 +68,7 @@ impl TestCluster {
         let process = Arc::new(Process { tasks: tasks.clone(), node: Mutex::default() });
         (machine.starts, machine.process) = (start.start_counter, process.clone());
         let random = SeededRandom::new(id * 7_919 + start.start_counter);
-        let environment = Environment { clock: machine.clock.clone(), random, tasks };
+        let environment = Environment { clock: machine.clock.clone(), random, tasks, budget: Arc::default() };
         let (region, account_id, authority) = ("here".to_owned(), "0".repeat(12), Secret("a certificate".into()));
         let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority };
         let deps = NodeDeps {

@@ -144,6 +144,7 @@ impl TestCluster {
             clock: self.clock.fork_with_speed(self.clock_percents.get(&id).copied().unwrap_or(100)),
             random: SeededRandom::new(self.seed * 7_919 + number),
             tasks: tasks.clone(),
+            budget: Arc::default(),
         };
         let network = self.port(number);
         let test_node = self.nodes.entry(id).or_insert_with(|| TestNode {

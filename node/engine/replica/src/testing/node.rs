@@ -9,7 +9,7 @@ use stator_catalog::PartitionDescription;
 use stator_commands::{Command, CommandId};
 use stator_consensus::Groups;
 use stator_environment::{
-    Clock, Direction, DiskError, Environment, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
+    Clock, Direction, DiskError, Environment, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId, Timestamp};
 use stator_partition::Attempt;
@@ -20,7 +20,7 @@ use std::{
     ops::ControlFlow,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 use tokio::sync::oneshot;
@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 fn seeded_environment(seed: u64) -> (Environment, Arc<TestClock>) {
     let clock = TestClock::starting_at(1_600_000_000_000, 1_000 * SECOND);
     let (random, tasks) = (SeededRandom::new(seed), TestTasks::with_blocking_delay(5 * MS));
-    (Environment { clock: clock.clone(), random, tasks }, clock)
+    (Environment { clock: clock.clone(), random, tasks, budget: Arc::default() }, clock)
 }
 
 pub(crate) fn environment() -> Environment {
@@ -44,7 +44,13 @@ pub(crate) struct Disk {
     pub has_no_cache: AtomicBool,
     /// If set, flushes do nothing, so that a simulated crash can roll back to any batch.
     pub ignores_flushes: AtomicBool,
+    /// The number of calls of `create_files`.
+    pub file_sets: AtomicUsize,
+    /// The number of calls of `compact`.
+    pub compactions: AtomicUsize,
     before_next: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+    /// The number of modifying calls that still succeed, and the error of all later ones.
+    fails_after: Mutex<Option<(usize, DiskError)>>,
 }
 
 impl Disk {
@@ -64,6 +70,25 @@ impl Disk {
 
     pub fn fail(&self) {
         self.memory.fail(DiskError::Failed { action: "a read", reason: "failure injected by the test".to_owned() });
+    }
+
+    /// Lets `calls` more calls of `write`, `flush` and `create_files` succeed, and fails the later ones.
+    pub fn fail_after(&self, calls: usize, error: DiskError) {
+        *self.fails_after.lock() = Some((calls, error));
+    }
+
+    /// Cancels [`Disk::fail_after`].
+    pub fn repair(&self) {
+        *self.fails_after.lock() = None;
+    }
+
+    fn count_call(&self) -> Result<(), DiskError> {
+        match &mut *self.fails_after.lock() {
+            Some((0, error)) => return Err(error.clone()),
+            Some((calls, _)) => *calls -= 1,
+            None => {}
+        }
+        Ok(())
     }
 
     pub fn all_rows(&self) -> BTreeMap<(Family, Vec<u8>), Vec<u8>> {
@@ -106,11 +131,24 @@ impl Rows for Disk {
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError> {
+        self.count_call()?;
         self.after_hook().write(batch)
     }
 
     fn flush(&self) -> Result<(), DiskError> {
+        self.count_call()?;
         if self.ignores_flushes.load(Ordering::Relaxed) { Ok(()) } else { self.memory.flush() }
+    }
+
+    fn create_files(&self, family: Family) -> Result<Box<dyn SortedFiles>, DiskError> {
+        self.count_call()?;
+        self.file_sets.fetch_add(1, Ordering::Relaxed);
+        self.memory.create_files(family)
+    }
+
+    fn compact(&self, family: Family, range: &KeyRange) -> Result<(), DiskError> {
+        self.compactions.fetch_add(1, Ordering::Relaxed);
+        self.memory.compact(family, range)
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {

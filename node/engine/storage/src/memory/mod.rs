@@ -7,4 +7,4 @@ mod log;
 mod rows;
 
 pub use log::{MemoryLog, SyncMode};
-pub use rows::MemoryRows;
+pub use rows::{FileStep, MemoryRows};

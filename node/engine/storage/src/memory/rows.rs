@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use parking_lot::RwLock;
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
+    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
     disk::{Visit, Write},
 };
 use std::{
@@ -21,6 +21,13 @@ pub struct MemoryRows {
     versions: Arc<RwLock<Versions>>,
 }
 
+/// A call of [`SortedFiles`], at which [`MemoryRows::set_full_at`] injects a full disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FileStep {
+    Put,
+    Ingest,
+}
+
 #[derive(Default)]
 struct Versions {
     /// The versions of each row as (batch number, value), oldest first. A value of `None` is a deletion.
@@ -29,10 +36,13 @@ struct Versions {
     last: u64,
     /// Sequence number of the last write batch that is durable.
     durable: u64,
+    /// The sequence numbers of the ingestions since the last flush. They are durable although earlier batches are not.
+    ingested: BTreeSet<u64>,
     /// The number of open views (snapshots) at each batch number.
     views: BTreeMap<u64, usize>,
     failure: Option<DiskError>,
     is_nearly_full: bool,
+    full_at: Option<FileStep>,
     /// Keys that count as cached, because they were written or read since the last flush. All other rows count as being
     /// on disk only.
     in_memory: BTreeSet<Key>,
@@ -45,13 +55,15 @@ impl MemoryRows {
 
     /// Simulates a crash, which discards unflushed batches. `survivors` receives their number and returns how many of
     /// the oldest survive anyway, as after a background flush. Open views become invalid, and any injected failure is
-    /// cleared.
+    /// cleared. Ingested rows always survive.
     pub fn crash(&self, survivors: impl FnOnce(u64) -> u64) {
         let mut versions = self.versions.write();
         let unflushed = versions.last - versions.durable;
         let last = versions.durable + survivors(unflushed).min(unflushed);
+        let ingested = std::mem::take(&mut versions.ingested);
         versions.rows.retain(|_, row| {
-            row.retain(|(batch, _)| *batch <= last);
+            row.retain(|(batch, _)| *batch <= last || ingested.contains(batch));
+            row.iter_mut().for_each(|(batch, _)| *batch = last.min(*batch));
             !row.is_empty()
         });
         versions.last = last;
@@ -62,6 +74,12 @@ impl MemoryRows {
 
     pub fn set_nearly_full(&self, is_nearly_full: bool) {
         self.versions.write().is_nearly_full = is_nearly_full;
+    }
+
+    /// Makes `step` of all sorted files fail with [`DiskError::Full`], or none if it is `None`. Batches still succeed,
+    /// as they do within the reserve of a real disk.
+    pub fn set_full_at(&self, step: Option<FileStep>) {
+        self.versions.write().full_at = step;
     }
 
     /// Injects a disk failure. From now on, every read, write and flush fails.
@@ -75,10 +93,14 @@ impl Versions {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn get(&self, family: Family, key: &[u8], at: u64) -> Result<Option<Bytes>, DiskError> {
+    fn check_space(&self, step: FileStep) -> Result<(), DiskError> {
         self.check()?;
-        let row = self.rows.get(&(family, Bytes::copy_from_slice(key)));
-        Ok(row.and_then(|row| version(row, at)))
+        if self.full_at == Some(step) { Err(DiskError::Full { action: "write a sorted file" }) } else { Ok(()) }
+    }
+
+    /// Returns the value of `row` that would survive a crash.
+    fn durable_version(&self, row: &VecDeque<(u64, Option<Bytes>)>) -> Option<Bytes> {
+        row.iter().rev().find(|(batch, _)| *batch <= self.durable || self.ingested.contains(batch))?.1.clone()
     }
 
     /// Reads a row as of batch `at`, accessing no storage tier slower than `tier`.
@@ -160,7 +182,8 @@ impl Rows for MemoryRows {
 
     fn get_durable(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         let versions = self.versions.read();
-        versions.get(family, key, versions.durable)
+        versions.check()?;
+        Ok(versions.rows.get(&(family, Bytes::copy_from_slice(key))).and_then(|row| versions.durable_version(row)))
     }
 
     fn view_within(&self, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError> {
@@ -181,8 +204,17 @@ impl Rows for MemoryRows {
         let mut versions = self.versions.write();
         versions.check()?;
         versions.durable = versions.last;
+        versions.ingested.clear();
         versions.in_memory.clear();
         Ok(())
+    }
+
+    fn create_files(&self, family: Family) -> Result<Box<dyn SortedFiles>, DiskError> {
+        Ok(Box::new(MemoryFiles { versions: Arc::clone(&self.versions), family, rows: Vec::new() }))
+    }
+
+    fn compact(&self, _family: Family, _range: &KeyRange) -> Result<(), DiskError> {
+        self.versions.read().check()
     }
 
     fn is_nearly_full(&self) -> bool {
@@ -192,10 +224,43 @@ impl Rows for MemoryRows {
     fn size(&self, family: Family, range: &KeyRange) -> u64 {
         let versions = self.versions.read();
         let sizes = versions.keys(family, range).filter_map(|((_, key), row)| {
-            let value = version(row, versions.durable)?;
+            let value = versions.durable_version(row)?;
             Some((key.len() + value.len()) as u64)
         });
         sizes.sum()
+    }
+}
+
+struct MemoryFiles {
+    versions: Arc<RwLock<Versions>>,
+    family: Family,
+    rows: Vec<(Bytes, Bytes)>,
+}
+
+impl SortedFiles for MemoryFiles {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), DiskError> {
+        self.versions.read().check_space(FileStep::Put)?;
+        if self.rows.last().is_some_and(|(last, _)| key <= &last[..]) {
+            let reason = "the keys are not in ascending order".to_owned();
+            return Err(DiskError::Failed { action: "write a sorted file", reason });
+        }
+        self.rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        Ok(())
+    }
+
+    /// Never flushes, although RocksDB does if a write buffer overlaps the files. Callers must not rely on that.
+    fn ingest(self: Box<Self>) -> Result<(), DiskError> {
+        let mut versions = self.versions.write();
+        versions.check_space(FileStep::Ingest)?;
+        versions.last += 1;
+        let batch = versions.last;
+        versions.ingested.insert(batch);
+        for (key, value) in self.rows {
+            let key = (self.family, key);
+            versions.set(key.clone(), Some(value));
+            versions.in_memory.remove(&key);
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::settings::Settings;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 use stator_environment::Family;
+use std::sync::OnceLock;
 
 /// Number of closely spaced tombstones that triggers compaction of an SST file. Until they are compacted away, every
 /// scan for the head of a queue has to skip the tombstones of all earlier items.
@@ -12,6 +13,14 @@ const TOMBSTONE_COMPACTION_THRESHOLD: usize = 1_024;
 /// can be compacted away. A lower value would produce tiny SST files. The option is a string because the Rust bindings
 /// have no setter for it.
 const FLUSH_TRIGGER: &str = "memtable_op_scan_flush_trigger=8192";
+
+/// Upper limit for the writes of flushes and compactions, in bytes per second. RocksDB tunes the actual limit to the
+/// demand, down to a twentieth of this value. That spreads bursts, but lets compactions keep up with any steady load.
+const COMPACTION_RATE_MAX: i64 = 2 << 30;
+/// Interval at which the rate limiter grants bytes, in microseconds. At the lowest rate, one grant is about 1 MiB.
+const COMPACTION_REFILL_US: i64 = 10_000;
+/// Flushes have priority over compactions, except in one of this many intervals. This is RocksDB's default.
+const COMPACTION_FAIRNESS: i32 = 10;
 
 /// The block cache and write buffer budget that all column families share.
 pub(crate) struct Budget {
@@ -42,6 +51,9 @@ pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
     options.set_max_open_files(i32::try_from(settings.table_files_max).unwrap_or(i32::MAX));
     // Sync SST files incrementally, so that Raft log syncs do not wait behind a burst of writes.
     options.set_bytes_per_sync(1 << 20);
+    options.set_auto_tuned_ratelimiter(COMPACTION_RATE_MAX, COMPACTION_REFILL_US, COMPACTION_FAIRNESS);
+    // Otherwise the last scan that uses a compacted file deletes it, on a thread that serves clients.
+    options.set_avoid_unnecessary_blocking_io(true);
     options.set_skip_stats_update_on_db_open(true);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
@@ -51,22 +63,41 @@ pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
     options
 }
 
-pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Options {
+const COMPRESSION: DBCompressionType = DBCompressionType::Lz4;
+
+/// Returns the options that determine the format of a column family's SST files.
+fn file_format(family: Family) -> BlockBasedOptions {
     let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(&budget.cache);
     blocks.set_block_size(16 << 10);
-    // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     // The change log's column family needs no Bloom filter, because it is only scanned and never looked up by key.
     if family != Family::Changes {
         blocks.set_bloom_filter(10.0, false);
     }
+    blocks
+}
+
+/// Returns the options for writing a file that will be ingested. They are static, because a file's writer borrows them.
+pub(crate) fn sorted_file(family: Family) -> &'static Options {
+    static OPTIONS: [OnceLock<Options>; 3] = [const { OnceLock::new() }; 3];
+    OPTIONS[family as usize].get_or_init(|| {
+        let mut options = Options::default();
+        options.set_block_based_table_factory(&file_format(family));
+        options.set_compression_type(COMPRESSION);
+        options
+    })
+}
+
+pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Options {
+    let mut blocks = file_format(family);
+    blocks.set_block_cache(&budget.cache);
+    // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
+    blocks.set_cache_index_and_filter_blocks(true);
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     let mut options = Options::default()
         .get_options_from_string(FLUSH_TRIGGER)
         .expect("RocksDB should support the flush trigger option");
     options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_compression_type(COMPRESSION);
     // The write buffer manager decides when to flush. This limit only keeps one column family from using the whole
     // budget.
     options.set_write_buffer_size(budget.write_buffer_bytes / 2);

@@ -2,6 +2,7 @@
 //! detected.
 
 mod contract;
+mod ingestion;
 
 use super::*;
 use std::{

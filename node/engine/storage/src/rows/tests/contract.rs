@@ -1,5 +1,5 @@
-//! Property test: the RocksDB and in-memory row stores return the same results after random writes, flushes and
-//! crashes.
+//! Property test: the RocksDB and in-memory row stores return the same results after random writes, ingestions,
+//! flushes and crashes.
 
 use super::*;
 use crate::memory::MemoryRows;
@@ -11,6 +11,8 @@ const KEYS: u8 = 6;
 #[derive(Clone, Debug)]
 enum RowsStep {
     Write(WriteBatch),
+    Ingest(Family, BTreeMap<u8, u8>),
+    Compact(Family),
     Flush,
     View,
     Crash,
@@ -19,16 +21,35 @@ enum RowsStep {
 fn rows_step() -> impl Strategy<Value = RowsStep> {
     prop_oneof![
         8 => proptest::collection::vec(write(), 0..4).prop_map(|writes| RowsStep::Write(WriteBatch { writes })),
+        2 => (family(), proptest::collection::btree_map(0..KEYS, any::<u8>(), 0..4))
+            .prop_map(|(family, rows)| RowsStep::Ingest(family, rows)),
+        1 => family().prop_map(RowsStep::Compact),
         1 => Just(RowsStep::Flush),
         1 => Just(RowsStep::View),
         1 => Just(RowsStep::Crash),
     ]
 }
 
+fn family() -> impl Strategy<Value = Family> {
+    prop_oneof![Just(Family::Items), Just(Family::Changes), Just(Family::State)]
+}
+
+/// Runs `step` on both stores. If it makes RocksDB flush, which the contract allows, the model flushes too.
+fn run_on_both(real: &dyn Rows, model: &dyn Rows, step: impl Fn(&dyn Rows)) {
+    let (probe, value) = (b"", fastrand::u64(..).to_be_bytes().to_vec());
+    let mut batch = WriteBatch::default();
+    batch.put(Family::State, &probe[..], value.clone());
+    real.write(batch).expect("written");
+    step(real);
+    if real.get_durable(Family::State, probe).expect("read").is_some_and(|durable| durable == value) {
+        model.flush().expect("flushed");
+    }
+    step(model);
+}
+
 fn write() -> impl Strategy<Value = Write> {
-    let family = prop_oneof![Just(Family::Items), Just(Family::Changes), Just(Family::State)];
     let key = || (0..KEYS).prop_map(|key| Bytes::from(vec![key]));
-    (family, key(), proptest::option::of(key()), any::<u8>(), 0..6_u8).prop_map(|(family, key, end, value, kind)| {
+    (family(), key(), proptest::option::of(key()), any::<u8>(), 0..6_u8).prop_map(|(family, key, end, value, kind)| {
         match kind {
             0 => Write::DeleteRange { family, range: KeyRange { start: key, end } },
             1 => Write::Delete { family, key },
@@ -77,6 +98,15 @@ proptest! {
                     rows.write(batch.clone()).expect("written");
                     model.write(batch).expect("written");
                 }
+                RowsStep::Ingest(family, sorted) => run_on_both(rows, &model, |rows| {
+                    let mut files = rows.create_files(family).expect("created");
+                    sorted.iter().for_each(|(key, value)| files.put(&[*key], &[*value]).expect("written"));
+                    files.ingest().expect("ingested");
+                }),
+                RowsStep::Compact(family) => run_on_both(rows, &model, |rows| {
+                    let range = KeyRange { start: Bytes::from_static(&[1]), end: Some(Bytes::from_static(&[4])) };
+                    rows.compact(family, &range).expect("compacted");
+                }),
                 RowsStep::Flush => {
                     rows.flush().expect("flushed");
                     model.flush().expect("flushed");
