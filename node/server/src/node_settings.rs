@@ -30,6 +30,8 @@ pub struct NodeSettings {
     pub audit: AuditSettings,
     pub memory: Size,
     pub storage: stator_storage::Settings,
+    /// The upper limit of background I/O per second, or `None` for the default.
+    pub background_rate: Option<Size>,
     pub tables: TableSettings,
     pub anti_entropy: stator_global_tables_service::AntiEntropySettings,
     pub functions: FunctionSettings,
@@ -72,6 +74,9 @@ impl NodeSettings {
         settings.cluster.partitions_of_new_table = self.tables.partitions;
         settings.cluster.tables_max = self.tables.tables_max;
         settings.cluster.time_to_live_at_any_time = self.tables.ttl_changes == TtlChanges::Unlimited;
+        if let Some(rate) = self.background_rate {
+            settings.consensus.background_bytes_per_second = rate.0;
+        }
         settings.global_tables.anti_entropy = self.anti_entropy;
         settings.jobs.deleted_tables_max = self.tables.tables_max.unwrap_or(settings.jobs.deleted_tables_max);
         settings.lambda.policies_are_enforced = self.clients.authentication == Authentication::Verify;

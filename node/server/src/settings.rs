@@ -183,6 +183,11 @@ pub struct ClusterArgs {
         help_heading = "Cluster"
     )]
     pub zone: String,
+    /// Most bytes per second for moving replicas, backups and restores; the node uses less while they slow down writes
+    /// [default: 256MiB]
+    #[arg(long, env = "STATOR_BACKGROUND_RATE", value_name = "SIZE", help_heading = "Cluster")]
+    #[arg(value_parser = values::background_rate)]
+    pub background_rate: Option<Size>,
     /// Use this older cluster format, so that tests can simulate older releases
     #[arg(
         long,

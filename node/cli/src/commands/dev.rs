@@ -61,6 +61,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         audit: settings.audit,
         memory: settings.memory,
         storage: stator_storage::Settings { segment_bytes: SEGMENT_BYTES, ..Default::default() },
+        background_rate: None,
         tables: TableSettings {
             partitions: None,
             tables_max: None,

@@ -92,6 +92,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
             durability: settings.durability.into(),
             ..Default::default()
         },
+        background_rate: settings.cluster.background_rate,
         tables: TableSettings {
             partitions: settings.partitions,
             tables_max: settings.tables_max,

@@ -30,6 +30,7 @@ impl Groups {
         log: Arc<dyn RaftLog>,
         registry: &mut Registry,
     ) -> Arc<Groups> {
+        environment.budget.configure(settings.background_bytes_per_second, registry);
         let node = Node::new(settings, node, environment, network, log, Metrics::new(registry));
         node.network.serve(Service::Raft, Arc::new(RaftHandler(Arc::downgrade(&node))));
         node.network.serve(Service::Snapshot, Arc::new(SnapshotHandler(Arc::downgrade(&node))));

@@ -13,6 +13,8 @@ stator_environment::metrics! {
         pub(crate) snapshots_sent: Counter => "Snapshots sent completely",
         pub(crate) snapshots_received: Counter => "Snapshots installed",
         pub(crate) snapshot_sent_bytes: Counter => "Bytes of snapshot data sent",
+        pub(crate) snapshot_received_bytes: Counter => "Bytes of snapshot data received",
+        pub(crate) snapshots_without_space: Counter => "Incoming snapshots that failed because the disk was full",
         pub(crate) groups: Gauge => "Replicas open on this node",
         pub(crate) groups_led: Gauge => "Replicas on this node that are the leader of their Raft group",
         pub(crate) groups_quiescent: Gauge =>

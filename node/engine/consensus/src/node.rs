@@ -16,11 +16,6 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// While the node has other writes, it spends at most 1/`SNAPSHOT_TIME_SHARE` of the time sending snapshot chunks.
-const SNAPSHOT_TIME_SHARE: u32 = 8;
-/// Maximum delay of a snapshot chunk in favor of other writes, so that a slow link is not slowed down further.
-const YIELD_MAX: Duration = Duration::from_millis(250);
-
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) id: NodeId,
@@ -34,8 +29,8 @@ pub(crate) struct Node {
     pub(crate) searches: SearchQueue,
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
-    /// Earliest time at which the next snapshot chunk may be sent, on the node's monotonic clock.
-    next_chunk_at: Mutex<Duration>,
+    /// The replicas whose last snapshot did not fit on the disk, and until when they refuse the next one.
+    pub(crate) snapshots_refused_until: Mutex<BTreeMap<ReplicaId, Duration>>,
 }
 
 impl Node {
@@ -48,7 +43,7 @@ impl Node {
         metrics: Metrics,
     ) -> Arc<Node> {
         Arc::new(Node {
-            unsynced: UnsyncedWrites::new(environment.clock.clone(), &settings),
+            unsynced: UnsyncedWrites::new(&environment, &settings),
             is_short_of_space: AtomicBool::new(false),
             settings,
             id,
@@ -60,7 +55,7 @@ impl Node {
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
             failure: watch::Sender::new(None),
-            next_chunk_at: Mutex::default(),
+            snapshots_refused_until: Mutex::default(),
         })
     }
 
@@ -112,26 +107,5 @@ impl Node {
             }
             is_first
         });
-    }
-
-    /// Throttles snapshots: waits before a chunk of `bytes` bytes is sent, so that all snapshots together stay below
-    /// the rate limit. While the node has other writes, the wait also grows with `took`, the duration of the previous
-    /// chunk, because a slow chunk indicates busy disks, CPUs or links.
-    pub(crate) async fn throttle_snapshot(&self, bytes: usize, took: Duration) {
-        let rate = self.settings.snapshot_bytes_per_second.max(1);
-        let mut cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-        if self.unsynced.was_written_within(YIELD_MAX) {
-            cost = cost.max((took * SNAPSHOT_TIME_SHARE).min(YIELD_MAX));
-        }
-        let wait = {
-            let now = self.now();
-            let mut next = self.next_chunk_at.lock();
-            let start = (*next).max(now);
-            *next = start + cost;
-            start - now
-        };
-        if !wait.is_zero() {
-            self.environment.sleep(wait).await;
-        }
     }
 }

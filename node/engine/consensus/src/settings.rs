@@ -49,8 +49,9 @@ pub struct Settings {
     pub append_bytes_max: usize,
     /// Approximate size of one snapshot chunk, in bytes.
     pub snapshot_chunk_bytes: usize,
-    /// Rate limit for all snapshots that one node sends, in bytes per second.
-    pub snapshot_bytes_per_second: u64,
+    /// Upper limit of the node's budget for background I/O, such as snapshots, in bytes per second. It may differ
+    /// between nodes.
+    pub background_bytes_per_second: u64,
 }
 
 impl Default for Settings {
@@ -73,7 +74,7 @@ impl Default for Settings {
             purge_interval_ms: 10_000,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 1 << 20,
-            snapshot_bytes_per_second: 64 << 20,
+            background_bytes_per_second: stator_environment::budget::RATE_MAX_DEFAULT,
         }
     }
 }

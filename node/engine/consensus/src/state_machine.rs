@@ -75,7 +75,7 @@ pub trait SnapshotSource: Send + Sync + 'static {
 
 /// Receives the chunks of a snapshot. First, a durable marker flags the installation as incomplete. The replica serves
 /// no reads, even after a restart, until [`finish`](SnapshotSink::finish) has flushed everything and removed the
-/// marker.
+/// marker. [`DiskError::Full`] fails only the transfer, so it must leave the state ready for another installation.
 pub trait SnapshotSink: Send + 'static {
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError>;
 

@@ -5,12 +5,13 @@
 
 use crate::Settings;
 use parking_lot::Mutex;
-use stator_environment::{Clock, DoneCallback};
+use stator_environment::{BackgroundBudget, Clock, DoneCallback, Environment};
 use stator_mutants::Mutant;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 pub(crate) struct UnsyncedWrites {
     clock: Arc<dyn Clock>,
+    budget: Arc<BackgroundBudget>,
     stalled_after: Duration,
     bytes_max: usize,
     waiting: Mutex<PendingWrites>,
@@ -21,15 +22,14 @@ struct PendingWrites {
     /// Start time of each pending write, oldest first. The log completes writes in this order.
     start_times: VecDeque<Duration>,
     bytes: usize,
-    /// Start time of the most recent write, even if it has completed.
-    last: Option<Duration>,
 }
 
 impl UnsyncedWrites {
-    pub(crate) fn new(clock: Arc<dyn Clock>, settings: &Settings) -> Arc<UnsyncedWrites> {
+    pub(crate) fn new(environment: &Environment, settings: &Settings) -> Arc<UnsyncedWrites> {
         let stalled_after = Duration::from_millis(settings.stalled_after_ms);
         Arc::new(UnsyncedWrites {
-            clock,
+            clock: environment.clock.clone(),
+            budget: environment.budget.clone(),
             stalled_after,
             bytes_max: settings.unsynced_bytes_max,
             waiting: Mutex::default(),
@@ -44,7 +44,6 @@ impl UnsyncedWrites {
         let mut waiting = self.waiting.lock();
         let now = self.clock.elapsed();
         waiting.start_times.push_back(now);
-        waiting.last = Some(now);
         waiting.bytes += bytes;
         let unsynced = self.clone();
         Box::new(move |result| {
@@ -52,6 +51,8 @@ impl UnsyncedWrites {
             waiting.start_times.pop_front();
             waiting.bytes -= bytes;
             drop(waiting);
+            let synced_at = unsynced.clock.elapsed();
+            unsynced.budget.record_sync(synced_at.saturating_sub(now), synced_at);
             done(result);
         })
     }
@@ -62,10 +63,6 @@ impl UnsyncedWrites {
 
     pub(crate) fn has_waited(&self, time: Duration) -> bool {
         self.waiting.lock().start_times.front().is_some_and(|oldest| self.clock.elapsed() >= *oldest + time)
-    }
-
-    pub(crate) fn was_written_within(&self, time: Duration) -> bool {
-        self.waiting.lock().last.is_some_and(|last| self.clock.elapsed() < last + time)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -77,6 +77,12 @@ pub fn retry_delay_seconds(text: &str) -> Result<u64, String> {
     if (1..=3_600).contains(&seconds) { Ok(seconds) } else { Err("the delay must be between 1s and 1h".to_owned()) }
 }
 
+/// Parses `--background-rate`. Below 1 MiB/s, a chunk of a snapshot could run into its timeout.
+pub fn background_rate(text: &str) -> Result<Size, String> {
+    let size: Size = text.parse()?;
+    if size.0 >= 1 << 20 { Ok(size) } else { Err("the rate must be at least 1MiB".to_owned()) }
+}
+
 /// Parses `--stream-quota`. A partition tracks the size of its stream records only to within 1 MiB, so the quota must
 /// be well above that.
 pub fn stream_quota(text: &str) -> Result<Size, String> {

@@ -21,7 +21,7 @@ fn slow_snapshots() -> AllSettings {
     settings.consensus.log_bytes_max = 0;
     settings.consensus.purge_interval_ms = 500;
     settings.consensus.snapshot_chunk_bytes = 512;
-    settings.consensus.snapshot_bytes_per_second = 512;
+    settings.consensus.background_bytes_per_second = 512;
     settings
 }
 

@@ -7,19 +7,19 @@ use crate::{
     node::Node,
     raft_types::position,
     replica::{Core, Replica, applied_of},
-    runtime,
     wire::{
         ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries,
         decode_snapshot_request, head_is_valid, split_chunk,
     },
 };
 use bytes::Bytes;
-use stator_environment::{BoxFuture, DiskError, Handler};
+use stator_environment::{BoxFuture, DiskError, Handler, Priority};
 use stator_item::{NodeId, ReplicaId};
 use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
+use tokio::sync::oneshot;
 
 /// A snapshot that has been partly received.
 pub(crate) struct IncomingSnapshot {
@@ -46,6 +46,10 @@ impl IncomingSnapshot {
 /// Time without a chunk after which the sender must restart the snapshot. It is long enough for one retry of a chunk.
 const IDLE_TIMEOUT: Duration = CHUNK_TIMEOUT.saturating_mul(2);
 
+/// How long a replica refuses snapshots after one did not fit on the disk. Every attempt costs a transfer and flushes.
+const FULL_DISK_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+const SHUTTING_DOWN: &str = "the node is shutting down";
 const OUT_OF_ORDER: &str = "the snapshot message is out of order or belongs to another transfer";
 
 pub(crate) struct SnapshotHandler(pub(crate) Weak<Node>);
@@ -53,14 +57,28 @@ pub(crate) struct SnapshotHandler(pub(crate) Weak<Node>);
 impl Handler for SnapshotHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
-            return Box::pin(std::future::ready(Err("the node is shutting down".to_owned())));
+            return Box::pin(std::future::ready(Err(SHUTTING_DOWN.to_owned())));
         };
-        Box::pin(runtime::scope(node.environment.clone(), async move { Ok(encode(&answer(&node, body).await?)) }))
+        Box::pin(async move {
+            let (request, rest) = decode_snapshot_request(&body).map_err(|error| error.to_string())?;
+            let chunk_bytes = matches!(request.body, SnapshotBody::Chunk { .. }).then_some(rest.len());
+            // Use a task, because this future is dropped if the sender gives up. The replica's lock would then be
+            // released while a blocking thread still writes rows, and the next installation could overtake it.
+            let (sender, answered) = oneshot::channel();
+            let receiver = node.clone();
+            node.spawn("snapshot message", async move { drop(sender.send(answer(&receiver, request, rest).await)) });
+            let response = answered.await.map_err(|_| SHUTTING_DOWN)??;
+            // A late response slows the sender down. Only the sender knows whether this is a repair, and it applies the
+            // lower limit if it is not.
+            if let (Some(bytes), SnapshotResponse::Continue) = (chunk_bytes, &response) {
+                node.environment.throttle(bytes, Priority::Repair).await;
+            }
+            Ok(encode(&response))
+        })
     }
 }
 
-async fn answer(node: &Node, body: Bytes) -> Result<SnapshotResponse, String> {
-    let (request, rest) = decode_snapshot_request(&body).map_err(|error| error.to_string())?;
+async fn answer(node: &Node, request: SnapshotRequest, rest: Bytes) -> Result<SnapshotResponse, String> {
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
         return Err(format!("replica {} is not open on this node", request.to));
     };
@@ -113,6 +131,10 @@ fn check_offer(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Re
         return Ok(SnapshotResponse::HigherVote(own));
     }
     if replica.is_installing() {
+        if replica.node.snapshots_refused_until.lock().get(&replica.id).is_some_and(|until| replica.node.now() < *until)
+        {
+            return Err("the disk is too full for the snapshot".to_owned());
+        }
         // Reject a snapshot that is older than the purged position, because the log cannot restart before it.
         let behind = log.purged.is_some_and(|(index, _)| index > position.index);
         return if behind {
@@ -150,11 +172,11 @@ async fn start_install(
         // Saving the vote syncs the log, which also persists the marker that flags the snapshot installation as
         // incomplete.
         let kept = summary.vote.filter(|own| own.term == vote.term && own.elected).unwrap_or(vote);
-        log.save_vote_record(kept).await?;
-        let state = replica.state.clone();
-        blocking(replica, move || state.install()).await
+        log.save_vote_record(kept).await
     };
-    match started.await {
+    started.await.map_err(|error| fail_replica(replica, &error))?;
+    let state = replica.state.clone();
+    match blocking(replica, move || state.install()).await {
         Ok(sink) => {
             let applied = Applied { position: Some(head.position), membership: head.membership };
             Ok(IncomingSnapshot {
@@ -167,7 +189,7 @@ async fn start_install(
                 last_received_at: replica.node.now(),
             })
         }
-        Err(error) => Err(fail_replica(replica, &error)),
+        Err(error) => Err(fail_installation(replica, &error)),
     }
 }
 
@@ -179,7 +201,12 @@ async fn write_chunk(
     current.next += 1;
     current.last_received_at = replica.node.now();
     replica.start_no_vote_period();
-    blocking(replica, move || current.sink.chunk(chunk).map(|()| current)).await.map_err(|error| error.to_string())
+    replica.node.metrics.snapshot_received_bytes.inc_by(chunk.len() as u64);
+    blocking(replica, move || current.sink.chunk(chunk).map(|()| current)).await.map_err(|error| match error {
+        DiskError::Full { .. } => fail_installation(replica, &error),
+        // A chunk that cannot be decoded must not stop the node.
+        _ => error.to_string(),
+    })
 }
 
 /// Appends entries that follow the snapshot's position to the log, where the Raft core finds them after the
@@ -208,7 +235,7 @@ async fn append_entries(
 async fn finish(replica: &Arc<Replica>, snapshot: IncomingSnapshot) -> Result<(), String> {
     let Some(position) = snapshot.applied.position else { return Err("the snapshot has no position".to_owned()) };
     if let Err(error) = blocking(replica, move || snapshot.sink.finish(snapshot.applied)).await {
-        return Err(fail_replica(replica, &error));
+        return Err(fail_installation(replica, &error));
     }
     replica.log().purge_applied(position);
     match replica.start().await {
@@ -228,6 +255,21 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
 ) -> Result<T, DiskError> {
     replica.node.environment.on_disk("install a snapshot", work).await
+}
+
+/// Handles an error of the state machine, and returns its message. A full disk fails only this transfer, because the
+/// marker in the log keeps the replica waiting for the next one.
+fn fail_installation(replica: &Replica, error: &DiskError) -> String {
+    if !matches!(error, DiskError::Full { .. }) {
+        return fail_replica(replica, error);
+    }
+    tracing::warn!(replica = replica.id.0, %error, "a snapshot does not fit on the disk: free up space; will retry");
+    let (node, now) = (&replica.node, replica.node.now());
+    node.metrics.snapshots_without_space.inc();
+    let mut refused = node.snapshots_refused_until.lock();
+    refused.retain(|_, until| now < *until);
+    refused.insert(replica.id, now + FULL_DISK_RETRY_DELAY);
+    error.to_string()
 }
 
 /// Reports a disk error during the installation as a fatal failure, which stops the node. Returns the error message.

@@ -5,7 +5,7 @@ use crate::{
     LogPosition, SnapshotSource,
     encoding::{VoteRecord, encode},
     link::Link,
-    raft_types::{Entry, Types, position},
+    raft_types::{Entry, MembershipRecord, Types, position},
     replica::Replica,
     state::LockedStateMachine,
     wire::{
@@ -19,7 +19,7 @@ use openraft::{
     errors::{StreamingError, Unreachable},
     type_config::alias::SnapshotOf,
 };
-use stator_environment::{DiskError, NetworkError, Service};
+use stator_environment::{DiskError, NetworkError, Priority, Service};
 use stator_format::decode;
 use stator_mutants::Mutant;
 use std::{io, sync::Arc, time::Duration};
@@ -29,6 +29,10 @@ const ENTRIES_MIN: u64 = 64;
 /// Maximum attempts per snapshot message, so that one broken connection does not waste all chunks sent so far.
 const ATTEMPTS_MAX: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A snapshot is a repair if fewer than this many voters are responding.
+const HEALTHY_VOTERS_MIN: usize = 3;
+/// A voter counts as responding for this long after its last response.
+const RESPONDING_FOR: Duration = Duration::from_secs(5);
 
 type SendResult<T> = Result<T, StreamingError<Types>>;
 
@@ -86,7 +90,6 @@ impl Sender<'_> {
         let mut chunk_kind = ChunkKind::First(SnapshotHead { position: last, membership: applied.membership });
         let mut cursor: Option<Bytes> = None;
         let mut accepts_entries = !stator_mutants::is(Mutant::PurgeDuringSnapshot);
-        let mut took = Duration::ZERO;
         for number in 0.. {
             self.record_progress(last, false);
             // Send the remaining log entries before the final, empty snapshot chunk. The receiver wiped its log for the
@@ -95,20 +98,16 @@ impl Sender<'_> {
             if number > 0 && accepts_entries {
                 accepts_entries = self.send_entries(&mut last, if is_end { 1 } else { ENTRIES_MIN }).await?;
             }
-            let started_at = node.now();
             let (source, from, bytes_max) = (source.clone(), cursor.take(), node.settings.snapshot_chunk_bytes);
             let read = move || if is_end { Ok((source.empty_chunk(), None)) } else { source.chunk(from, bytes_max) };
             let read =
                 node.environment.blocking(read).await.ok_or_else(|| unreachable("this node is shutting down"))?;
             let (chunk, next) = read.map_err(disk)?;
-            let reading = node.now() - started_at;
-            node.throttle_snapshot(chunk.len(), took).await;
-            let started_at = node.now();
+            node.environment.throttle(chunk.len(), self.priority()).await;
             node.metrics.snapshot_sent_bytes.inc_by(chunk.len() as u64);
             let chunk_kind = std::mem::replace(&mut chunk_kind, ChunkKind::Middle);
             let request = self.request(SnapshotBody::Chunk { transfer: self.transfer, number, chunk_kind });
             let answer = self.call(encode_chunk(&request, is_end, &chunk)).await.map_err(unreachable)?;
-            took = reading + (node.now() - started_at);
             self.bytes += chunk.len() as u64;
             match (decode(&answer).map_err(unreachable)?, is_end) {
                 (SnapshotResponse::HigherVote(higher), _) => return Ok(higher),
@@ -120,6 +119,18 @@ impl Sender<'_> {
         self.record_progress(last, true);
         node.metrics.snapshots_sent.inc();
         Ok(self.vote)
+    }
+
+    /// Returns `Repair` if the group lacks a working voter, and `Normal` if the snapshot only moves a replica.
+    fn priority(&self) -> Priority {
+        let now = self.replica.node.now();
+        let healthy_voters = self.replica.with_metrics(|metrics| {
+            let responded_at = |voter: u64| metrics.heartbeat.as_ref()?.get(&voter).copied().flatten();
+            let is_responding = |voter| responded_at(voter).is_some_and(|at| now < at.into_inner().0 + RESPONDING_FOR);
+            let voters = MembershipRecord::of(&metrics.membership_config).members().voters.into_keys();
+            voters.filter(|id| *id == self.replica.id || (*id != self.link.to && is_responding(id.0))).count()
+        });
+        if healthy_voters < Some(HEALTHY_VOTERS_MIN) { Priority::Repair } else { Priority::Normal }
     }
 
     /// Sends the log entries after `last`, until fewer than `at_least` remain. Returns `false` if the receiver refuses

@@ -11,7 +11,7 @@ use crate::{
 };
 use futures::future::join_all;
 use openraft::{RaftMetrics, ServerState};
-use stator_environment::{BoxFuture, Handler, Service};
+use stator_environment::{BoxFuture, Handler, Priority, Service};
 use stator_format::FormatError;
 use stator_item::NodeId;
 use std::sync::Arc;
@@ -109,29 +109,31 @@ fn age_and_size_of_unsynced_writes_determine_whether_the_disk_is_stalled_or_over
 }
 
 #[test]
-fn snapshot_transfer_slows_below_its_rate_limit_while_the_node_handles_other_writes() {
-    for (written_ago_ms, bytes, took_ms, interval_ms) in
-        [(300, 125, 20, 125), (0, 125, 1, 125), (0, 125, 20, 160), (0, 125, 900, 250), (0, 500, 900, 500)]
-    {
-        run(async {
-            let fixture = Fixture::new(Settings { snapshot_bytes_per_second: 1_000, ..settings() }).await;
-            fixture.pending_write(0)(Ok(()));
-            pause(written_ago_ms).await;
-            let (node, start) = (fixture.node(), Instant::now());
-            let chunk = async |_| {
-                node.throttle_snapshot(bytes, ms(took_ms)).await;
-                start.elapsed()
-            };
-            assert_eq!(join_all((0..3).map(chunk)).await, [0, interval_ms, 2 * interval_ms].map(ms));
-        });
-    }
+fn slow_log_syncs_lower_the_rate_of_background_work() {
+    run(async {
+        let fixture = Fixture::new(settings()).await;
+        let environment = fixture.node().environment.clone();
+        let mut times_ms = Vec::new();
+        for sync_ms in [2, 2, 20, 20, 20, 20] {
+            for _ in 0..1_000 / sync_ms {
+                let synced = fixture.pending_write(0);
+                pause(sync_ms).await;
+                synced(Ok(()));
+            }
+            let start = Instant::now();
+            environment.throttle(1 << 20, Priority::Normal).await;
+            environment.throttle(0, Priority::Normal).await;
+            times_ms.push(start.elapsed().as_millis());
+        }
+        assert!(times_ms[1] <= 32 && times_ms[5] >= 100, "1 MiB took {times_ms:?} ms");
+    });
 }
 
 #[test]
 fn snapshot_transfer_is_rate_limited() {
     run(async {
         let fixture =
-            Fixture::leader(Settings { snapshot_bytes_per_second: 8, purge_interval_ms: 100, ..settings() }).await;
+            Fixture::leader(Settings { background_bytes_per_second: 8, purge_interval_ms: 100, ..settings() }).await;
         fixture.write(3).await;
         fixture.cluster.state(1).flush();
         fixture.cluster.groups(1).set_short_of_space(true);

@@ -266,3 +266,35 @@ fn snapshot_never_completes_after_a_failed_chunk_write() {
         assert_eq!((sender.middle(1).await, sender.last(2).await), (None, None));
     });
 }
+
+#[test]
+fn full_disk_at_any_step_fails_only_the_transfer_and_delays_the_next_one() {
+    for action in ["install", "chunk", "finish"] {
+        run(async {
+            let fixture = Fixture::follower(settings()).await;
+            fixture.cluster.state(1).fill_disk(action);
+            let sender = Sender(fixture.peer(LEADER), 1);
+            assert_eq!(sender.first(SNAPSHOT).await.is_some(), action == "finish");
+            assert_eq!((sender.last(1).await, fixture.group().failed().is_some()), (None, false), "{action}");
+            fixture.cluster.state(1).fill_disk("nothing");
+            let sender = Sender(fixture.peer(LEADER), 2);
+            assert_eq!((sender.offer(SNAPSHOT).await, sender.first(SNAPSHOT).await), (None, None));
+            pause(10_000).await;
+            assert_eq!((sender.first(SNAPSHOT).await, sender.last(1).await), (Some(Continue), Some(UpToDate)));
+            assert_eq!(fixture.cluster.state(1).payloads(), payloads(20..=21));
+        });
+    }
+}
+
+#[test]
+fn snapshot_receiver_delays_its_responses_to_stay_within_its_budget() {
+    run(async {
+        let fixture = Fixture::follower(Settings { background_bytes_per_second: 100, ..settings() }).await;
+        let (sender, start) = (Sender(fixture.peer(LEADER), 1), Instant::now());
+        assert_eq!(sender.first(SNAPSHOT).await, Some(Continue));
+        for number in 1..=20 {
+            assert_eq!(sender.middle(number).await, Some(Continue));
+        }
+        assert!(start.elapsed() >= ms(1_600), "20 chunks of 8 bytes take at least 1.6 s at 100 bytes per second");
+    });
+}

@@ -22,7 +22,7 @@ struct Inner {
     durable: Rows,
     installs: u32,
     has_work: bool,
-    failing: Option<&'static str>,
+    failing: Option<(&'static str, DiskError)>,
 }
 
 /// A test state machine that stores the applied payloads. Clones share the same state.
@@ -58,11 +58,17 @@ impl ListState {
 
     /// Makes the method named `action` return a disk error from now on.
     pub fn fail(&self, action: &'static str) {
-        self.0.lock().failing = Some(action);
+        let reason = "failure injected by the test".to_owned();
+        self.0.lock().failing = Some((action, DiskError::Failed { action, reason }));
+    }
+
+    /// Makes the method named `action` report a full disk from now on.
+    pub fn fill_disk(&self, action: &'static str) {
+        self.0.lock().failing = Some((action, DiskError::Full { action }));
     }
 
     fn attempt(&self, action: &'static str) -> Result<(), DiskError> {
-        if self.0.lock().failing == Some(action) { Err(DiskError::Full { action }) } else { Ok(()) }
+        self.0.lock().failing.clone().filter(|(failing, _)| *failing == action).map_or(Ok(()), |(_, error)| Err(error))
     }
 }
 

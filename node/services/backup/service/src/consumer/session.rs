@@ -264,7 +264,9 @@ impl<'a> Session<'a> {
                 .leader
                 .ask(ReadBaseSnapshot { after: after.clone(), bytes_max: READ_BYTES_MAX.min(file_bytes) })
                 .await?;
-            bytes += page.rows.iter().map(|row| (row.key.len() + row.item.len()) as u64).sum::<u64>();
+            let page_bytes = page.rows.iter().map(|row| row.key.len() + row.item.len()).sum();
+            node.environment().throttle(page_bytes, stator_environment::Priority::Normal).await;
+            bytes += page_bytes as u64;
             after = page.rows.last().map_or(after, |row| row.key.clone());
             rows.extend(page.rows);
             if page.is_last {
