@@ -440,4 +440,6 @@ scenarios! {
     /// A command's result is appended to the Raft log, but the preceding log entry, on which that result depends, is
     /// lost.
     LOST_PREDECESSOR = "lost-predecessor", entries::lost_predecessor;
+    /// A replica needs a snapshot, but its disk is too full to write or to ingest the files until later.
+    FULL_SNAPSHOT_RECEIVER = "full-snapshot-receiver", catching_up::full_snapshot_receiver;
 }

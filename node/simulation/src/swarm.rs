@@ -205,6 +205,7 @@ fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
         varied.consensus.log_entries_kept = 1 + rng.below(50);
         varied.consensus.purge_interval_ms = 200 + rng.below(2_000);
         varied.consensus.snapshot_chunk_bytes = 256 + rng.below(8_192) as usize;
+        varied.replica.ingest_bytes_min = varied.consensus.snapshot_chunk_bytes / 16;
     }
     if rng.chance(500) {
         varied.consensus.quiesce_after_ms = Some(500 + rng.below(2_000));

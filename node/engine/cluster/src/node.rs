@@ -106,6 +106,7 @@ impl Node {
             environment: environment.clone(),
             meters: Meters::new(deps.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
+            compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
             effects_memory: Arc::default(),
             claims: Arc::default(),

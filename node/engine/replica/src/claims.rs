@@ -182,16 +182,17 @@ impl Claims {
     }
 
     /// Durably deletes these partitions' replicas and the item rows that they claim. None of them may be open.
-    pub fn remove(&self, rows: &dyn Rows, partitions: &[PartitionId]) -> Result<(), DiskError> {
+    /// Returns the deleted ranges, for [`compact_removed`](crate::compact_removed).
+    pub fn remove(&self, rows: &dyn Rows, partitions: &[PartitionId]) -> Result<Vec<(Family, KeyRange)>, DiskError> {
         let mut ranges = Vec::new();
         for &partition in partitions {
             ranges.extend(self.of(partition).range().into_iter().flat_map(ItemRange::key_ranges));
             ranges.extend(state_ranges(partition));
             ranges.push((Family::State, rows::own_range(partition)));
         }
-        remove_data(rows, ranges)?;
+        remove_data(rows, ranges.clone())?;
         self.replicas.lock().retain(|partition, _| !partitions.contains(partition));
         self.changed.notify_one();
-        Ok(())
+        Ok(ranges)
     }
 }

@@ -10,6 +10,7 @@ mod check;
 mod claims;
 mod effects_memory;
 mod expiry_pass;
+mod ingestion;
 mod leader;
 mod mailbox;
 mod metering;
@@ -36,6 +37,7 @@ pub use check::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes,
 pub use claims::{Claim, Claims, ItemRange, StoredReplica};
 pub use effects_memory::EffectsMemory;
 pub use expiry_pass::ExpiryPass;
+pub use ingestion::compact_removed;
 pub use metering::{CapacityRequest, ConsumedHalfUnits, Meters, Throttling};
 pub use metrics::Metrics;
 pub use region_clocks::RegionClocks;

@@ -60,6 +60,8 @@ pub struct ReplicaDeps {
     /// Notified when a replica on this node proposes an entry. The other replicas then flush their batches, so that all
     /// share one disk sync.
     pub flushes: Arc<Notify>,
+    /// Held while the space of a removed replica is freed, so that many removals occupy only one thread.
+    pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
     /// The total number of request tokens held by the node's replicas.
     pub request_tokens: Arc<AtomicUsize>,
     pub effects_memory: Arc<EffectsMemory>,

@@ -26,6 +26,8 @@ pub struct Settings {
     pub effects_bytes_max: usize,
     /// Maximum bytes of stream records per partition, greater than zero. At this quota, the leader throttles writes.
     pub stream_quota_bytes: u64,
+    /// A key range of a snapshot with at least this many bytes is ingested as files. Smaller ones are written as rows.
+    pub ingest_bytes_min: usize,
     /// Whether strong reads may rely on the leader's lease. If `false`, they always confirm leadership with a quorum.
     pub lease_reads: bool,
     /// How the node handles requests that exceed a table's capacity. This should be the same on all nodes.
@@ -43,6 +45,7 @@ impl Default for Settings {
             request_tokens_bytes_max: 256 << 20,
             effects_bytes_max: 256 << 20,
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
+            ingest_bytes_min: 4 << 20,
             lease_reads: true,
             throttling: Throttling::Count,
         }

@@ -6,12 +6,13 @@
 
 use crate::{
     claims::{Claim, encode_marker},
+    ingestion::{self, RowWriter},
     rows::{self, ViewedRows},
     shared::{Shared, damaged},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use stator_consensus::{Applied, SnapshotSink, SnapshotSource};
-use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, RowsView, WriteBatch, disk::Write};
+use stator_environment::{DiskError, Family, KeyRange, Rows, RowsView, WriteBatch, disk::Write};
 use stator_partition::{keys, resize};
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -42,19 +43,14 @@ impl SnapshotSource for Source {
         for (number, (family, range)) in self.ranges.iter().enumerate().skip(first) {
             let start = resume.take().map_or_else(|| range.start.clone(), |last| keys_after(&last));
             let mut stopped_at = None;
-            self.view.scan(
-                *family,
-                &KeyRange { start, end: range.end.clone() },
-                Direction::Forward,
-                &mut |key, value| {
-                    put_row(&mut chunk, *family, key, value);
-                    if chunk.len() < bytes_max {
-                        return ControlFlow::Continue(());
-                    }
-                    stopped_at = Some(Bytes::copy_from_slice(key));
-                    ControlFlow::Break(())
-                },
-            )?;
+            self.view.scan_uncached(*family, &KeyRange { start, end: range.end.clone() }, &mut |key, value| {
+                put_row(&mut chunk, *family, key, value);
+                if chunk.len() < bytes_max {
+                    return ControlFlow::Continue(());
+                }
+                stopped_at = Some(Bytes::copy_from_slice(key));
+                ControlFlow::Break(())
+            })?;
             if let Some(key) = stopped_at {
                 let mut cursor = BytesMut::with_capacity(1 + key.len());
                 cursor.put_u8(number as u8);
@@ -121,6 +117,7 @@ fn decode_chunk(mut chunk: Bytes) -> Result<WriteBatch, DiskError> {
 /// Receives a snapshot into the rows of a replica.
 pub(crate) struct Sink {
     shared: Arc<Shared>,
+    writer: RowWriter,
 }
 
 impl Sink {
@@ -128,23 +125,20 @@ impl Sink {
     pub fn begin(shared: Arc<Shared>) -> Result<Sink, DiskError> {
         shared.set_installing();
         clear(&*shared.rows, &shared)?;
-        Ok(Sink { shared })
+        let writer = RowWriter::new(shared.rows.clone(), shared.every_range(), shared.settings.ingest_bytes_min);
+        Ok(Sink { shared, writer })
     }
 }
 
-/// Durably records that a snapshot installation is in progress, and then deletes the replica's state.
+/// Records that a snapshot installation is in progress, and then deletes the replica's state. Both are durable on
+/// return, as they must be before a file is ingested.
 fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
     let mut marker = WriteBatch::default();
     marker.put(Family::State, keys::installing_key(shared.partition), encode_marker(shared.claimed_items()));
     rows::put_owner(&mut marker, shared.partition, shared.replica);
+    marker.delete(Family::State, keys::applied_key(shared.partition));
     disk.write(marker)?;
-    disk.flush()?;
-    let mut batch = WriteBatch::default();
-    for (family, range) in shared.every_range() {
-        batch.delete_range(family, range);
-    }
-    batch.delete(Family::State, keys::applied_key(shared.partition));
-    disk.write(batch)
+    ingestion::clear_ranges(disk, &shared.every_range())
 }
 
 impl SnapshotSink for Sink {
@@ -154,10 +148,12 @@ impl SnapshotSink for Sink {
         if self.shared.claimed_items().is_none() && batch.writes.iter().any(is_item) {
             return Err(predates_retirement());
         }
-        self.shared.rows.write(batch)
+        let written = ingestion::puts(batch).try_for_each(|(family, key, value)| self.writer.put(family, key, value));
+        written.inspect_err(|error| self.writer.discard_if_full(error))
     }
 
-    fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
+    fn finish(mut self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
+        self.writer.finish().inspect_err(|error| self.writer.discard_if_full(error))?;
         let disk = &self.shared.rows;
         let stored = resize::stored_progress(self.shared.partition, &ViewedRows(disk.view()?)).map_err(damaged)?;
         let (is_retired, has_claim) = (matches!(stored, Some((_, true))), self.shared.claimed_items().is_some());

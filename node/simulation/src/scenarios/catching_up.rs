@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_dynamodb_api::Operation;
 use stator_item::NodeId;
+use stator_storage::memory::FileStep;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -22,6 +23,7 @@ fn slow_snapshots() -> AllSettings {
     settings.consensus.purge_interval_ms = 500;
     settings.consensus.snapshot_chunk_bytes = 512;
     settings.consensus.background_bytes_per_second = 512;
+    settings.replica.ingest_bytes_min = 1;
     settings
 }
 
@@ -68,6 +70,36 @@ pub(super) fn snapshot_under_writes(seed: u64) -> ScenarioResult {
         result.record(
             (ends != [ends[0]; 3]).then(|| format!("node {behind} did not catch up: the Raft logs end at {ends:?}")),
         );
+        result
+    })
+}
+
+pub(super) fn full_snapshot_receiver(seed: u64) -> ScenarioResult {
+    run_scenario(seed, slow_snapshots(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        let step = if seed.is_multiple_of(2) { FileStep::Put } else { FileStep::Ingest };
+        let fill_disks = |ctx: &ScenarioContext, step| {
+            for node in ctx.cluster.nodes() {
+                ctx.cluster.disk(node, |disk| disk.rows.set_full_at(step));
+            }
+        };
+        fill_disks(ctx, Some(step));
+        let (behind, other) = fall_behind(ctx).await;
+        // This is long enough for two whole transfers.
+        sleep(Duration::from_secs(45)).await;
+        let is_waiting = ctx.cluster.is_up(behind) && is_installing(ctx, behind);
+        result.record((!is_waiting).then(|| format!("node {behind} is not waiting for space for its snapshot")));
+        result.record(ctx.check_writable(other, PK, NODE_TIMEOUT).await);
+
+        fill_disks(ctx, None);
+        let is_installed = ctx.wait_until(LONG_TIMEOUT, |ctx| !is_installing(ctx, behind)).await;
+        result.record((!is_installed).then(|| format!("node {behind} has space again, but installed no snapshot")));
+        // Without the former leader, every write needs the rebuilt replica.
+        ctx.cluster.kill(other);
+        result.record(ctx.check_writable(behind, PK, LONG_TIMEOUT).await);
+        sleep(Duration::from_secs(2)).await;
+        let read = ctx.ask(behind, Operation::GetItem, eventual_get(), NODE_TIMEOUT).await.and_then(number_in);
+        result.record(check_eq("value on the rebuilt replica", read, Some(ctx.last())));
         result
     })
 }

@@ -182,7 +182,8 @@ impl Host {
         self.replica_changes.send_replace(catalog.revision());
         self.last_removal.record(catalog)?;
         let (rows, claims) = (self.deps.rows.clone(), self.deps.claims.clone());
-        self.deps.environment.on_disk("remove replicas", move || claims.remove(&*rows, &partitions)).await?;
+        let remove = move || claims.remove(&*rows, &partitions);
+        stator_replica::compact_removed(&self.deps, self.deps.environment.on_disk("remove replicas", remove).await?);
         for replica in logs {
             self.deps.groups.remove(replica).await?;
         }

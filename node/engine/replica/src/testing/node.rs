@@ -189,6 +189,7 @@ impl Node {
             metrics,
             region_clocks: Arc::default(),
             flushes: Arc::default(),
+            compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
             effects_memory: Arc::default(),
             claims: Arc::default(),
