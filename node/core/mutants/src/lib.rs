@@ -30,6 +30,28 @@ macro_rules! mutants {
 }
 
 mutants! {
+    /// Injected bug: a leader serves strong reads under its lease after it has proposed to retire.
+    KeepLeaseWhileRetiring = "keep-lease-while-retiring",
+    /// Injected bug: a successor starts before its first state is durable.
+    StartSuccessorBeforeFlush = "start-successor-before-flush",
+    /// Injected bug: the Raft log of a source is purged before all members can reach its retirement.
+    PurgeDuringResize = "purge-during-resize",
+    /// Injected bug: a source retires although a member is not ready.
+    RetireWithoutAllMembers = "retire-without-all-members",
+    /// Injected bug: the catalog routes to successors that have not committed an entry.
+    FinishResizeEarly = "finish-resize-early",
+    /// Injected bug: a plan is dropped from the catalog without a log entry that cancels it.
+    CancelInCatalogOnly = "cancel-in-catalog-only",
+    /// Injected bug: a restarted node removes the stored replicas that an old catalog copy does not list.
+    RemoveByStaleCatalog = "remove-by-stale-catalog",
+    /// Injected bug: removing a retired replica deletes all item rows in its range, without a claim on them.
+    ClearByRange = "clear-by-range",
+    /// Injected bug: a new replica of a retired partition replays the log instead of waiting for a snapshot.
+    ReplayRetiredLog = "replay-retired-log",
+    /// Injected bug: a successor opens while its source still claims the item rows.
+    OpenOverClaim = "open-over-claim",
+    /// Injected bug: a retired partition opens before an ancestor on the same node has retired.
+    OpenRetiredEarly = "open-retired-early",
     /// Injected bug: a log entry is treated as durable before it is synced.
     AcknowledgeBeforeSync = "acknowledge-before-sync",
     /// Injected bug: a restarted replica votes at once, although it may have promised a leader not to vote.
@@ -281,6 +303,24 @@ mutants! {
     TriggerSkipsPredecessor = "trigger-skips-predecessor",
     /// Injected bug: after a split, a successor announces a watermark although its predecessor has unsent changes.
     WatermarkSkipsPredecessor = "watermark-skips-predecessor",
+}
+
+impl Mutant {
+    /// The bugs in the protocol of splits and merges. Unit tests of `stator-cluster` catch them instead of the
+    /// simulation, because each needs the protocol to be run step by step.
+    pub const OF_RESIZES: &'static [Mutant] = &[
+        Mutant::KeepLeaseWhileRetiring,
+        Mutant::StartSuccessorBeforeFlush,
+        Mutant::PurgeDuringResize,
+        Mutant::RetireWithoutAllMembers,
+        Mutant::FinishResizeEarly,
+        Mutant::CancelInCatalogOnly,
+        Mutant::RemoveByStaleCatalog,
+        Mutant::ClearByRange,
+        Mutant::ReplayRetiredLog,
+        Mutant::OpenOverClaim,
+        Mutant::OpenRetiredEarly,
+    ];
 }
 
 /// Returns the responses of all partitions, or only the first one if `mutant` is active.

@@ -19,6 +19,7 @@ use stator_commands::{
     resize::{DescribeResize, Drain, Phase, Resize},
 };
 use stator_item::PartitionId;
+use stator_mutants::Mutant;
 use std::time::Duration;
 
 /// Timeout of a command to a partition, or of a catalog change.
@@ -39,14 +40,15 @@ pub enum Ended {
 pub async fn execute(node: &Node, plan: &ResizePlan) -> Result<Ended, Refusal> {
     match retire_first_source(node, plan).await {
         Ok(()) => retire_other_sources(node, plan).await?,
-        Err(reason) if !cancel_or_complete(node, plan).await? => {
+        Err(reason) if stator_mutants::is(Mutant::CancelInCatalogOnly) || !cancel_or_complete(node, plan).await? => {
             record(node, ResizeChange::Cancel { plan: plan.id() }).await?;
             return Ok(Ended::Cancelled(reason));
         }
         Err(_) => {}
     }
     // A strong read succeeds only once the successor has committed an entry, so a majority has its first state on disk.
-    for read in join_all(plan.successors.iter().map(|successor| ask(node, successor.id, DescribeResize))).await {
+    let successors = plan.successors.iter().filter(|_| !stator_mutants::is(Mutant::FinishResizeEarly));
+    for read in join_all(successors.map(|successor| ask(node, successor.id, DescribeResize))).await {
         read?;
     }
     record(node, ResizeChange::Finish { plan: plan.id() }).await?;
@@ -82,7 +84,7 @@ async fn retire_first_source(node: &Node, plan: &ResizePlan) -> Result<(), Strin
             _ => Err(format!("node {member} did not respond")),
         }
     });
-    futures::future::try_join_all(ready).await?;
+    futures::future::try_join_all(ready.filter(|_| !stator_mutants::is(Mutant::RetireWithoutAllMembers))).await?;
     let first = plan.sources.first().copied().ok_or_else(cancelled)?;
     let phase = ask(node, first, Resize::Retire(plan.id())).await.map_err(failed(first))?;
     if phase.is_retired() { Ok(()) } else { Err(cancelled()) }

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use stator_catalog::{PartitionDescription, TokenRange};
 use stator_environment::{DiskError, Family, KeyRange, Rows};
 use stator_item::{PartitionId, ReplicaId, TableId, Token};
+use stator_mutants::Mutant;
 use stator_partition::{keys, resize};
 use stator_rows::items::every_items_bounds;
 use std::collections::BTreeMap;
@@ -187,6 +188,11 @@ impl Claims {
         let mut ranges = Vec::new();
         for &partition in partitions {
             ranges.extend(self.of(partition).range().into_iter().flat_map(ItemRange::key_ranges));
+            if stator_mutants::is(Mutant::ClearByRange) {
+                let stored = resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)?;
+                let range = stored.map(|(progress, _)| ItemRange { table: progress.table, tokens: progress.tokens });
+                ranges.extend(range.into_iter().flat_map(ItemRange::key_ranges));
+            }
             ranges.extend(state_ranges(partition));
             ranges.push((Family::State, rows::own_range(partition)));
         }

@@ -111,7 +111,9 @@ impl Replica {
         description: PartitionDescription,
         replica: ReplicaId,
     ) -> Result<Replica, ConsensusError> {
-        deps.groups.require_snapshot(replica)?;
+        if !stator_mutants::is(stator_mutants::Mutant::ReplayRetiredLog) {
+            deps.groups.require_snapshot(replica)?;
+        }
         Replica::start(deps, Shared::open_with(description, replica, deps, Claim::None)?).await
     }
 

@@ -13,6 +13,7 @@ use stator_commands::{Command, Refusal, resize::Phase};
 use stator_consensus::{ConsensusError, Group, first_applied};
 use stator_environment::{DiskError, Family, Rows, WriteBatch};
 use stator_item::{NodeId, PartitionId};
+use stator_mutants::Mutant;
 use stator_partition::{
     PartitionState, keys,
     resize::{self, FinalState, Recount},
@@ -72,7 +73,7 @@ impl Retirement {
     pub fn holds_log(&self, state: &PartitionState) -> bool {
         match resize::phase(state) {
             Phase::Idle => false,
-            Phase::Prepared(_) => true,
+            Phase::Prepared(_) => !stator_mutants::is(Mutant::PurgeDuringResize),
             Phase::Retired(_) => !self.is_finished.load(Ordering::SeqCst),
         }
     }
@@ -170,7 +171,7 @@ pub fn build_successors(rows: &dyn Rows, claims: &Claims, node: NodeId) -> Resul
             built.push(plan);
         }
     }
-    if !built.is_empty() {
+    if !built.is_empty() && !stator_mutants::is(Mutant::StartSuccessorBeforeFlush) {
         rows.flush()?;
     }
     Ok(built)

@@ -260,7 +260,8 @@ impl Shared {
 
     /// Returns whether a valid leader lease is enough for a strong read. Call this after reading the lease.
     pub fn may_use_lease(&self) -> bool {
-        self.settings.lease_reads && !self.retirement.is_retiring()
+        self.settings.lease_reads
+            && (!self.retirement.is_retiring() || stator_mutants::is(stator_mutants::Mutant::KeepLeaseWhileRetiring))
     }
 
     pub fn is_installing(&self) -> bool {

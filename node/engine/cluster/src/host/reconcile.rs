@@ -12,6 +12,7 @@ use stator_catalog::{
 use stator_consensus::ConsensusError;
 use stator_environment::ReplicaLogState;
 use stator_item::{NodeId, PartitionId, ReplicaId};
+use stator_mutants::Mutant;
 use stator_replica::{Claim, ItemRange, Replica, build_successors};
 use std::{
     collections::BTreeSet,
@@ -115,6 +116,9 @@ impl Host {
             None => state.pending.extend(partitions_on(catalog, self.node)),
         }
         state.pending.extend(Resizes(catalog).plans().flat_map(|plan| &plan.successors).map(|successor| successor.id));
+        if stator_mutants::is(Mutant::RemoveByStaleCatalog) {
+            state.pending.extend(self.deps.claims.partitions(|_| true));
+        }
         state.pending.remove(&PartitionId::CATALOG);
         // Start successors first, because clients are waiting for them.
         for plan in self.build_successors().await? {
@@ -192,7 +196,8 @@ impl Host {
 
     fn is_unassigned(&self, id: PartitionId, catalog: &Catalog, is_fresh: bool) -> bool {
         let Some(stored) = self.deps.claims.get(id) else { return false };
-        let is_open = self.replica(id).is_some();
+        let (is_open, is_fresh) =
+            (self.replica(id).is_some(), is_fresh || stator_mutants::is(Mutant::RemoveByStaleCatalog));
         match assignment(catalog, id, self.node) {
             // An earlier replica's rows were kept until now, because they might have been the last copy.
             Some((_, member)) => {
@@ -239,7 +244,8 @@ impl Host {
         // A retired partition claims nothing. But an ancestor that has not applied `Retire` would still write its state.
         let is_retired = resizes.is_retired(partition.id);
         let overlapping = self.deps.claims.overlapping(ItemRange::of(partition));
-        let is_claimed = overlapping.into_iter().any(|other| !is_retired || other < partition.id);
+        let is_claimed = overlapping.into_iter().any(|other| !is_retired || other < partition.id)
+            && !stator_mutants::is(if is_retired { Mutant::OpenRetiredEarly } else { Mutant::OpenOverClaim });
         // A successor exists once its sources have retired, even if the catalog has not recorded that yet.
         let plan = resizes.plans().find(|plan| plan.successors.iter().any(|successor| successor.id == partition.id));
         let has_retired = |source: &PartitionId| self.replica(*source).is_some_and(|source| source.is_retired());

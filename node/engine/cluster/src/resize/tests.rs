@@ -1,5 +1,7 @@
 //! Splits and merges on real nodes, with the schedules that `docs/design/resize.md` lists.
 
+mod rules;
+
 use super::*;
 use crate::{Consistency, recovery::Plan, testing::*};
 use stator_catalog::Resizes;
@@ -192,6 +194,7 @@ fn moving_a_retired_partition_neither_copies_nor_deletes_items() {
         cluster.move_to(plan.sources[0], &[1, 2, 3]).await;
         wait_until("node 4 has removed the source", || cluster.replica(4, plan.sources[0]).is_none()).await;
         assert!(cluster.node(1).host.replica(plan.sources[0]).unwrap().is_retired());
+        cluster.machines[&1].rows.flush().unwrap();
         assert_eq!(
             cluster.machines[&1].rows.size(Family::Items, &KeyRange { start: Default::default(), end: None }),
             0
