@@ -193,10 +193,20 @@ impl Group {
         learners: &[Member],
         deadline: Duration,
     ) -> Result<(), ConsensusError> {
-        self.with_timeout(deadline, "membership change", async {
-            members::change(&self.0, term, voters, learners).await
-        })
-        .await
+        self.change_members_when_applied(term, (voters, learners), &|_| Box::pin(async { None }), deadline).await
+    }
+
+    /// Like [`Group::change_members`], but promotes a learner only once it has applied nearly as much as this leader. A
+    /// new voter with a long backlog could serve no reads, and would be slow to take over as the leader.
+    pub async fn change_members_when_applied(
+        &self,
+        term: u64,
+        (voters, learners): (&[Member], &[Member]),
+        applied_on: &members::AppliedIndexOn<'_>,
+        deadline: Duration,
+    ) -> Result<(), ConsensusError> {
+        self.with_timeout(deadline, "membership change", members::change(&self.0, term, voters, learners, applied_on))
+            .await
     }
 
     /// Transfers leadership to another voter that is nearly up to date.

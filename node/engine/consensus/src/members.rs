@@ -15,7 +15,7 @@ use openraft::{
     raft::Precondition,
     vote::leader_id_std::CommittedLeaderId,
 };
-use stator_environment::Service;
+use stator_environment::{BoxFuture, Service};
 use stator_format::decode;
 use stator_item::{NodeId, ReplicaId};
 use stator_mutants::Mutant;
@@ -30,6 +30,12 @@ const CAUGHT_UP_ENTRIES: u64 = 100;
 
 /// Polling interval for openraft state that has no change notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Interval at which a new voter is asked how far it has applied the log.
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Fetches the index of the last entry that the group's replica on a node has applied, or `None` if that is unknown.
+pub(crate) type AppliedIndexOn<'a> = dyn Fn(NodeId) -> BoxFuture<'static, Option<u64>> + Sync + 'a;
 
 /// Returns the running openraft instance for a leader-only operation. Fails with `NotLeader` if the instance was
 /// dropped to save memory, because leaders never drop theirs.
@@ -66,6 +72,7 @@ pub(crate) async fn change(
     term: u64,
     voters: &[Member],
     learners: &[Member],
+    applied_on: &AppliedIndexOn<'_>,
 ) -> Result<(), ConsensusError> {
     let running = running(replica)?;
     check_leads(replica, &running)?;
@@ -89,6 +96,9 @@ pub(crate) async fn change(
     let new_voters: Vec<u64> =
         voter_ids.iter().copied().filter(|id| !before.voters.iter().all(|set| set.contains(id))).collect();
     wait_until_caught_up(replica, &running, &new_voters).await?;
+    for id in &new_voters {
+        wait_until_applied(replica, &running, NodeId(desired[id]), applied_on).await?;
+    }
     if before.voters.len() != 1 || !before.voters.contains(&voter_ids) {
         let _guard = replica.voter_change_lock.lock().await;
         if !has_reachable_majority(replica, &running, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
@@ -172,6 +182,22 @@ async fn wait_until_caught_up(replica: &Replica, running: &Running, members: &[u
         }
         replica.node.environment.sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until the replica on `node` has applied almost all entries that this leader had applied when the call started.
+/// A replica that does not respond is not waited for, because a reversed change may have to restore a dead voter.
+async fn wait_until_applied(
+    replica: &Replica,
+    running: &Running,
+    node: NodeId,
+    applied_on: &AppliedIndexOn<'_>,
+) -> Result<(), ConsensusError> {
+    let goal = replica.applied_index().saturating_sub(CAUGHT_UP_ENTRIES);
+    while goal > 0 && applied_on(node).await.is_some_and(|applied| applied < goal) {
+        replica.node.environment.sleep(APPLIED_POLL_INTERVAL).await;
+        check_leads(replica, running)?;
+    }
+    Ok(())
 }
 
 /// Implements [`crate::Group::transfer`].
