@@ -183,7 +183,8 @@ def accelerated(cluster):
 
 
 def three_nodes(folder, *more):
-    return started_nodes(folder, 3, *more)
+    """Returns three unstarted nodes. Tables have four partitions, so that requests span partitions and leaders."""
+    return started_nodes(folder, 3, *more, *([] if "--partitions" in more else ["--partitions", "4"]))
 
 
 def started_nodes(folder, count, *more):

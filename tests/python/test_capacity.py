@@ -12,7 +12,12 @@ from refusals import refused
 LARGE = {"S": "x" * (300 * 1024 - 100)}
 
 
-@pytest.fixture(scope="module", params=[clusters.one_node, clusters.three_nodes])
+def three_nodes_by_capacity(folder, *more):
+    """Returns three nodes on which a table has only the partitions that its capacity needs."""
+    return clusters.started_nodes(folder, 3, *more)
+
+
+@pytest.fixture(scope="module", params=[clusters.one_node, three_nodes_by_capacity])
 def enforcing(request, tmp_path_factory):
     """A cluster that throttles requests above a table's capacity."""
     cluster = clusters.start(request.param(tmp_path_factory.mktemp("enforcing"), "--throttling", "enforce"))
@@ -134,7 +139,6 @@ def test_on_demand_table_is_throttled_above_its_maximum_throughput(no_retry_clie
         no_retry_client, BillingMode="PAY_PER_REQUEST", ProvisionedThroughput=None, OnDemandThroughput=maximum
     )
     put(no_retry_client, table, "a")
-    # Write the same item: the table has four partitions, and the leader of another partition has its own capacity.
     with refused("ThrottlingException", "maximum OnDemandThroughput") as error:
         put(no_retry_client, table, "a")
     assert reasons(error) == [("TableWriteMaxOnDemandThroughputExceeded", arn(table))]

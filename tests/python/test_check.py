@@ -23,7 +23,7 @@ def checked(node):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_check_compares_a_global_index_with_its_table(tmp_path, count):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, count))
+    cluster = clusters.start(clusters.started_nodes(tmp_path, count, "--partitions", "4" if count > 1 else "1"))
     try:
         client = cluster.client()
         create_table(

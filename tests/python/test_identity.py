@@ -232,7 +232,7 @@ def test_clone_rejects_running_source_and_nonempty_target(tmp_path, cleanup):
 
 
 def test_clone_command_fails_and_lists_tables_with_missing_partitions(tmp_path, cleanup):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 4, "--partitions", "8"), SECONDS_MAX)
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 4, "--partitions", "8", "--balance", "off"), SECONDS_MAX)
     cleanup.callback(cluster.kill)
     wait_healthy(cluster.nodes[0])
     create_table(client_of(cluster), "orders")

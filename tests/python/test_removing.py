@@ -28,7 +28,7 @@ def is_healthy(node):
 @pytest.fixture
 def five_nodes(tmp_path):
     """Five nodes that are not started yet. If they are started in order, their IDs are 1 to 5."""
-    cluster = clusters.started_nodes(tmp_path, 5)
+    cluster = clusters.started_nodes(tmp_path, 5, "--partitions", "4")
     yield cluster
     cluster.kill()
 

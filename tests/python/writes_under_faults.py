@@ -70,7 +70,7 @@ def log_latencies(name, latencies, started_at, ended):
 
 
 def measure(folder, args):
-    cluster = clusters.started_nodes(folder, 4)
+    cluster = clusters.started_nodes(folder, 4, "--partitions", "4")
     disk = Disk(cluster.nodes[2]) if args.fault == "stall" else None
     latencies, load = folder / "latencies", None
     try:

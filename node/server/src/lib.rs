@@ -23,6 +23,7 @@ pub mod node_settings;
 pub mod objects;
 mod open_files;
 mod reload;
+mod resources;
 pub mod settings;
 pub mod shutdown;
 mod sockets;

@@ -78,6 +78,8 @@ impl NodeSettings {
             settings.consensus.background_bytes_per_second = rate.0;
         }
         settings.global_tables.anti_entropy = self.anti_entropy;
+        settings.jobs.balancer = self.peers.as_ref().map(|peers| peers.balancer.clone()).unwrap_or_default();
+        settings.jobs.balancer.partitions_min = self.tables.partitions.unwrap_or(1);
         settings.jobs.deleted_tables_max = self.tables.tables_max.unwrap_or(settings.jobs.deleted_tables_max);
         settings.lambda.policies_are_enforced = self.clients.authentication == Authentication::Verify;
         settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
@@ -119,6 +121,7 @@ pub struct PeerSettings {
     pub listen: SocketAddr,
     pub advertise: Option<String>,
     pub join: Option<JoinSettings>,
+    pub balancer: stator_balancer::Settings,
 }
 
 /// The node to contact and the secret to use when joining a cluster.

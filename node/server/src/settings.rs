@@ -4,6 +4,7 @@ pub mod accelerator;
 pub mod anti_entropy;
 pub mod archive;
 pub mod audit;
+pub mod balancing;
 pub mod functions;
 pub mod secret;
 pub mod time;
@@ -81,7 +82,7 @@ pub struct StartSettings {
     /// loses acknowledged writes if machines crash together)
     #[arg(long, env = "STATOR_DURABILITY", default_value = "strict", help_heading = "Data")]
     pub durability: Durability,
-    /// Number of partitions for a new table [default: as in DynamoDB; 1 on a single node]
+    /// Number of partitions for a new table, below which no table is merged [default: 1, or as its capacity needs]
     #[arg(long, env = "STATOR_PARTITIONS", value_name = "COUNT")]
     #[arg(help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub partitions: Option<u64>,
@@ -200,6 +201,8 @@ pub struct ClusterArgs {
     /// Exit when the parent process with this PID exits, so that `stator demo` leaves no nodes behind
     #[arg(long, env = "STATOR_PARENT", hide = true, value_name = "PID")]
     pub parent: Option<i32>,
+    #[command(flatten)]
+    pub balancing: balancing::Balancing,
 }
 
 /// Settings for cross-origin requests (CORS) from web pages.

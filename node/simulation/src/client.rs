@@ -235,6 +235,18 @@ pub async fn create_table(cluster: &Cluster, through: NodeId, name: &str) -> Res
     create_table_from_spec(cluster, through, table, 2).await
 }
 
+/// Adds the warm throughput of four partitions to the `CreateTable` request of an on-demand table, so that a scenario
+/// spans several partitions. A configured number of partitions takes precedence.
+pub fn with_four_partitions(mut request: serde_json::Value) -> serde_json::Value {
+    let warm = serde_json::json!({"ReadUnitsPerSecond": 12_000, "WriteUnitsPerSecond": 4_000});
+    if request["BillingMode"] == "PAY_PER_REQUEST" && request["WarmThroughput"].is_null() {
+        let indexes = request.get_mut("GlobalSecondaryIndexes").and_then(|indexes| indexes.as_array_mut());
+        indexes.into_iter().flatten().for_each(|index| index["WarmThroughput"] = warm.clone());
+        request["WarmThroughput"] = warm;
+    }
+    request
+}
+
 /// Creates a table from `table` with the given number of partitions, and waits until it is active.
 pub async fn create_table_from_spec(
     cluster: &Cluster,

@@ -108,7 +108,7 @@ impl Regions {
             "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
         });
         let is_done = |status: u16, _: &Json| (status == 200).then_some(());
-        self.retry_until(0, (Operation::CreateTable, body), is_done).await?;
+        self.retry_until(0, (Operation::CreateTable, crate::client::with_four_partitions(body)), is_done).await?;
         for number in 0..INITIAL_ITEMS {
             let item = json!({"pk": {"S": format!("before-{number}")}, "v": {"N": "0"}});
             self.retry_until(0, (Operation::PutItem, json!({"TableName": "table", "Item": item})), is_done).await?;

@@ -7,6 +7,7 @@
 
 pub(crate) mod api_client;
 mod archive;
+mod balancing;
 mod caches;
 mod capacity;
 mod catching_up;
@@ -442,4 +443,14 @@ scenarios! {
     LOST_PREDECESSOR = "lost-predecessor", entries::lost_predecessor;
     /// A replica needs a snapshot, but its disk is too full to write or to ingest the files until later.
     FULL_SNAPSHOT_RECEIVER = "full-snapshot-receiver", catching_up::full_snapshot_receiver;
+    /// A fourth node joins, and gets its share of the replicas without an operator.
+    NEW_NODE = "new-node", balancing::new_node;
+    /// A node stays down until its replicas are rebuilt on other nodes, and then returns.
+    REPLACED_NODE = "replaced-node", balancing::replaced_node;
+    /// Two of five nodes are isolated, and neither is replaced until the other returns.
+    MANY_SILENT_NODES = "many-silent-nodes", balancing::many_silent_nodes;
+    /// The catalog's leader crashes during a maintenance hold, and is replaced only after the hold is released.
+    MAINTENANCE_HOLD = "maintenance-hold", balancing::maintenance_hold;
+    /// One key gets all reads until it has a partition of its own. The table then cools down and merges.
+    HOT_KEY = "hot-key", balancing::hot_key;
 }

@@ -80,6 +80,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
             listen: settings.cluster.peer_listen,
             advertise: settings.cluster.peer_advertise,
             join,
+            balancer: settings.cluster.balancing.into(),
         }),
         zone: settings.cluster.zone,
         is_accelerator: false,

@@ -129,14 +129,13 @@ fn accelerate(catalog: &mut Catalog, table: &str, settings: Acceleration) -> Res
 mod tests {
     use super::*;
     use crate::{
-        Change, TableSpec, placement,
+        Change, TableSpec,
         step::tests::{
             cluster, create, done, node, refused,
             samples::{active, plain_index},
             spec,
         },
     };
-    use stator_item::PartitionId;
 
     fn accelerate(table: &str, acceleration: Acceleration) -> Change {
         Change::Accelerator(AcceleratorChange::Accelerate { table: table.to_owned(), acceleration })
@@ -167,18 +166,6 @@ mod tests {
         done(&mut catalog, create(spec("t")));
         let members = catalog.partitions().flat_map(|partition| &partition.members);
         assert!(members.into_iter().all(|member| member.node == NodeId(1)));
-        let view = placement::ClusterView { alive: [NodeId(1), NodeId(2)].into(), ..Default::default() };
-        assert_eq!(
-            placement::moves(&catalog, &view, 10),
-            [],
-            "a cache-only node must not get a replica of the catalog either"
-        );
-        done(&mut catalog, Change::AddNode { node: node(3, 1), token: None });
-        let view = placement::ClusterView { alive: [1, 2, 3].map(NodeId).into(), ..Default::default() };
-        let placement::Move::Members(plan) = &placement::moves(&catalog, &view, 10)[0] else {
-            panic!("expected a membership plan")
-        };
-        assert_eq!((plan.partition, plan.add[0].0), (PartitionId::CATALOG, NodeId(3)));
     }
 
     #[test]

@@ -91,6 +91,8 @@ pub(crate) struct Membership {
     pub accelerators: BTreeSet<NodeId>,
     /// Nodes that are being decommissioned. Each is removed as soon as it has no replicas.
     pub leaving: BTreeSet<NodeId>,
+    /// The end of the last maintenance [hold](crate::hold), in milliseconds since 1970.
+    pub hold_until_ms: Option<u64>,
     /// Past recoveries from a lost majority (`stator recover`), oldest first.
     pub recoveries: Vec<crate::Recovery>,
     /// See [`history_hash`](crate::recovery::history_hash).

@@ -291,6 +291,11 @@ pub enum Change {
     ),
     /// A step in splitting or merging partitions.
     Resize(crate::ResizeChange),
+    /// Starts, replaces or releases the maintenance [hold](crate::hold).
+    Hold {
+        /// The end of the hold, in milliseconds since 1970. `None` releases it.
+        until_ms: Option<u64>,
+    },
 }
 
 impl From<ArchiveChange> for Change {
@@ -306,6 +311,7 @@ impl Change {
             section_change!(change) => (change.section.format)(change),
             Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
             Change::GlobalTable(change) if matches!(**change, crate::GlobalTableChange::AntiEntropy { .. }) => 5,
+            Change::Hold { .. } => crate::SCALE_OUT_FORMAT,
             Change::Accelerator(_) => 2,
             Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
             Change::Archive(_) | Change::ReversePlan { .. } => 4,
@@ -350,6 +356,7 @@ impl Change {
             | Change::UpdateNode { .. }
             | Change::RemoveNode { .. }
             | Change::Decommission(_)
+            | Change::Hold { .. }
             | Change::AddJoinToken { .. }
             | Change::RemoveJoinToken { .. }
             | Change::TableReady { .. }

@@ -125,6 +125,7 @@ records! {
         replication.applied_overrides: BTreeMap<TableId, ReplicaSettings>,
     },
     29 ResizeRecord "catalog's splits and merges" { placement.resizes: crate::resize::ResizeState },
+    30 Hold "catalog's maintenance hold" { membership.hold_until_ms: Option<u64> },
 }
 
 /// The snapshot encoding of the DAX service's empty state: version 1 and four empty collections.

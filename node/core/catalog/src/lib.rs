@@ -6,7 +6,7 @@
 //! epoch is reported.
 //!
 //! [`Catalog::step`] is deterministic: the same changes produce the same catalog on every node. A refused change has no
-//! effect. [`placement`] only proposes where replicas should be, and never changes the catalog itself.
+//! effect. [`placement`] chooses the nodes of new partitions.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]
@@ -22,6 +22,7 @@ pub mod cluster;
 pub mod codec;
 pub mod decommission;
 pub mod global_table;
+pub mod hold;
 pub mod loading;
 mod partition_map;
 pub mod placement;

@@ -28,6 +28,7 @@ impl NewTable {
     /// up on a single-node cluster gets more partitions when it is restored into a larger cluster.
     pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
         let warm = match self.spec.billing {
+            BillingSpec::OnDemand { .. } if catalog.format() >= crate::SCALE_OUT_FORMAT => self.spec.warm_throughput,
             BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
             BillingSpec::Provisioned { throughput } => throughput,
         };

@@ -1,14 +1,12 @@
-//! Replica placement: decides which nodes should hold each partition's replicas. The results are only proposals, which
-//! the catalog may refuse.
+//! Replica placement: the number of partitions and replicas, and the nodes of a new partition. `stator_balancer`
+//! decides all later moves.
 
-mod moves;
 #[cfg(test)]
 mod tests;
 
-pub use moves::{ClusterView, Move, moves};
-
 use crate::{
-    AcceleratorView, Catalog, Member, PartitionDescription, Role, TABLE_PARTITIONS_MAX, Throughput, TokenRange,
+    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, SCALE_OUT_FORMAT,
+    TABLE_PARTITIONS_MAX, Throughput, TokenRange,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{
@@ -37,6 +35,17 @@ pub fn partitions_needed(peak: Throughput) -> u64 {
     read.max(peak.write_units.div_ceil(PARTITION_WRITE_UNITS)).max(1)
 }
 
+/// Returns the throughput for which a table or index keeps partitions regardless of its load. The warm throughput that
+/// every on-demand table reports does not count, because one partition can serve it and splits when it must.
+pub fn requested_throughput(billing: &Billing, warm: Throughput) -> Throughput {
+    billing.peak(if warm == ON_DEMAND_WARM { Throughput::default() } else { warm })
+}
+
+/// Returns the throughput for which a new table or index gets partitions in the cluster format `format`.
+pub(crate) fn initial_throughput(billing: &Billing, warm: Throughput, format: u32) -> Throughput {
+    if format >= SCALE_OUT_FORMAT { requested_throughput(billing, warm) } else { billing.peak(warm) }
+}
+
 /// Returns the number of partitions for a new table or index. Unless `setting` overrides it, this is the number that
 /// DynamoDB would use. A single-node cluster uses 1, because more partitions would not be faster there.
 pub(crate) fn partitions_of_new_table(peak: Throughput, nodes_count: usize, setting: Option<u64>) -> u64 {
@@ -49,7 +58,7 @@ pub(crate) fn partitions_of_new_table(peak: Throughput, nodes_count: usize, sett
 }
 
 /// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.
-fn target_replica_count(partition: PartitionId, nodes_count: usize) -> usize {
+pub fn target_replica_count(partition: PartitionId, nodes_count: usize) -> usize {
     let most = if partition == PartitionId::CATALOG && nodes_count >= CATALOG_REPLICAS_MAX {
         CATALOG_REPLICAS_MAX
     } else {
@@ -151,7 +160,7 @@ impl ReplicaPlacer {
     fn place_partition(&mut self, number: u64) -> Vec<(NodeId, Role)> {
         let mut taken: BTreeSet<NodeId> = BTreeSet::new();
         while taken.len() < REPLICAS_MAX
-            && let Some(node) = self.next_node(&taken, &BTreeSet::new())
+            && let Some(node) = self.next_node(&taken)
         {
             taken.insert(node);
         }
@@ -168,14 +177,14 @@ impl ReplicaPlacer {
     }
 
     /// Picks the node for another replica of a partition that already has replicas on `taken`. Prefers responsive
-    /// nodes, then unused zones, then the node with the fewest replicas. Never picks a node in `excluded`.
-    fn next_node(&mut self, taken: &BTreeSet<NodeId>, excluded: &BTreeSet<NodeId>) -> Option<NodeId> {
+    /// nodes, then unused zones, then the node with the fewest replicas.
+    fn next_node(&mut self, taken: &BTreeSet<NodeId>) -> Option<NodeId> {
         let zones: BTreeSet<&str> =
             taken.iter().filter_map(|node| self.nodes.get(node)).map(|candidate| candidate.zone.as_str()).collect();
         let best = self
             .nodes
             .iter()
-            .filter(|(node, _)| !taken.contains(node) && !excluded.contains(node))
+            .filter(|(node, _)| !taken.contains(node))
             .min_by_key(|(node, candidate)| {
                 (candidate.avoided, zones.contains(candidate.zone.as_str()), candidate.replicas_count, **node)
             })

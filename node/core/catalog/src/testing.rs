@@ -216,6 +216,28 @@ pub fn set_format(catalog: &mut Catalog, format: u32) {
     catalog.format = format;
 }
 
+/// Gives a partition new replicas without a membership change. Each is given as its node, its role, and whether it is
+/// lost.
+pub fn set_members(catalog: &mut Catalog, id: stator_item::PartitionId, replicas: &[(NodeId, Role, bool)]) {
+    let mut partition = PartitionDescription::clone(catalog.partition(id).expect("the partition exists"));
+    partition.members.clear();
+    for &(node, role, _) in replicas {
+        catalog.last_ids.replica.0 += 1;
+        partition.members.push(Member { replica: catalog.last_ids.replica, node, role });
+    }
+    let partition = Arc::new(partition);
+    catalog.derived.routing.put(&partition);
+    catalog.placement.insert_partition(partition.clone());
+    for (member, _) in partition.members.iter().zip(replicas).filter(|(_, (_, _, is_lost))| *is_lost) {
+        catalog.placement.mark_lost(member.replica);
+    }
+}
+
+/// Marks nodes as leaving, without checking that they may leave.
+pub fn set_leaving(catalog: &mut Catalog, nodes: BTreeSet<NodeId>) {
+    catalog.membership.leaving = nodes;
+}
+
 /// Asserts that `value` encodes to `bytes`, and that `bytes` decodes to `value`.
 pub fn check_encoding<T: Data>(value: T, bytes: &[u8]) {
     assert_eq!(postcard::to_stdvec(&value).as_deref(), Ok(bytes));

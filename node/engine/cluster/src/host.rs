@@ -36,6 +36,7 @@ pub(crate) struct Host {
     /// Serializes opening and removing replicas. Acquire this lock before reading the catalog.
     pub reconcile_lock: Mutex<Reconciled>,
     pub contributors: Contributors,
+    pub balance: crate::balance::BalanceState,
     pub requests: InFlightRequests,
     /// The partitions for which this node is currently running a membership change.
     pub changing: Arc<InFlight<PartitionId>>,
@@ -68,6 +69,7 @@ impl Host {
             replicas: RwLock::default(),
             reconcile_lock: Mutex::default(),
             contributors: Contributors::default(),
+            balance: Default::default(),
             requests: InFlightRequests::default(),
             changing: InFlight::new(usize::MAX),
             reconciled_revision: AtomicU64::new(0),

@@ -7,6 +7,7 @@
 
 mod accelerators;
 mod access;
+pub mod balance;
 mod capacity_grants;
 mod catalog;
 mod clock;

@@ -1,13 +1,15 @@
 //! Membership changes and leadership transfers of one Raft group. They run on the group's leader.
 
 use crate::{
-    catalog::{Answer, wake},
+    catalog::{Answer, Message, decode, encode, wake},
     host::Host,
     partition_client::Deadline,
+    peer_requests::RESPONSE_TIMEOUT,
 };
-use stator_catalog::{Member, learners, placement::target, voters};
+use stator_catalog::{Member, SCALE_OUT_FORMAT, learners, placement::target, voters};
 use stator_consensus::{ConsensusError, Group};
-use stator_item::NodeId;
+use stator_environment::{BoxFuture, Service};
+use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
 use std::{collections::BTreeSet, time::Duration};
 
@@ -40,12 +42,15 @@ pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member
             return Answer::Failed("could not confirm that the catalog still plans these members".to_owned());
         }
         let (voters, learners): (Vec<_>, Vec<_>) = (voters(members).collect(), learners(members).collect());
+        let applied_on = |node| fetch_applied_index(host, group.partition(), node);
         // Stop if the catalog reverses the planned membership change. Otherwise a change that waits for a dead new
         // member would block the reverse change until it times out, and by then the catalog may plan the original
         // change again.
         tokio::select! {
             biased;
-            changed = group.change_members(initial.term, &voters, &learners, within) => answer(changed),
+            changed = group.change_members_when_applied(initial.term, (&voters, &learners), &applied_on, within) => {
+                answer(changed)
+            }
             () = target_changes(host, group, members), if !stator_mutants::is(Mutant::FollowStalePlan) => {
                 Answer::Failed("the plan was reversed".to_owned())
             }
@@ -56,6 +61,26 @@ pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member
         _ = leadership.wait_for(|now| now.term != initial.term) => Answer::NotLeader { leader: None },
         answer = change => answer,
     }
+}
+
+/// Returns the index of the last entry that this node's replica has applied, or `None` if it is not running.
+pub(crate) fn applied_index(host: &Host, partition: PartitionId) -> Option<u64> {
+    Some(host.group(partition)?.status().ok()?.applied.map_or(0, |applied| applied.index))
+}
+
+/// Asks another node for its [`applied_index`]. The result is `None` while the cluster format is below 8.
+fn fetch_applied_index(host: &Host, partition: PartitionId, node: NodeId) -> BoxFuture<'static, Option<u64>> {
+    let client = host.client.clone();
+    Box::pin(async move {
+        if client.copy.catalog().format() < SCALE_OUT_FORMAT {
+            return None;
+        }
+        let request = encode(&Message::AppliedIndex { partition });
+        match decode(&client.network.call(node, Service::Catalog, request, RESPONSE_TIMEOUT).await.ok()?)? {
+            Answer::AppliedIndex(index) => index,
+            _ => None,
+        }
+    })
 }
 
 async fn is_target(host: &Host, group: &Group, members: &[Member]) -> bool {

@@ -17,7 +17,7 @@ use std::{
 };
 
 /// Timeout of a request that the receiver can answer from memory.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a request to all `nodes` concurrently, and returns the responses of the nodes that respond in time.
 pub(crate) async fn ask_all(node: &Node, nodes: BTreeSet<NodeId>, request: &Message) -> BTreeMap<NodeId, Answer> {
@@ -65,20 +65,6 @@ impl Node {
             Answer::Consumed(consumed) => Some(consumed),
             _ => None,
         }
-    }
-
-    /// Returns the leader of each partition that is led by one of `nodes`, and the nodes that did not respond. The
-    /// partitions that those nodes lead are omitted.
-    pub async fn leaders_on(&self, nodes: &BTreeSet<NodeId>) -> (BTreeMap<PartitionId, NodeId>, BTreeSet<NodeId>) {
-        let (mut leaders, mut unresponsive) = (BTreeMap::new(), BTreeSet::new());
-        for node in nodes {
-            if let Some(Answer::LedPartitions(led)) = self.ask(*node, &Message::LedPartitions, RESPONSE_TIMEOUT).await {
-                leaders.extend(led.into_iter().map(|partition| (partition, *node)));
-            } else {
-                unresponsive.insert(*node);
-            }
-        }
-        (leaders, unresponsive)
     }
 
     /// Asks a partition's leader to change the members of its Raft group. After an error, the change may be incomplete

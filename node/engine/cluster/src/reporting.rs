@@ -1,6 +1,7 @@
 //! Handles requests from other nodes (`Service::Catalog`), and builds reports about the local replicas.
 
 use crate::{
+    balance,
     catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
     health, heartbeat,
     host::Host,
@@ -54,6 +55,9 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
         Message::LedPartitions => Answer::LedPartitions(led_partitions(client, host)),
+        Message::Load(request) => Answer::Load(balance::report(host, request).await),
+        Message::BalancerStatus => Answer::BalancerStatus(balance::published(host).as_deref().cloned().map(Box::new)),
+        Message::AppliedIndex { partition } => Answer::AppliedIndex(members::applied_index(host, partition)),
         Message::GrantCapacity { table_id, pool, shortfall } => {
             let catalog = client.copy.catalog();
             let now = host.deps.environment.clock.elapsed();
@@ -111,7 +115,7 @@ pub(crate) fn report(client: &CatalogClient, host: &Host) -> Report {
 
 /// Returns the partitions that this node leads. Does no disk I/O, because it is called twice a second for thousands of
 /// replicas.
-fn led_partitions(client: &CatalogClient, host: &Host) -> Vec<PartitionId> {
+pub(crate) fn led_partitions(client: &CatalogClient, host: &Host) -> Vec<PartitionId> {
     let replicas = host.replicas.read();
     let led = replicas.iter().filter(|(_, replica)| replica.leadership().leads).map(|(partition, _)| *partition);
     led.chain(client.leads().then_some(PartitionId::CATALOG)).collect()

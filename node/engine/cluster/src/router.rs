@@ -263,8 +263,9 @@ impl Router {
                 return leader;
             }
         }
-        if let Some(leader) = self.leaders.read().get(&partition.id) {
-            return *leader;
+        // A retry may follow a redirect to a new member that this node's catalog does not list yet.
+        if let Some(leader) = self.cached_leader(partition, attempts.tries > 0) {
+            return leader;
         }
         let others: Vec<NodeId> =
             partition.members.iter().map(|member| member.node).filter(|node| *node != self.host.node).collect();
@@ -274,10 +275,16 @@ impl Router {
         }
     }
 
+    /// Returns the partition's last known leader. Unless `may_be_new` is set, ignores one that is no longer a member.
+    fn cached_leader(&self, partition: &PartitionDescription, may_be_new: bool) -> Option<NodeId> {
+        let leader = self.leaders.read().get(&partition.id).copied();
+        leader.filter(|leader| may_be_new || partition.members.iter().any(|member| member.node == *leader))
+    }
+
     /// Returns the partition's leader if this node knows it, or else one of its members.
     pub fn probable_leader(&self, partition: &PartitionDescription) -> NodeId {
         let own = self.host.replica(partition.id).and_then(|own| own.leadership().leader);
-        let known = own.map(|(_, node)| node).or_else(|| self.leaders.read().get(&partition.id).copied());
+        let known = own.map(|(_, node)| node).or_else(|| self.cached_leader(partition, false));
         known.or_else(|| partition.members.first().map(|member| member.node)).unwrap_or(self.host.node)
     }
 

@@ -8,7 +8,7 @@
 //! - A [`WorkSource`] lists unfinished work, so that the monitor can report work that has stalled.
 //!
 //! This crate's own controllers complete table changes (`lifecycle`), limit the number of deleted tables whose streams
-//! are retained (`deleted_tables`), move replicas and leaders (`placement`), and split and merge partitions
+//! are retained (`deleted_tables`), run the balancer (`placement`), and split and merge partitions
 //! (`resize`). It depends on no service.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
@@ -27,7 +27,6 @@ pub use monitor::{MONITOR_INTERVAL, Scan, WorkSource, describe, scan_partitions}
 
 use consumer::Runner;
 use prometheus_client::registry::Registry;
-use stator_catalog::placement::ClusterView;
 use stator_cluster::Node;
 use std::{sync::Arc, time::Duration};
 
@@ -36,10 +35,8 @@ use std::{sync::Arc, time::Duration};
 pub struct Settings {
     /// How often the controllers check for pending work, such as replica placement and table changes.
     pub poll_interval: Duration,
-    /// Maximum number of concurrent membership changes, and of concurrent leadership transfers.
-    pub moves_max: usize,
-    /// How long a membership change may go without progress before it is reversed. Defaults to one hour.
-    pub move_stall_timeout: Duration,
+    /// The rules for moving, splitting and merging partitions.
+    pub balancer: stator_balancer::Settings,
     /// Maximum number of deleted tables whose streams are retained.
     pub deleted_tables_max: u64,
 }
@@ -48,8 +45,7 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             poll_interval: Duration::from_millis(500),
-            moves_max: 8,
-            move_stall_timeout: ClusterView::default().stall_timeout,
+            balancer: stator_balancer::Settings::default(),
             deleted_tables_max: 1_000,
         }
     }

@@ -11,8 +11,8 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_catalog::{
-    Billing, Catalog, Change, ON_DEMAND_WARM, PartitionDescription, ResizeChange, ResizePlan, Resizes,
-    TableDescription, Throughput, partitions_needed,
+    Billing, Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, TableDescription, Throughput,
+    partitions_needed, placement::requested_throughput,
 };
 use stator_cluster::{
     Node,
@@ -157,9 +157,7 @@ impl Resizer {
 
 /// Returns the number of partitions that the capacity of a table and of each of its global indexes needs.
 fn partitions_for_capacity(table: &TableDescription) -> impl Iterator<Item = (TableId, u64)> {
-    let needed = |billing: &Billing, warm| {
-        partitions_needed(billing.peak(if warm == ON_DEMAND_WARM { Throughput::default() } else { warm }))
-    };
+    let needed = |billing: &Billing, warm| partitions_needed(requested_throughput(billing, warm));
     let indexes =
         table.global_indexes.iter().map(move |index| (index.id, needed(&index.billing, index.warm_throughput)));
     indexes.chain([(table.id, needed(&table.billing, table.warm_throughput))])

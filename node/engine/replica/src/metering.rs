@@ -12,6 +12,7 @@
 //! implies that nothing was done.
 
 use crate::{
+    load::LoadCounter,
     metrics::Metrics,
     request::{Consistency, Request},
 };
@@ -24,7 +25,7 @@ use stator_capacity::{
 use stator_catalog::{CapacityKind, TableDescription, TokenRange};
 use stator_commands::{
     Command, Refusal, Reply,
-    capacity::{Throttled, Units},
+    capacity::{Limit, Throttled, Units},
     transactions::TransactionId,
 };
 use stator_item::{PartitionId, TableId};
@@ -187,12 +188,20 @@ pub(crate) struct Metering {
     /// The capacity cost of each transaction that this leader has prepared, kept until the transaction's `Finish`. The
     /// map is bounded, because each of these transactions holds intents.
     prepared: Mutex<BTreeMap<TransactionId, Cost>>,
+    pub load: LoadCounter,
 }
 
 impl Metering {
     pub fn new(meters: Arc<Meters>, partition: PartitionId, rows: TableId) -> Metering {
         let meter = meters.meter(rows);
-        Metering { partition, meters, meter, rates_version: Mutex::default(), prepared: Mutex::default() }
+        Metering {
+            partition,
+            meters,
+            meter,
+            rates_version: Mutex::default(),
+            prepared: Mutex::default(),
+            load: LoadCounter::default(),
+        }
     }
 
     pub fn enforces(&self) -> bool {
@@ -237,6 +246,9 @@ impl Metering {
             Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, kind, now),
             _ => self.meter.throttle.lock().admit(self.partition, table, kind, now),
         };
+        if admitted.as_ref().is_err_and(|throttled| throttled.limit == Limit::Partition) {
+            self.load.record_throttled();
+        }
         admitted.map_err(|throttled| self.refuse(throttled))
     }
 
@@ -258,8 +270,12 @@ impl Metering {
                 self.consume(CapacityKind::Write, &cost, table, now);
             }
         }
+        if let Command::Deliver(delivery) = &*request.command {
+            self.load.count_index_writes(delivery.changes.iter().map(|row| &row.key[..]));
+        }
         let Some(kind) = request.command.capacity_kind() else { return Ok(()) };
         let cost = Cost::of(&request.command, outcome, request.consistency == Consistency::Strong);
+        self.load.count(&request.command, kind, cost.own);
         if let Some(table) = table {
             if request.attempt == Attempt::First {
                 for entry in &cost.entries {

@@ -172,6 +172,11 @@ impl Replica {
         *self.leadership.borrow()
     }
 
+    /// Returns the load that this replica has served since the last call.
+    pub fn take_load(&self) -> crate::CountedLoad {
+        self.shared.metering.load.take()
+    }
+
     /// Executes a command and waits for its reply until the request's deadline.
     pub async fn submit(&self, request: Request) -> Result<Reply, Refusal> {
         if let Some(reason) = self.shared.unusable() {

@@ -81,7 +81,8 @@ pub async fn change(node: &Node, change: Change) {
 /// Returns its description.
 pub async fn create_test_table(ctx: &mut ScenarioContext, table: Json) -> Json {
     let name = table["TableName"].as_str().expect("the request has a table name").to_owned();
-    request_ok(ctx, Operation::CreateTable, with(json!({"BillingMode": "PAY_PER_REQUEST"}), table)).await;
+    let table = crate::client::with_four_partitions(with(json!({"BillingMode": "PAY_PER_REQUEST"}), table));
+    request_ok(ctx, Operation::CreateTable, table).await;
     let is_active = |answer: &Json| answer["Table"]["TableStatus"] == "ACTIVE";
     let mut described = poll_until(ctx, Operation::DescribeTable, json!({"TableName": name}), is_active).await;
     ctx.wait_for_catalog("the table", |catalog| catalog.table(&name).is_some()).await;

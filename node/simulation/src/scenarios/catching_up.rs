@@ -149,7 +149,7 @@ pub(super) fn returning_reader(seed: u64) -> ScenarioResult {
 pub(super) fn slow_move(seed: u64) -> ScenarioResult {
     const STALL_TIMEOUT: Duration = Duration::from_secs(5);
     let mut settings = slow_snapshots();
-    settings.jobs.move_stall_timeout = STALL_TIMEOUT;
+    settings.jobs.balancer.stall_timeout = STALL_TIMEOUT;
     // A Raft membership change can be reverted only between two attempts to execute it, so keep the attempts short.
     settings.cluster.membership_change_timeout = Duration::from_secs(3);
     run_scenario(seed, settings, async |ctx| {

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Billing, CapacityUpdate, Catalog, CatalogRefusal, GLOBAL_INDEXES_MAX, GlobalIndex, GlobalIndexSpec,
     INCLUDED_ATTRIBUTES_MAX, IndexStatus, IndexUpdate, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableStatus,
-    TableUpdate, Throughput, section::Event,
+    TableUpdate, Throughput, placement::initial_throughput, section::Event,
 };
 use stator_item::TableId;
 
@@ -164,8 +164,8 @@ pub(super) fn update(
         match change {
             IndexUpdate::Create(spec) => {
                 add(table, next_id, spec.clone(), quotas, format)?;
-                created =
-                    table.global_indexes.last().map(|index| (index.id, index.billing.peak(index.warm_throughput)));
+                let peak = |index: &GlobalIndex| initial_throughput(&index.billing, index.warm_throughput, format);
+                created = table.global_indexes.last().map(|index| (index.id, peak(index)));
             }
             IndexUpdate::Update { name, capacity } => {
                 quotas.check_update(Resource::Index(name), capacity)?;

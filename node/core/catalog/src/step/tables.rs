@@ -63,7 +63,10 @@ impl Catalog {
             ));
         }
         let expires = table.expires();
-        let mut table = self.add_table(table.spec(), None, avoid, at)?;
+        // System tables never split, so they start with the partitions that DynamoDB gives an on-demand table.
+        let count =
+            placement::partitions_of_new_table(ON_DEMAND_WARM, AcceleratorView(self).storage_nodes().count(), None);
+        let mut table = self.add_table(table.spec(), Some(count), avoid, at)?;
         if expires {
             // No partition has the table's description yet, so time to live can be enabled without incrementing the
             // description's version.
@@ -85,6 +88,8 @@ impl Catalog {
     ) -> Result<Arc<TableDescription>, CatalogRefusal> {
         let global_indexes = spec.global_indexes.clone();
         let stream = spec.stream;
+        let index_requests = global_indexes.iter().map(|index| index.capacity.warm_throughput());
+        let warm_requests: Vec<Throughput> = [spec.warm_throughput].into_iter().chain(index_requests).collect();
         let mut table = description(TableId(self.last_ids.table.0 + 1), spec, self.format, at);
         if let Some(view) = stream {
             self.enable_stream(&mut table, view, at)?;
@@ -96,9 +101,16 @@ impl Catalog {
         }
         self.last_ids.table = table.global_indexes.last().map_or(table.id, |index| index.id);
         let mut placer = placement::ReplicaPlacer::of(self, avoid);
-        self.place_partitions(table.id, table.billing.peak(table.warm_throughput), partitions, &mut placer);
-        for index in &table.global_indexes {
-            self.place_partitions(index.id, index.billing.peak(index.warm_throughput), partitions, &mut placer);
+        let indexes = table.global_indexes.iter().map(|index| (index.id, &index.billing, index.warm_throughput));
+        let all = [(table.id, &table.billing, table.warm_throughput)].into_iter().chain(indexes);
+        for ((id, billing, warm), request) in all.zip(warm_requests) {
+            // A warm throughput that the request names counts even if it equals the default.
+            let peak = if request == Throughput::default() {
+                placement::initial_throughput(billing, warm, self.format)
+            } else {
+                billing.peak(warm)
+            };
+            self.place_partitions(id, peak, partitions, &mut placer);
         }
         Ok(self.put_table(table))
     }

@@ -99,11 +99,19 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
         sleep(SECOND).await;
 
         let leaders = [(CATALOG, NodeId(1)), (written.id, NodeId(2)), (empty, NodeId(3))];
-        assert_eq!(node.leaders_on(&nodes(&[1, 2, 3, 9])).await, (leaders.into(), nodes(&[9])));
         assert_eq!(
             node.partition_client().partition_of(table, key("a").token()).map(|partition| partition.tokens),
             Some(written.tokens)
         );
+        let request = stator_balancer::report::LoadRequest { after: None, measure: false, split_bytes: 0 };
+        for (partition, leader) in leaders {
+            let report = crate::balance::load_report(&node, leader, request).await.unwrap();
+            assert_eq!(report.led.iter().map(|(led, _)| *led).collect::<Vec<_>>(), [partition]);
+            let next = stator_balancer::report::LoadRequest { after: Some(report.number), ..request };
+            let changes = crate::balance::load_report(&node, leader, next).await.unwrap();
+            assert_eq!((report.is_delta, changes.is_delta, changes.led), (false, true, Vec::new()));
+        }
+        assert_eq!(crate::balance::load_report(&node, NodeId(9), request).await, None);
         let mut digests = BTreeSet::new();
         for (id, other) in [1, 2, 3].map(|id| (id, cluster.node(id))) {
             assert_eq!(

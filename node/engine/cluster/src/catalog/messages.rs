@@ -2,6 +2,10 @@
 
 use crate::{impairments::Impairment, recovery::Inventory};
 use serde::{Deserialize, Serialize};
+use stator_balancer::{
+    report::{LoadReport, LoadRequest},
+    status::BalancerStatus,
+};
 use stator_capacity::{
     insights::Contributor,
     throttle::{CapacityGrant, Pool},
@@ -62,6 +66,12 @@ pub(crate) enum Message {
     WatchChanges { since: Version, with_digest: bool },
     /// Requests the piece at the byte `offset` of the catalog snapshot with this digest. Since cluster format 8.
     CatalogPiece { digest: u128, offset: u64 },
+    /// Requests the receiver's load report, which replaces `LedPartitions`. Since cluster format 8.
+    Load(LoadRequest),
+    /// Requests the balancer's status. Since cluster format 8.
+    BalancerStatus,
+    /// Requests the index of the last entry that the receiver's replica has applied. Since cluster format 8.
+    AppliedIndex { partition: PartitionId },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -113,6 +123,12 @@ pub(crate) enum Answer {
     Health(Option<bytes::Bytes>),
     CatalogChanges(#[serde(with = "stator_format::versioned")] Changes),
     CatalogPiece(#[serde(with = "stator_format::versioned")] Piece),
+    /// `None` if the node could not measure its load in time.
+    Load(Option<LoadReport>),
+    /// `None` unless the node leads the catalog.
+    BalancerStatus(Option<Box<BalancerStatus>>),
+    /// `None` if the replica is not running.
+    AppliedIndex(Option<u64>),
 }
 
 /// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].

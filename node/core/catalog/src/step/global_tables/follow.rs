@@ -15,7 +15,7 @@ use crate::{
             billing_spec,
         },
     },
-    placement::ReplicaPlacer,
+    placement::{ReplicaPlacer, initial_throughput},
     step::{
         global_indexes, scaling,
         table_update::{max_throughput, provisioned},
@@ -218,7 +218,8 @@ impl Step {
             }
             let id = TableId(catalog.last_ids.table.0 + 1);
             global_indexes::add(&mut table, id, spec, catalog.quotas(), catalog.format)?;
-            self.new_index = table.global_indexes.last().map(|index| (id, index.billing.peak(index.warm_throughput)));
+            let peak = |index: &GlobalIndex| initial_throughput(&index.billing, index.warm_throughput, catalog.format);
+            self.new_index = table.global_indexes.last().map(|index| (id, peak(index)));
             self.table = table;
             return Ok(true);
         };

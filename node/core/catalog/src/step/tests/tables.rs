@@ -201,3 +201,21 @@ fn table_limit_is_configurable_and_excludes_system_tables() {
     assert_eq!(refused(&mut catalog, create("b", Some(1))), CatalogRefusal::LimitExceeded(limit.into()));
     done(&mut catalog, create("b", None));
 }
+
+#[test]
+fn new_table_has_one_partition_unless_its_capacity_asks_for_more() {
+    let provisioned = |throughput| TableSpec { billing: BillingSpec::Provisioned { throughput }, ..spec("t") };
+    let warm = |warm_throughput| TableSpec { warm_throughput, ..spec("t") };
+    for (table, expected) in [
+        (spec("t"), 1),
+        (provisioned(units(5, 5)), 1),
+        (provisioned(ON_DEMAND_WARM), 4),
+        (warm(ON_DEMAND_WARM), 4),
+        (warm(units(12_000, 16_000)), 16),
+    ] {
+        let mut catalog = cluster(3);
+        samples::set_format(&mut catalog, SCALE_OUT_FORMAT);
+        let id = create_table(&mut catalog, table.clone());
+        assert_eq!(catalog.routing().partitions(id).count(), expected, "{table:?}");
+    }
+}

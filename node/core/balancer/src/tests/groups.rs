@@ -4,21 +4,21 @@
 //! `G` is presumed lost but responsive. Members are written like `1v 2l 3v!`: the node id, `v` for voter or `l` for
 //! learner, and `!` if the replica is lost.
 
-use super::*;
-use crate::decommission::{groups_count, is_leaving};
-use std::sync::Arc;
+use super::{
+    repair::{decommission, joined, three_node_cluster},
+    *,
+};
+use stator_catalog::decommission::{groups_count, is_leaving};
 
 const GROUP: PartitionId = PartitionId(1);
 
-fn members(catalog: &mut Catalog, text: &str) -> Vec<Member> {
-    let member = |word: &str| {
-        catalog.last_ids.replica.0 += 1;
-        let replica = catalog.last_ids.replica;
-        catalog.placement.lost_replicas.extend(word.ends_with('!').then_some(replica));
-        let role = if word.contains('v') { Role::Voter } else { Role::Learner };
-        Member { replica, node: NodeId(word[..1].parse().expect("a member starts with a node id")), role }
-    };
-    text.split(' ').map(member).collect()
+fn members(catalog: &Catalog) -> Vec<Member> {
+    catalog.partition(GROUP).expect("the partition exists").members.clone()
+}
+
+fn in_format(mut catalog: Catalog, format: u32) -> Catalog {
+    testing::set_format(&mut catalog, format);
+    catalog
 }
 
 /// Builds a cluster from the given node states, the members of the catalog's Raft group, and the members of one table
@@ -30,28 +30,30 @@ fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView
         done(&mut catalog, Change::AddNode { node: node(number, 1), token: None });
     }
     for (id, text) in [(PartitionId::CATALOG, of_catalog), (GROUP, of_group)] {
-        let members = members(&mut catalog, text);
-        Arc::make_mut(catalog.placement.partitions.get_mut(&id).expect("the partition exists")).members = members;
+        let replica = |word: &str| {
+            let role = if word.contains('v') { Role::Voter } else { Role::Learner };
+            (NodeId(word[..1].parse().expect("a member starts with a node id")), role, word.ends_with('!'))
+        };
+        testing::set_members(&mut catalog, id, &text.split(' ').map(replica).collect::<Vec<_>>());
     }
-    catalog.derive();
     let those = |letters: &str| {
         (1..).zip(nodes.chars()).filter(|(_, letter)| letters.contains(*letter)).map(|(id, _)| NodeId(id)).collect()
     };
-    catalog.membership.leaving = those("l");
+    testing::set_leaving(&mut catalog, those("l"));
     (catalog, ClusterView { alive: those("+lG"), presumed_lost: those("gG"), ..ClusterView::default() })
 }
 
 /// Plans a membership change that keeps the Raft group's first `kept` members and adds voters on the nodes in `add`.
 fn plan(catalog: &mut Catalog, kept: usize, add: &[u64]) -> Vec<Member> {
-    let keep = catalog.placement.partitions[&GROUP].members[..kept].to_vec();
+    let keep = members(catalog)[..kept].to_vec();
     let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
     done(catalog, Change::PlanMembers(MembershipProposal { partition: GROUP, epoch: 1, keep, add }));
-    catalog.placement.plans[&GROUP].members.clone()
+    catalog.plan(GROUP).expect("the plan exists").members.clone()
 }
 
 /// Formats the membership that placement proposes for a partition, marking new members with `+`.
 fn proposed(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<String> {
-    let proposal = moves(catalog, view, 9).into_iter().find_map(|planned| match planned {
+    let proposal = moves(catalog, view).into_iter().find_map(|planned| match planned {
         Move::Members(proposal) if proposal.partition == partition => Some(proposal),
         _ => None,
     })?;
@@ -149,7 +151,7 @@ fn decommission_requires_a_majority_both_with_and_without_the_node() {
 #[test]
 fn decommissioned_node_is_not_removed_while_a_pending_membership_change_includes_it() {
     let (mut catalog, _) = given("+++", "1v", "1v");
-    let former = catalog.placement.partitions[&GROUP].members.clone();
+    let former = members(&catalog);
     plan(&mut catalog, 1, &[2, 3]);
     assert!(matches!(refused(&mut catalog, decommission(3, [1, 3])), CatalogRefusal::NoMajorityLeft { .. }));
     for node in [2, 3] {
@@ -183,7 +185,7 @@ fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
     let alone = CatalogRefusal::OnlyVoter { node: FIRST_NODE, partition: GROUP };
     assert_eq!(refused(&mut given("++", "1v 2v", "1v 2l").0, Change::RemoveNode { id: FIRST_NODE }), alone);
     done(&mut catalog, Change::RemoveNode { id: NodeId(4) });
-    let [voter, learner] = catalog.placement.partitions[&GROUP].members[..] else { panic!("expected two members") };
+    let [voter, learner] = members(&catalog)[..] else { panic!("expected two members") };
     let propose = |epoch, keep: &[Member], add: &[u64]| {
         let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
         Change::PlanMembers(MembershipProposal { partition: GROUP, epoch, keep: keep.to_vec(), add })
@@ -198,7 +200,7 @@ fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
 #[test]
 fn looking_up_the_replica_on_a_node_finds_planned_members_and_skips_lost_ones() {
     let (mut catalog, view) = given("+++++", "1v", "1v 2v 3v!");
-    let former = catalog.placement.partitions[&GROUP].members.clone();
+    let former = members(&catalog);
     assert_eq!(catalog.member_on(GROUP, NodeId(3)), None);
     let planned = plan(&mut catalog, 1, &[3, 4]);
     assert_eq!(proposed(&catalog, &view, GROUP), None, "a group must have at most one membership plan at a time");
@@ -221,46 +223,39 @@ fn stalled_membership_change_is_reversed_if_it_waits_for_a_dead_node() {
         plan(&mut catalog, kept, add);
         let reverse = Move::Reverse { partition: GROUP };
         assert!(
-            !moves(&catalog, &view, 2).contains(&reverse),
+            !moves(&catalog, &view).contains(&reverse),
             "a plan must not be reversed while its stall time is unknown"
         );
         view.stalled_for.insert(GROUP, Duration::from_secs(age_s));
-        let moves = moves(&catalog, &view, 2);
-        assert_eq!(moves.contains(&reverse), is_reversed, "{nodes}, {of_group}");
-        assert_eq!(
-            moves.len(),
-            1 + usize::from(is_reversed),
-            "a reversal must not use up the move that the catalog's group needs"
-        );
+        assert_eq!(moves(&catalog, &view).contains(&reverse), is_reversed, "{nodes}, {of_group}");
     }
 }
 
 #[test]
 fn leadership_is_transferred_only_to_a_healthy_voter_and_not_during_a_membership_change() {
-    // The first node is the only voter of the catalog's group, so that group's leadership cannot move.
-    let to = |(catalog, view): &(Catalog, ClusterView), moves_max| {
+    let to = |(catalog, view): &(Catalog, ClusterView)| {
         let leaders = [(PartitionId::CATALOG, FIRST_NODE), (GROUP, FIRST_NODE)].into();
-        moves(catalog, &ClusterView { leaders, ..view.clone() }, moves_max).into_iter().find_map(|step| match step {
-            Move::Leader { to, .. } => Some(to.0),
+        moves(catalog, &ClusterView { leaders, ..view.clone() }).into_iter().find_map(|step| match step {
+            Move::Leader { partition: GROUP, to, .. } => Some(to.0),
             _ => None,
         })
     };
-    for (nodes, of_group, moves_max, expected) in [
-        ("+++", "1v 2v 3v", 1, Some(2)),
-        ("+++", "1v 2l 3v", 1, Some(3)),
-        ("+++", "1v 2v! 3v", 1, Some(3)),
-        ("+l++", "1v 2v 3v", 1, Some(3)),
-        // If up to two moves of replicas or leaders are allowed, the Raft group gets a membership change instead of a
-        // leadership transfer.
-        ("+++", "1v 2v! 3v", 2, None),
+    // The first node is the only voter of the catalog's group, so that group's leadership cannot move.
+    for (nodes, of_group, expected) in [
+        ("+++", "1v 2v 3v", Some(2)),
+        ("++", "1v 2l", None),
+        ("+++-", "1v 2v! 4v", None),
+        ("+-+", "1v 2v 3v", Some(3)),
+        // The Raft group gets a membership change instead.
+        ("+++", "1v 2v! 3v", None),
     ] {
-        assert_eq!(to(&given(nodes, "1v", of_group), moves_max), expected, "{nodes}, {of_group}");
+        assert_eq!(to(&given(nodes, "1v", of_group)), expected, "{nodes}, {of_group}");
     }
     let mut cluster = given("+++", "1v", "1v 2v 3v");
     cluster.1.impaired.insert(NodeId(2));
-    assert_eq!(to(&cluster, 1), Some(3));
+    assert_eq!(to(&cluster), Some(3));
     plan(&mut cluster.0, 3, &[]);
-    assert_eq!(to(&cluster, 1), None);
+    assert_eq!(to(&cluster), None);
 }
 
 #[test]
@@ -281,7 +276,7 @@ fn placing_a_new_partition_counts_replicas_that_pending_membership_changes_will_
     // In a two-node cluster, a new partition's only voter is placed on the node with the catalog's voter, because that
     // node must be up anyway.
     for (format, expected) in [(3, "1l 2v"), (4, "2v")] {
-        assert_eq!(placed(Catalog { format, ..given("++", "1l 2v", "2v").0 }, &[]), expected);
+        assert_eq!(placed(in_format(given("++", "1l 2v", "2v").0, format), &[]), expected);
     }
-    assert_eq!(placed(Catalog { format: 3, ..given("l++", "1v", "1v").0 }, &[2]), "2l 3v");
+    assert_eq!(placed(in_format(given("l++", "1v", "1v").0, 3), &[2]), "2l 3v");
 }

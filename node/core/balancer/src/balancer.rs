@@ -1,0 +1,280 @@
+//! The balancer's memory between rounds: load reports, averages, and the moves that it has recently made.
+
+use crate::{
+    Mode, Move, Reason, Settings,
+    lost_nodes::LostNodes,
+    moves::moves,
+    report::{Load, LoadReport, LoadRequest, PartitionLoad},
+    resize::LoadLimits,
+    round::Round,
+    settings::AVERAGED_MEASUREMENTS,
+    status::{BalancerStatus, Drains},
+    view::{ClusterView, PartitionStats},
+};
+use stator_catalog::{Catalog, SCALE_OUT_FORMAT, hold::held_until, placement::target, resize::Resizes};
+use stator_item::{NodeId, PartitionId, ReplicaId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// The input of one round, as seen by the catalog's leader.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    /// The time on the monotonic clock at which the reports were requested.
+    pub now: Duration,
+    /// The time in milliseconds since 1970.
+    pub wall_ms: u64,
+    /// The nodes that respond to heartbeats.
+    pub alive: BTreeSet<NodeId>,
+    /// The live nodes with a full or stalled disk, or a wrong clock.
+    pub impaired: BTreeSet<NodeId>,
+    /// The responses to [`Balancer::request`].
+    pub reports: BTreeMap<NodeId, LoadReport>,
+    /// For each pending membership change, the time since it last made progress.
+    pub stalled_for: BTreeMap<PartitionId, Duration>,
+}
+
+/// The sum of the reports that a node has sent.
+#[derive(Default)]
+struct Reported {
+    number: u64,
+    led: BTreeMap<PartitionId, PartitionLoad>,
+}
+
+/// Decides the moves of a cluster. A new catalog leader starts with a new balancer, so all waiting periods restart.
+///
+/// In each round, the caller sends every live node a [`request`](Self::request), passes the responses to
+/// [`round`](Self::round), starts the moves, and [`record`](Self::record)s each result.
+pub struct Balancer {
+    settings: Settings,
+    view: ClusterView,
+    reported: BTreeMap<NodeId, Reported>,
+    lost_nodes: LostNodes,
+    drains: Drains,
+    measurements: u32,
+    next_measurement: Duration,
+    /// The catalog's revision in the last round.
+    revision: u64,
+    /// Whether the last round found nothing to do.
+    is_idle: bool,
+    hold_until_ms: Option<u64>,
+}
+
+impl Balancer {
+    /// Creates a balancer that knows nothing about the cluster yet.
+    pub fn new(settings: Settings) -> Balancer {
+        Balancer {
+            settings,
+            view: ClusterView::default(),
+            reported: BTreeMap::new(),
+            lost_nodes: LostNodes::default(),
+            drains: Drains::default(),
+            measurements: 0,
+            next_measurement: Duration::ZERO,
+            revision: 0,
+            is_idle: false,
+            hold_until_ms: None,
+        }
+    }
+
+    /// Returns whether a round that starts at `now` measures the load.
+    pub fn is_measurement_due(&self, now: Duration) -> bool {
+        now >= self.next_measurement
+    }
+
+    /// Returns the request to send to `node` for a round that starts at `now`.
+    pub fn request(&self, node: NodeId, now: Duration) -> LoadRequest {
+        let after = self.reported.get(&node).map(|reported| reported.number);
+        LoadRequest { after, measure: self.is_measurement_due(now), split_bytes: self.settings.split_bytes }
+    }
+
+    /// Returns the partition's leader as of the last round.
+    pub fn leader(&self, partition: PartitionId) -> Option<NodeId> {
+        self.view.leaders.get(&partition).copied()
+    }
+
+    /// Returns the nodes whose replicas are being replaced because they have been unresponsive for too long.
+    pub fn presumed_lost(&self) -> &BTreeSet<NodeId> {
+        &self.view.presumed_lost
+    }
+
+    /// Returns the moves to start now, most urgent first. Returns `None` without running the rules if nothing has
+    /// changed since a round that found nothing to do, because they would dominate an idle cluster's CPU use.
+    pub fn round(&mut self, catalog: &Catalog, observation: Observation) -> Option<Vec<Move>> {
+        let is_measurement = self.is_measurement_due(observation.now);
+        let is_new_catalog = std::mem::replace(&mut self.revision, catalog.revision()) != catalog.revision();
+        let has_changed = self.observe(catalog, observation);
+        if self.is_idle && !has_changed && !is_new_catalog && !is_measurement {
+            return None;
+        }
+        self.update_partitions(catalog, is_measurement);
+        if is_measurement {
+            self.finish_measurement(catalog);
+        }
+        // Between measurements, balance only when the catalog has changed, which it does when a plan ends.
+        let is_due = is_measurement || self.view.is_converging && is_new_catalog;
+        let may_balance = catalog.format() >= SCALE_OUT_FORMAT && self.hold_until_ms.is_none();
+        let mode = if is_due && may_balance { self.settings.mode } else { Mode::Off };
+        let moves = moves(catalog, &self.view, &self.settings, mode);
+        let has_plans = catalog.plans().len() > 0 || Resizes(catalog).plans().next().is_some();
+        if is_due {
+            let is_balancing = |step: &Move| !matches!(step, Move::Leader { reason: Reason::Count, .. });
+            self.view.is_converging = moves.iter().any(is_balancing) || self.view.is_converging && has_plans;
+        }
+        self.is_idle = moves.is_empty() && !has_plans;
+        Some(moves)
+    }
+
+    /// Updates the state of the nodes. Returns whether anything has changed.
+    fn observe(&mut self, catalog: &Catalog, observation: Observation) -> bool {
+        let Observation { now, wall_ms, alive, mut impaired, reports, stalled_for } = observation;
+        // A node that sent no report appears to lead no partition. Exclude it from balancing, or a single lost message
+        // would move leaders to it. Moving the catalog leader also restarts all running jobs.
+        impaired.extend(alive.iter().filter(|node| !reports.contains_key(node)));
+        self.reported.retain(|node, _| reports.contains_key(node));
+        self.view.resources.retain(|node, _| alive.contains(node));
+        let mut has_changed = false;
+        for (node, report) in reports {
+            let reported = self.reported.entry(node).or_default();
+            reported.number = report.number;
+            self.view.resources.insert(node, report.resources);
+            if report.is_delta {
+                has_changed |= !report.led.is_empty() || !report.no_longer_led.is_empty();
+                report.no_longer_led.iter().for_each(|partition| drop(reported.led.remove(partition)));
+                reported.led.extend(report.led);
+            } else {
+                let led = report.led.into_iter().collect();
+                has_changed |= reported.led != led;
+                reported.led = led;
+            }
+        }
+        let hold_until_ms = held_until(catalog, wall_ms);
+        let may_replace = hold_until_ms.is_none() && catalog.format() >= SCALE_OUT_FORMAT;
+        let delay = self.settings.replace_after.filter(|_| may_replace);
+        let presumed_lost = self.lost_nodes.update(catalog, &alive, now, delay);
+        let view = &mut self.view;
+        has_changed |= (&alive, &impaired, &presumed_lost, hold_until_ms)
+            != (&view.alive, &view.impaired, &view.presumed_lost, self.hold_until_ms);
+        (view.now, view.stalled_for, self.hold_until_ms) = (now, stalled_for, hold_until_ms);
+        (view.alive, view.impaired, view.presumed_lost) = (alive, impaired, presumed_lost);
+        has_changed
+    }
+
+    fn update_partitions(&mut self, catalog: &Catalog, is_measurement: bool) {
+        let view = &mut self.view;
+        let led = self.reported.iter().flat_map(|(node, reported)| reported.led.keys().map(move |id| (*id, *node)));
+        view.leaders = led.collect();
+        for (id, reported) in self.reported.values().flat_map(|reported| &reported.led) {
+            let stats = view.partitions.entry(*id).or_default();
+            (stats.bytes, stats.size_cut) = (reported.bytes, reported.size_cut);
+            if is_measurement {
+                add_measurement(stats, reported);
+            }
+        }
+        let mut inherited = Vec::new();
+        view.partitions.retain(|id, stats| {
+            let Some(partition) = catalog.partition(*id) else { return false };
+            if let Some(next) = stats.next_leader {
+                let is_member = target(catalog, partition).iter().any(|member| member.node == next);
+                stats.next_leader = Some(next).filter(|_| is_member && view.leaders.get(id) != Some(&next));
+            }
+            let successors = Resizes(catalog).successors(*id);
+            if !successors.is_empty() {
+                let (Load { reads, writes }, count) = (std::mem::take(stats).load, successors.len() as f64);
+                inherited.extend(successors.iter().map(|next| (*next, reads / count, writes / count)));
+            }
+            true
+        });
+        // Successors inherit their predecessor's load until it is measured, or their nodes would seem to be idle.
+        for (id, reads, writes) in inherited {
+            let stats = view.partitions.entry(id).or_default();
+            if stats.measurements == 0 {
+                stats.load = Load { reads: stats.load.reads + reads, writes: stats.load.writes + writes };
+            }
+        }
+    }
+
+    /// Decides whether load counts, and starts or stops each partition's time of being hot or cold.
+    fn finish_measurement(&mut self, catalog: &Catalog) {
+        let now = self.view.now;
+        self.next_measurement = now + self.settings.interval;
+        self.measurements = self.measurements.saturating_add(1);
+        let busiest = self.view.resources.values().filter_map(|resources| resources.cpu_percent).max().unwrap_or(0);
+        self.view.is_busy = self.settings.mode > Mode::Off
+            && self.measurements > AVERAGED_MEASUREMENTS
+            && busiest >= self.settings.busy_cpu_percent;
+        let round = Round::new(catalog, &self.view, &self.settings);
+        let limits = LoadLimits::of(&round);
+        let changed: Vec<(PartitionId, bool, bool)> = (round.groups.iter())
+            .map(|group| (group, limits.is_hot(&round, group), limits.are_cold(&round, &[*group])))
+            .filter(|(group, hot, cold)| {
+                (*hot, *cold) != (group.stats.hot_since.is_some(), group.stats.cold_since.is_some())
+            })
+            .map(|(group, hot, cold)| (group.id(), hot, cold))
+            .collect();
+        for (id, is_hot, is_cold) in changed {
+            let stats = self.view.partitions.entry(id).or_default();
+            stats.hot_since = is_hot.then(|| stats.hot_since.unwrap_or(now));
+            stats.cold_since = is_cold.then(|| stats.cold_since.unwrap_or(now));
+        }
+    }
+
+    /// Records whether a move of the last round could be started. A successful move starts a cooldown, and a failed
+    /// one an exponential backoff.
+    pub fn record(&mut self, step: &Move, has_started: bool) {
+        let partition = match step {
+            // These are retried in every round, because the partition's safety or availability may depend on them.
+            Move::Members(_) | Move::Leader { reason: Reason::Count, .. } => return,
+            Move::Reverse { partition } => *partition,
+            Move::Exchange(exchange) => exchange.proposal.partition,
+            Move::Leader { partition, .. } | Move::Split { partition, .. } | Move::Merge { left: partition, .. } => {
+                *partition
+            }
+        };
+        let (now, period) = (self.view.now, self.settings.cooldown());
+        let stats = self.view.partitions.entry(partition).or_default();
+        let cooldown = &mut stats.cooldown;
+        // A split or merge that succeeds retires the partition. So back off after each, in case it is cancelled.
+        if !has_started || matches!(step, Move::Split { .. } | Move::Merge { .. }) {
+            cooldown.retry = now + self.settings.interval.saturating_mul(1 << cooldown.failures.min(6)).min(period);
+            cooldown.failures = cooldown.failures.saturating_add(1);
+            return;
+        }
+        cooldown.failures = 0;
+        match step {
+            Move::Reverse { .. } => cooldown.retry = now + period,
+            Move::Leader { reason: Reason::Load, .. } => cooldown.leader = now + period,
+            Move::Exchange(exchange) => {
+                cooldown.replica = Some((exchange.to, now + period));
+                stats.next_leader = exchange.interim_leader.map(|_| exchange.to);
+                if let Reason::Merge(other) = exchange.reason {
+                    for id in [partition, other] {
+                        self.view.partitions.entry(id).or_default().cooldown.merge = now + period;
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the state of the cluster as of the last round. `received` has the bytes that each new replica has
+    /// received of its snapshot.
+    pub fn status(&mut self, catalog: &Catalog, received: &BTreeMap<ReplicaId, u64>) -> BalancerStatus {
+        let mut status = BalancerStatus::of(catalog, &self.view, &self.settings, received);
+        status.hold_until_ms = self.hold_until_ms;
+        self.drains.estimate(catalog, &mut status, self.view.now);
+        status
+    }
+}
+
+/// Adds a measurement to the partition's exponential moving average. The first few are averaged with equal weights.
+fn add_measurement(stats: &mut PartitionStats, reported: &PartitionLoad) {
+    let Some(rates) = reported.rates else { return };
+    stats.measurements = (stats.measurements + 1).min(AVERAGED_MEASUREMENTS);
+    let weight = 1.0 / f64::from(stats.measurements);
+    stats.load.reads += weight * (rates.reads as f64 - stats.load.reads);
+    stats.load.writes += weight * (rates.writes as f64 - stats.load.writes);
+    (stats.is_throttled, stats.load_cut) = (reported.is_throttled, reported.load_cut);
+    stats.dominant_key.clone_from(&reported.dominant_key);
+}

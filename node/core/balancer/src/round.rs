@@ -1,0 +1,333 @@
+//! The working state of one round of decisions: each node's share of the work as it will be once all pending and
+//! proposed moves are done, and the limits on further moves.
+
+use crate::{
+    Move, Settings,
+    view::{ClusterView, PartitionStats},
+};
+use stator_catalog::{
+    AcceleratorView, Catalog, Member, PartitionDescription, TableStatus,
+    loading::is_loading,
+    placement::{target, target_replica_count},
+    resize::Resizes,
+};
+use stator_item::{NodeId, PartitionId};
+use std::{
+    collections::BTreeMap,
+    ops::{Index, IndexMut},
+};
+
+/// The capacity of a node for sending snapshots, and also for receiving them. A small partition takes one slot.
+const SNAPSHOT_SLOTS: u32 = 8;
+/// The slots that a large partition takes, so that a node sends two and receives two at a time.
+const LARGE_SNAPSHOT_SLOTS: u32 = 4;
+/// A node is out of balance if it differs from the mean by more than this fraction.
+const BAND: f64 = 0.1;
+
+/// A quantity that is balanced over the nodes, in order of priority.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Measure {
+    /// Load units, relative to the node's cores.
+    Load,
+    /// Stored bytes, relative to the size of the node's disk.
+    Bytes,
+    /// The number of replicas.
+    Count,
+}
+
+pub(crate) const MEASURES: [Measure; 3] = [Measure::Load, Measure::Bytes, Measure::Count];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Node {
+    /// Nodes in the same zone have the same number.
+    pub zone: usize,
+    pub is_alive: bool,
+    /// Whether the node may keep replicas: it stores data, is not leaving and is not presumed lost.
+    pub is_usable: bool,
+    /// Whether the node takes part in balancing.
+    pub is_healthy: bool,
+    /// The node's amount of each [`Measure`].
+    pub amounts: [f64; 3],
+    /// The node's capacity for each [`Measure`], in any unit that all nodes share.
+    pub capacities: [f64; 3],
+    /// The used and the total bytes of the disk.
+    disk: Option<(f64, f64)>,
+    pub slots_in: u32,
+    pub slots_out: u32,
+    /// The leaderships that the node gives away in this round.
+    pub transfers: u32,
+    pub is_resizing: bool,
+    /// The positions in [`Round::groups`] of the partitions that had a replica here when the round began.
+    pub groups: Vec<usize>,
+}
+
+impl Node {
+    /// Returns the node's amount of `measure` relative to its capacity.
+    pub fn level(&self, measure: Measure) -> f64 {
+        self.amounts[measure as usize] / self.capacities[measure as usize]
+    }
+
+    /// Returns whether more than `fraction` of the disk would be used after adding `bytes`.
+    pub fn is_disk_above(&self, fraction: f64, bytes: u64) -> bool {
+        self.disk.is_some_and(|(used, total)| used + bytes as f64 > fraction * total)
+    }
+
+    fn use_disk(&mut self, bytes: f64) {
+        self.disk.iter_mut().for_each(|(used, _)| *used += bytes);
+    }
+}
+
+/// All nodes that ever joined. Node ids are small and dense, so they serve as positions.
+pub(crate) struct Nodes(Vec<Node>);
+
+impl Index<NodeId> for Nodes {
+    type Output = Node;
+
+    fn index(&self, id: NodeId) -> &Node {
+        &self.0[id.0 as usize]
+    }
+}
+
+impl IndexMut<NodeId> for Nodes {
+    fn index_mut(&mut self, id: NodeId) -> &mut Node {
+        &mut self.0[id.0 as usize]
+    }
+}
+
+impl Nodes {
+    fn new(catalog: &Catalog, view: &ClusterView) -> Nodes {
+        let last = catalog.nodes().map(|node| node.id.0 as usize).max().unwrap_or(0);
+        let mut nodes = Nodes(vec![Node { capacities: [1.0; 3], ..Node::default() }; last + 1]);
+        let mut zones = BTreeMap::new();
+        for node in catalog.nodes() {
+            let next = zones.len();
+            nodes[node.id].zone = *zones.entry(&node.info.zone).or_insert(next);
+            nodes[node.id].is_alive = view.alive.contains(&node.id);
+        }
+        let resources = |id| view.resources.get(&id).copied().unwrap_or_default();
+        for id in AcceleratorView(catalog).storage_nodes().map(|node| node.id) {
+            let node = &mut nodes[id];
+            node.is_usable = !view.presumed_lost.contains(&id);
+            node.is_healthy = node.is_usable && node.is_alive && !view.impaired.contains(&id);
+            node.disk = resources(id)
+                .disk
+                .map(|disk| (disk.total_bytes.saturating_sub(disk.free_bytes) as f64, disk.total_bytes as f64));
+        }
+        nodes.set_capacities(Measure::Load, |id| resources(id).millicores.map(u64::from));
+        nodes.set_capacities(Measure::Bytes, |id| resources(id).disk.map(|disk| disk.total_bytes));
+        nodes
+    }
+
+    /// Sets the capacities of the healthy nodes. They stay equal unless all are known.
+    fn set_capacities(&mut self, measure: Measure, of: impl Fn(NodeId) -> Option<u64>) {
+        let known: Option<Vec<_>> = self.healthy().map(|id| Some((id, of(id)?.max(1)))).collect();
+        for (id, capacity) in known.unwrap_or_default() {
+            self[id].capacities[measure as usize] = capacity as f64;
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        (0..).map(NodeId).zip(&self.0)
+    }
+
+    pub fn healthy(&self) -> impl Iterator<Item = NodeId> {
+        self.iter().filter(|(_, node)| node.is_healthy).map(|(id, _)| id)
+    }
+
+    /// Returns the healthy nodes in ascending order of their level.
+    pub fn ranked(&self, measure: Measure) -> Vec<NodeId> {
+        let mut ranked: Vec<NodeId> = self.healthy().collect();
+        ranked.sort_by(|a, b| self[*a].level(measure).total_cmp(&self[*b].level(measure)));
+        ranked
+    }
+
+    /// Returns the largest amount that can move between two nodes without reversing their order. For equal nodes, this
+    /// is half of their difference.
+    pub fn half_difference(&self, measure: Measure, from: NodeId, to: NodeId) -> f64 {
+        let (from, to, at) = (&self[from], &self[to], measure as usize);
+        (from.amounts[at] * to.capacities[at] - to.amounts[at] * from.capacities[at])
+            / (from.capacities[at] + to.capacities[at])
+    }
+}
+
+/// The levels of a measure that count as balanced.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Band {
+    pub low: f64,
+    pub mean: f64,
+    pub high: f64,
+}
+
+/// A partition or the catalog's Raft group.
+#[derive(Clone, Copy)]
+pub(crate) struct Group<'a> {
+    pub description: &'a PartitionDescription,
+    pub stats: &'a PartitionStats,
+    /// The leader, or the node that will lead once its replica has arrived.
+    pub leader: Option<NodeId>,
+    /// Whether a membership change, split or merge is pending, or this round has proposed a move.
+    pub is_changing: bool,
+    /// Whether the group has the right number of replicas, and all are on live nodes that may keep them.
+    pub is_complete: bool,
+    pub is_deleting: bool,
+    /// Whether the group is only repaired: it is retired, or its table is being loaded.
+    pub is_exempt: bool,
+}
+
+impl Group<'_> {
+    pub fn id(&self) -> PartitionId {
+        self.description.id
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.description.members.iter().map(|member| member.node)
+    }
+
+    pub fn is_on(&self, node: NodeId) -> bool {
+        self.nodes().any(|other| other == node)
+    }
+
+    /// Returns the amount of each [`Measure`] that the group's replica on `node` accounts for.
+    pub fn amounts_on(&self, node: NodeId) -> [f64; 3] {
+        let load = self.stats.load;
+        [if self.leader == Some(node) { load.of_leader() } else { load.of_replica() }, self.stats.bytes as f64, 1.0]
+    }
+}
+
+pub(crate) struct Round<'a> {
+    pub catalog: &'a Catalog,
+    pub view: &'a ClusterView,
+    pub settings: &'a Settings,
+    pub nodes: Nodes,
+    /// All groups in the order of their ids.
+    pub groups: Vec<Group<'a>>,
+    pub usable_count: usize,
+    pub moves: Vec<Move>,
+}
+
+/// The statistics of a partition that no leader has reported yet.
+static UNKNOWN: std::sync::LazyLock<PartitionStats> = std::sync::LazyLock::new(PartitionStats::default);
+
+impl<'a> Round<'a> {
+    pub fn new(catalog: &'a Catalog, view: &'a ClusterView, settings: &'a Settings) -> Round<'a> {
+        let nodes = Nodes::new(catalog, view);
+        let usable_count = nodes.iter().filter(|(_, node)| node.is_usable).count();
+        let groups = Vec::with_capacity(catalog.partitions().len());
+        let mut round = Round { catalog, view, settings, nodes, groups, usable_count, moves: Vec::new() };
+        catalog.partitions().for_each(|partition| round.add_group(partition));
+        round
+    }
+
+    fn add_group(&mut self, description: &'a PartitionDescription) {
+        let (catalog, id) = (self.catalog, description.id);
+        let (plan, is_resizing) = (catalog.plan(id), Resizes(catalog).plan_of(id).is_some());
+        let members = if plan.is_some() { target(catalog, description) } else { &description.members };
+        let stats = self.view.partitions.get(&id).unwrap_or(&UNKNOWN);
+        let current_leader = self.view.leaders.get(&id).copied().filter(|node| catalog.node(*node).is_some());
+        let is_member = |node: &NodeId| members.iter().any(|member| member.node == *node);
+        let is_intact = |member: &Member| {
+            self.nodes[member.node].is_usable && self.nodes[member.node].is_alive && !catalog.is_lost(member.replica)
+        };
+        let table = catalog.owning_table(description.table);
+        let group = Group {
+            description,
+            stats,
+            leader: stats.next_leader.filter(is_member).or(current_leader),
+            is_changing: plan.is_some() || is_resizing,
+            is_complete: members.len() == target_replica_count(id, self.usable_count) && members.iter().all(is_intact),
+            is_deleting: table.is_some_and(|table| {
+                let index = table.global_index_by_id(description.table);
+                table.status == TableStatus::Deleting || index.is_some_and(|index| !index.is_maintained())
+            }),
+            is_exempt: Resizes(catalog).is_retired(id) || table.is_some_and(|table| is_loading(catalog, table.id)),
+        };
+        for member in members {
+            let node = &mut self.nodes[member.node];
+            node.groups.push(self.groups.len());
+            node.is_resizing |= is_resizing;
+            node.amounts.iter_mut().zip(group.amounts_on(member.node)).for_each(|(sum, amount)| *sum += amount);
+        }
+        if plan.is_some() {
+            for added in
+                members.iter().filter(|member| !description.members.iter().any(|m| m.replica == member.replica))
+            {
+                self.reserve_snapshot(&group, current_leader, added.node);
+            }
+            for removed in group.nodes().filter(|node| !is_member(node)) {
+                self.nodes[removed].use_disk(-(stats.bytes as f64));
+            }
+        }
+        self.groups.push(group);
+    }
+
+    pub fn group(&self, id: PartitionId) -> Option<usize> {
+        self.groups.binary_search_by_key(&id, Group::id).ok()
+    }
+
+    /// Returns whether no membership change is pending and nothing has been proposed.
+    pub fn is_quiet(&self) -> bool {
+        self.moves.is_empty() && self.catalog.plans().len() == 0
+    }
+
+    /// Returns whether the optional rules may change the group.
+    pub fn is_available(&self, group: &Group<'_>) -> bool {
+        let is_blocked = group.is_changing || group.is_deleting || group.is_exempt;
+        !is_blocked && group.is_complete && group.leader.is_some() && group.stats.cooldown.retry <= self.view.now
+    }
+
+    /// Returns the band of a measure, or `None` if there is too little of it to balance.
+    pub fn band(&self, measure: Measure) -> Option<Band> {
+        let healthy = || self.nodes.healthy().map(|id| &self.nodes[id]);
+        let amount: f64 = healthy().map(|node| node.amounts[measure as usize]).sum();
+        let counts = match measure {
+            Measure::Load => self.view.is_busy,
+            Measure::Bytes => amount > (self.settings.small_bytes() * healthy().count() as u64) as f64,
+            Measure::Count => true,
+        };
+        let mean = amount / healthy().map(|node| node.capacities[measure as usize]).sum::<f64>();
+        (counts && amount > 0.0).then_some(Band { low: mean * (1.0 - BAND), mean, high: mean * (1.0 + BAND) })
+    }
+
+    /// Returns the band into which the nodes are moved. See [`ClusterView::is_converging`].
+    pub fn target_band(&self, measure: Measure) -> Option<Band> {
+        let narrow = |Band { low, mean, high }| Band { low: low.midpoint(mean), mean, high: high.midpoint(mean) };
+        self.band(measure).map(|band| if self.view.is_converging { narrow(band) } else { band })
+    }
+
+    fn slots_of(&self, group: &Group<'_>) -> u32 {
+        if group.stats.bytes > self.settings.small_bytes() { LARGE_SNAPSHOT_SLOTS } else { 1 }
+    }
+
+    /// Returns whether a node that has `used` slots in one direction can take another snapshot of the group.
+    pub fn has_slots(&self, used: u32, group: &Group<'_>) -> bool {
+        used + self.slots_of(group) <= SNAPSHOT_SLOTS
+    }
+
+    pub fn has_free_slot(&self, receiver: NodeId) -> bool {
+        self.nodes[receiver].slots_in < SNAPSHOT_SLOTS
+    }
+
+    fn reserve_snapshot(&mut self, group: &Group<'_>, sender: Option<NodeId>, receiver: NodeId) {
+        let slots = self.slots_of(group);
+        sender.into_iter().for_each(|sender| self.nodes[sender].slots_out += slots);
+        self.nodes[receiver].slots_in += slots;
+        self.nodes[receiver].use_disk(group.stats.bytes as f64);
+    }
+
+    /// Accounts for a new replica on `to`, which gets its snapshot from `sender` and adds `amounts`.
+    pub fn add_replica(&mut self, group: &Group<'_>, sender: Option<NodeId>, to: NodeId, amounts: [f64; 3]) {
+        self.reserve_snapshot(group, sender, to);
+        self.nodes[to].amounts.iter_mut().zip(amounts).for_each(|(sum, amount)| *sum += amount);
+    }
+
+    pub fn remove_replica(&mut self, group: &Group<'_>, from: NodeId) {
+        self.nodes[from].use_disk(-(group.stats.bytes as f64));
+        self.nodes[from].amounts.iter_mut().zip(group.amounts_on(from)).for_each(|(sum, amount)| *sum -= amount);
+    }
+
+    /// Adds a move of the group at position `at`, which then gets no other move in this round.
+    pub fn propose(&mut self, at: usize, proposed: Move) {
+        self.groups[at].is_changing = true;
+        self.moves.push(proposed);
+    }
+}

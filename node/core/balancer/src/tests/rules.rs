@@ -1,0 +1,256 @@
+//! Tests of the optional rules, each on a view that makes it apply.
+
+use super::*;
+use crate::{
+    Reason,
+    report::{DiskSpace, Load, Resources},
+    view::PartitionStats,
+};
+use stator_item::Token;
+
+const GIB: u64 = 1 << 30;
+const HOUR: Duration = Duration::from_secs(3_600);
+
+struct Given {
+    catalog: Catalog,
+    view: ClusterView,
+    settings: Settings,
+}
+
+/// Builds a cluster with a node for each character of `zones`, and a table with a partition for each word of `layout`.
+/// A word lists the partition's nodes, beginning with its leader.
+fn given(zones: &str, layout: &str) -> Given {
+    given_table(spec("t"), zones, layout)
+}
+
+fn given_table(table: TableSpec, zones: &str, layout: &str) -> Given {
+    let (mut catalog, mut view) = (upgraded(cluster_in(zones)), view(1..=zones.len() as u64));
+    add_table(&mut catalog, table, layout.split(' ').count() as u64);
+    for (id, word) in (1..).map(PartitionId).zip(layout.split(' ')) {
+        let replicas: Vec<_> = word.bytes().map(|digit| (NodeId((digit - b'0').into()), Role::Voter, false)).collect();
+        testing::set_members(&mut catalog, id, &replicas);
+        view.leaders.insert(id, replicas[0].0);
+        view.partitions.insert(id, PartitionStats { measurements: 6, ..PartitionStats::default() });
+    }
+    (view.now, view.is_busy) = (100 * HOUR, true);
+    Given { catalog, view, settings: Settings::automatic() }
+}
+
+impl Given {
+    fn stats(&mut self, partition: u64) -> &mut PartitionStats {
+        self.view.partitions.entry(PartitionId(partition)).or_default()
+    }
+
+    fn with<T: Copy>(mut self, values: &[T], set: impl Fn(&mut PartitionStats, T)) -> Given {
+        (1..).zip(values).for_each(|(id, value)| set(self.stats(id), *value));
+        self
+    }
+
+    fn with_reads(self, reads: &[f64]) -> Given {
+        self.with(reads, |stats, reads| stats.load = Load { reads, writes: 0.0 })
+    }
+
+    fn with_writes(self, writes: &[f64]) -> Given {
+        self.with(writes, |stats, writes| stats.load = Load { reads: 0.0, writes })
+    }
+
+    fn with_mib(self, sizes: &[u64]) -> Given {
+        self.with(sizes, |stats, mib| stats.bytes = mib << 20)
+    }
+
+    fn with_disks(mut self, used_percent: &[u64]) -> Given {
+        for (id, used) in (1..).map(NodeId).zip(used_percent) {
+            let disk = Some(DiskSpace { free_bytes: (100 - used) * GIB, total_bytes: 100 * GIB });
+            self.view.resources.insert(id, Resources { disk, ..Resources::default() });
+        }
+        self
+    }
+
+    fn cold(self) -> Given {
+        let partitions = vec![Some(Duration::ZERO); self.view.partitions.len()];
+        self.with(&partitions, |stats, since| stats.cold_since = since)
+    }
+
+    /// Describes the moves, except for those that only even out counts.
+    fn moves(&self) -> Vec<String> {
+        self.all_moves().into_iter().filter(|text| !text.ends_with("Count")).collect()
+    }
+
+    fn all_moves(&self) -> Vec<String> {
+        let describe = |step| match step {
+            Move::Exchange(crate::Exchange { proposal, from, to, interim_leader, reason }) => {
+                let via = interim_leader.map(|node| format!(" via {node}")).unwrap_or_default();
+                format!("move {} {from}>{to}{via} {reason:?}", proposal.partition)
+            }
+            Move::Leader { partition, to, reason } => format!("lead {partition} {to} {reason:?}"),
+            Move::Split { partition, reason, .. } => format!("split {partition} {reason:?}"),
+            Move::Merge { left, right } => format!("merge {left} {right}"),
+            Move::Members(proposal) => format!("repair {}", proposal.partition),
+            Move::Reverse { partition } => format!("reverse {partition}"),
+        };
+        let moves = crate::moves::moves(&self.catalog, &self.view, &self.settings, self.settings.mode);
+        moves.into_iter().map(describe).collect()
+    }
+
+    fn is_hot(&self, partition: usize) -> bool {
+        let round = crate::round::Round::new(&self.catalog, &self.view, &self.settings);
+        crate::resize::LoadLimits::of(&round).is_hot(&round, &round.groups[partition])
+    }
+}
+
+const NONE: [&str; 0] = [];
+
+#[test]
+fn repairs_start_with_the_fewest_live_replicas_and_a_node_receives_two_large_snapshots_at_once() {
+    let mut cluster = given("aaaa", "124 124 234 1 124").with_mib(&[100; 5]);
+    cluster.view.alive.remove(&NodeId(4));
+    cluster.view.presumed_lost.insert(NodeId(4));
+    assert_eq!(cluster.moves(), ["repair 4", "repair 3"], "node 1 sends two snapshots for partition 4");
+    assert_eq!(cluster.with_mib(&[1; 5]).moves().len(), 5, "small partitions are cheap to send");
+}
+
+#[test]
+fn repair_prefers_a_shared_zone_to_a_full_disk() {
+    for (used_percent, expected) in [(80, 3), (90, 4)] {
+        let cluster = given("abcb", "12").with_disks(&[10, 10, used_percent, 10]);
+        let [Move::Members(proposal)] = &moves(&cluster.catalog, &cluster.view)[..] else {
+            panic!("expected a repair")
+        };
+        assert_eq!(proposal.add, [(NodeId(expected), Role::Voter)]);
+    }
+}
+
+#[test]
+fn replicas_that_share_a_zone_are_separated_and_balancing_keeps_them_apart() {
+    assert_eq!(given("abcb", "124").moves(), ["move 1 4>3 Zone"]);
+    assert_eq!(given("abab", "123").moves(), NONE, "two zones cannot do better");
+    let moves = given("abcc", "123 123 123 123").with_mib(&[100; 4]).moves();
+    assert_eq!(moves, ["move 1 3>4 Size", "move 2 3>4 Size"]);
+}
+
+#[test]
+fn largest_replica_leaves_a_full_disk_for_one_that_has_room() {
+    let cluster = || given("aaaa", "213 213").with_mib(&[900, 1_024]);
+    let disk_moves = |disks| cluster().with_disks(disks).moves().into_iter().filter(|text| text.ends_with("Disk"));
+    assert_eq!(disk_moves(&[86, 50, 50, 50]).collect::<Vec<_>>(), ["move 2 1>4 Disk"]);
+    assert_eq!(disk_moves(&[85, 50, 50, 50]).count(), 0);
+    assert_eq!(cluster().with_disks(&[86, 50, 50, 75]).all_moves().iter().filter(|text| text.contains('>')).count(), 0);
+}
+
+#[test]
+fn large_partitions_split_one_at_a_time_on_each_node() {
+    let large = |zones, layout| {
+        given(zones, layout)
+            .with_mib(&[1_025, 1_030])
+            .with(&[1, u64::MAX], |stats, cut| stats.size_cut = Some(Token(cut)))
+    };
+    assert_eq!(large("aaa", "123 213").moves(), ["split 2 Size"]);
+    assert_eq!(large("aaaaaa", "123 456").moves(), ["split 2 Size", "split 1 Size"]);
+    assert_eq!(large("aaa", "123 213").with_mib(&[1_024, 1_024]).moves(), NONE);
+    let mut cluster = large("aaa", "123 213");
+    cluster.settings.mode = Mode::Moves;
+    assert_eq!(cluster.moves(), NONE);
+}
+
+#[test]
+fn partition_is_hot_if_it_is_over_the_limit_or_too_large_a_part_of_a_busy_node() {
+    assert!(given("aaa", "123").with_reads(&[100.0]).is_hot(1));
+    assert!(!given("aaa", "123 213 312").with_reads(&[100.0; 3]).is_hot(1), "the nodes are balanced");
+    assert!(given("aaa", "123 213 312").with_reads(&[50_001.0; 3]).is_hot(1));
+    assert!(!given("aaa", "123 123 123 123").with_reads(&[100.0; 4]).is_hot(1), "a quarter can be balanced");
+    assert!(!given("aaa", "123").with_writes(&[100.0]).is_hot(1), "every node would still apply every write");
+    assert!(given("aaaa", "123").with_writes(&[100.0]).is_hot(1));
+    assert!(given("aaa", "123").with(&[true], |stats, is_throttled| stats.is_throttled = is_throttled).is_hot(1));
+}
+
+#[test]
+fn hot_partition_splits_after_two_minutes() {
+    for (seconds, expected) in [(119, &NONE[..]), (120, &["split 1 Load"])] {
+        let mut cluster = given("aaa", "123");
+        cluster.stats(1).hot_since = Some(cluster.view.now - Duration::from_secs(seconds));
+        cluster.stats(1).load_cut = Some(Token(5));
+        assert_eq!(cluster.moves(), expected);
+    }
+}
+
+#[test]
+fn leaders_follow_the_load_unless_it_is_within_the_band_or_they_have_just_moved() {
+    let cluster = |reads: &[f64]| given("aaa", "123 123 213 312").with_reads(reads);
+    assert_eq!(cluster(&[100.0, 40.0, 50.0, 100.0]).moves(), ["lead 2 2 Load"]);
+    assert_eq!(cluster(&[100.0, 5.0, 95.0, 100.0]).all_moves(), NONE);
+    let mut cooling = cluster(&[100.0, 40.0, 50.0, 100.0]);
+    cooling.stats(2).cooldown.leader = cooling.view.now + HOUR;
+    assert_eq!(cooling.moves(), NONE);
+    let mut idle = cluster(&[100.0, 40.0, 50.0, 100.0]);
+    idle.view.is_busy = false;
+    assert_eq!(idle.moves(), NONE);
+}
+
+#[test]
+fn node_with_more_cores_gets_more_load() {
+    let mut cluster = given("aaa", "123 123 213 312").with_reads(&[100.0; 4]);
+    for (id, millicores) in [(1, 2_000), (2, 1_000), (3, 1_000)] {
+        cluster.view.resources.insert(NodeId(id), Resources { millicores: Some(millicores), ..Resources::default() });
+    }
+    assert_eq!(cluster.moves(), NONE);
+    cluster.view.resources.entry(NodeId(2)).or_default().millicores = Some(8_000);
+    assert_eq!(cluster.moves()[0], "lead 1 2 Load");
+}
+
+#[test]
+fn replica_move_takes_the_largest_partition_within_half_the_difference() {
+    let cluster = || given("abcc", "123 123 123").with_mib(&[600, 400, 100]);
+    assert_eq!(cluster().moves(), ["move 2 3>4 Size", "move 3 3>4 Size"]);
+    let mut cooling = cluster();
+    cooling.stats(2).cooldown.replica = Some((NodeId(3), cooling.view.now + HOUR));
+    assert_eq!(cooling.moves(), ["move 3 3>4 Size"]);
+}
+
+#[test]
+fn leader_hands_over_before_its_replica_moves_and_leads_again_on_the_new_node() {
+    let mut cluster = given("abcc", "312 312 123 213").with_reads(&[100.0, 100.0, 200.0, 200.0]);
+    assert_eq!(cluster.moves(), ["move 1 3>4 via 1 Load"]);
+    cluster = given("abcc", "124");
+    cluster.stats(1).next_leader = Some(NodeId(4));
+    assert_eq!(cluster.moves(), ["lead 1 4 Follow"]);
+}
+
+#[test]
+fn count_is_balanced_only_with_replicas_that_keep_the_bytes_balanced() {
+    let moves = |sizes| given("abcc", "124 123 213 123 213 123").with_mib(sizes).all_moves();
+    assert!(moves(&[500, 100, 100, 100, 100, 100]).iter().all(|text| !text.starts_with("move")));
+    assert!(moves(&[500, 100, 100, 100, 200, 0]).contains(&"move 6 3>4 Count".to_owned()));
+}
+
+#[test]
+fn cold_adjacent_partitions_merge_once_the_smaller_is_on_the_nodes_of_the_larger() {
+    assert_eq!(given("aaa", "123 213").cold().moves(), ["merge 1 2"]);
+    assert_eq!(given("aaa", "123 213").moves(), NONE, "they have not been cold for a day");
+    assert_eq!(given("aaa", "123 213").with_mib(&[128, 128]).cold().moves(), NONE);
+    let apart = given("abcc", "123 214").with_mib(&[2, 1]).cold();
+    assert_eq!(apart.moves(), [format!("move 2 4>3 {:?}", Reason::Merge(PartitionId(1)))]);
+}
+
+#[test]
+fn table_keeps_the_partitions_of_its_capacity_and_of_the_configured_count() {
+    let layout = "123 213 312";
+    let mut configured = given("aaa", layout).cold();
+    configured.settings.partitions_min = 3;
+    assert_eq!(configured.moves(), NONE);
+    for (write_units, expected) in [(2_000, &["merge 1 2"][..]), (2_001, &NONE)] {
+        let billing = BillingSpec::Provisioned { throughput: Throughput { read_units: 1, write_units } };
+        assert_eq!(given_table(TableSpec { billing, ..spec("t") }, "aaa", layout).cold().moves(), expected);
+    }
+}
+
+#[test]
+fn partition_with_a_resize_plan_is_left_alone() {
+    let mut cluster = given("abcb", "124");
+    apply(
+        &mut cluster.catalog,
+        Change::Resize(ResizeChange::PlanSplit { partition: PartitionId(1), epoch: 1, cut: Token(9) }),
+    );
+    assert_eq!(cluster.all_moves(), NONE);
+    cluster.view.presumed_lost.insert(NodeId(4));
+    assert!(!cluster.all_moves().contains(&"repair 1".to_owned()));
+}

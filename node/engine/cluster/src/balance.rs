@@ -1,0 +1,89 @@
+//! The exchanges between the nodes and the balancer, which runs on the catalog's leader: load reports go to it, and its
+//! status comes back.
+
+mod reporter;
+
+pub use stator_balancer::{
+    report::Resources,
+    status::{BalancerStatus, DiskSpace, DrainStatus, HotKey, MoveStatus, NodeStatus},
+};
+
+pub(crate) use reporter::report;
+
+use crate::{
+    catalog::{Answer, Message},
+    host::Host,
+    node::Node,
+    peer_requests::{RESPONSE_TIMEOUT, ask_all},
+};
+use parking_lot::Mutex;
+use stator_balancer::report::{LoadReport, LoadRequest, PartitionLoad};
+use stator_catalog::SCALE_OUT_FORMAT;
+use stator_item::{NodeId, PartitionId};
+use std::sync::{Arc, OnceLock};
+
+/// A callback that measures this node's CPU and disk. It may block.
+pub type ResourceProbe = Arc<dyn Fn() -> Resources + Send + Sync>;
+
+/// A node's state for these exchanges.
+#[derive(Default)]
+pub(crate) struct BalanceState {
+    probe: OnceLock<ResourceProbe>,
+    last_report: tokio::sync::Mutex<reporter::LastReport>,
+    status: Mutex<Option<Arc<BalancerStatus>>>,
+}
+
+/// Registers the source of this node's CPU and disk measurements. A second call has no effect. A node without a probe
+/// reports neither.
+pub fn set_probe(node: &Node, probe: ResourceProbe) {
+    node.host.balance.probe.get_or_init(|| probe);
+}
+
+/// Fetches the load report of the node `of`. Returns `None` if it does not respond. While the cluster format is below
+/// 8, the report only lists the partitions that the node leads.
+pub async fn load_report(node: &Node, of: NodeId, request: LoadRequest) -> Option<LoadReport> {
+    let has_reports = node.catalog().format() >= SCALE_OUT_FORMAT;
+    let message = if has_reports { Message::Load(request) } else { Message::LedPartitions };
+    if has_reports && of == node.id() {
+        return report(&node.host, request).await;
+    }
+    match node.ask(of, &message, RESPONSE_TIMEOUT).await? {
+        Answer::Load(report) => report,
+        Answer::LedPartitions(led) => {
+            let led = led.into_iter().map(|partition| (partition, PartitionLoad::default())).collect();
+            Some(LoadReport { led, ..LoadReport::default() })
+        }
+        _ => None,
+    }
+}
+
+/// Publishes the status of the balancer on this node, or withdraws it.
+pub fn publish(node: &Node, status: Option<BalancerStatus>) {
+    *node.host.balance.status.lock() = status.map(Arc::new);
+}
+
+/// Returns the balancer's status if this node leads the catalog.
+pub fn local_status(node: &Node) -> Option<Arc<BalancerStatus>> {
+    published(&node.host)
+}
+
+pub(crate) fn published(host: &Host) -> Option<Arc<BalancerStatus>> {
+    let is_current = host.client.leads() && host.client.copy.catalog().format() >= SCALE_OUT_FORMAT;
+    host.balance.status.lock().clone().filter(|_| is_current)
+}
+
+/// Fetches the balancer's status from the catalog's leader. Returns `None` if the cluster format is below 8, no leader
+/// responds, or the leader is so new that it has no status yet.
+pub async fn status(node: &Node) -> Option<BalancerStatus> {
+    if let Some(status) = local_status(node) {
+        return Some(BalancerStatus::clone(&status));
+    }
+    let (catalog, alive) = (node.catalog(), node.alive());
+    let group = catalog.partition(PartitionId::CATALOG).filter(|_| catalog.format() >= SCALE_OUT_FORMAT)?;
+    let members = group.members.iter().map(|member| member.node);
+    let others = members.filter(|other| *other != node.id() && alive.contains(other)).collect();
+    ask_all(node, others, &Message::BalancerStatus).await.into_values().find_map(|answer| match answer {
+        Answer::BalancerStatus(status) => status.map(|status| *status),
+        _ => None,
+    })
+}

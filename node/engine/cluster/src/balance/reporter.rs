@@ -1,0 +1,113 @@
+//! Builds this node's load reports.
+
+use crate::{host::Host, peer_requests::RESPONSE_TIMEOUT, reporting::led_partitions};
+use stator_balancer::{
+    cut,
+    report::{DominantKey, LoadReport, LoadRequest, PartitionLoad, Rates, Resources},
+};
+use stator_catalog::TokenRange;
+use stator_environment::{Family, KeyRange};
+use stator_item::{IndexNumber, PartitionId, Token, key::token_bounds};
+use stator_partition::PartitionState;
+use stator_replica::{CountedLoad, Replica};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The state that this node last reported.
+#[derive(Default)]
+pub(crate) struct LastReport {
+    number: u64,
+    resources: Resources,
+    led: BTreeMap<PartitionId, Led>,
+}
+
+#[derive(Clone)]
+struct Led {
+    load: PartitionLoad,
+    /// When the replica's load counters were last read, on the monotonic clock.
+    counted_at: Duration,
+}
+
+/// Returns the changes since the report that the request names, or a complete report if that was not the last one.
+/// Returns `None` if a measurement blocks on the disk for too long.
+pub(crate) async fn report(host: &Host, request: LoadRequest) -> Option<LoadReport> {
+    host.deps.environment.timeout(RESPONSE_TIMEOUT, build(host, request)).await
+}
+
+async fn build(host: &Host, request: LoadRequest) -> LoadReport {
+    let (environment, state) = (&host.deps.environment, &host.balance);
+    let mut last = state.last_report.lock().await;
+    if let Some(probe) = state.probe.get().cloned().filter(|_| request.measure) {
+        last.resources = environment.blocking(move || probe()).await.unwrap_or_default();
+    }
+    let mut led = led_partitions(&host.client, host);
+    led.sort_unstable();
+    let mut updates = Vec::new();
+    for partition in &led {
+        if !request.measure && last.led.contains_key(partition) {
+            continue;
+        }
+        let measured = match host.replica(*partition) {
+            Some(replica) => measure(host, &replica, last.led.get(partition), request.split_bytes).await,
+            None => Led { load: PartitionLoad::default(), counted_at: Duration::ZERO },
+        };
+        updates.push((*partition, measured));
+    }
+
+    // Nothing is awaited from here on, so a cancelled request cannot leave changes that count as reported.
+    let is_delta = request.after == Some(last.number);
+    let gone = last.led.extract_if(.., |partition, _| led.binary_search(partition).is_err());
+    let mut no_longer_led: Vec<PartitionId> = gone.map(|(partition, _)| partition).collect();
+    let mut changed = Vec::new();
+    for (partition, measured) in updates {
+        if last.led.get(&partition).is_none_or(|known| known.load != measured.load) {
+            changed.push((partition, measured.load.clone()));
+        }
+        last.led.insert(partition, measured);
+    }
+    if !is_delta {
+        changed = last.led.iter().map(|(partition, known)| (*partition, known.load.clone())).collect();
+        no_longer_led.clear();
+    }
+    // Follow the clock, so that a restarted node does not repeat its numbers.
+    last.number = environment.clock.wall_ms().max(last.number + 1);
+    LoadReport { number: last.number, is_delta, resources: last.resources, led: changed, no_longer_led }
+}
+
+/// Measures a partition that this node leads. `before` is the last measurement, unless the leadership is new.
+async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_bytes: u64) -> Led {
+    let (now, tokens) = (host.deps.environment.clock.elapsed(), replica.description().tokens);
+    let CountedLoad { reads, writes, is_throttled, samples, frequent_key } = replica.take_load();
+    let rates = before.and_then(|before| {
+        let elapsed_ms = u64::try_from(now.saturating_sub(before.counted_at).as_millis()).ok().filter(|ms| *ms > 0)?;
+        let per_second = |count: u64| count.saturating_mul(1_000).saturating_add(elapsed_ms / 2) / elapsed_ms;
+        Some(Rates { reads: per_second(reads), writes: per_second(writes) })
+    });
+    let counts = replica.applied(PartitionState::counts).unwrap_or_default();
+    let bytes = counts.iter().map(|count| count.bytes).sum();
+    let size_cut = match before {
+        Some(Led { load: PartitionLoad { bytes: known, size_cut: Some(cut), .. }, .. }) if *known == bytes => {
+            Some(*cut)
+        }
+        _ if bytes > split_bytes => size_cut(host, replica, counts.iter().map(|count| count.index).collect()).await,
+        _ => None,
+    };
+    let dominant_key = cut::dominant(&samples).map(|token| {
+        let key = if Token::of_all(&frequent_key) == token { frequent_key } else { Vec::new() };
+        DominantKey { token, key }
+    });
+    let load_cut = cut::by_load(tokens, &samples);
+    Led { load: PartitionLoad { bytes, rates, is_throttled, size_cut, load_cut, dominant_key }, counted_at: now }
+}
+
+/// Finds the cut that halves the partition's items and local index entries. The size estimates may read the disk.
+async fn size_cut(host: &Host, replica: &Replica, indexes: Vec<IndexNumber>) -> Option<Token> {
+    let (rows, table, tokens) = (host.deps.rows.clone(), replica.table_id(), replica.description().tokens);
+    let bytes_of = move |range: TokenRange| {
+        let of_index = |index: &IndexNumber| {
+            let (start, end) = token_bounds(table, *index, range.first, range.last);
+            rows.size(Family::Items, &KeyRange { start: start.into(), end: end.map(Into::into) })
+        };
+        indexes.iter().map(of_index).sum::<u64>()
+    };
+    host.deps.environment.blocking(move || cut::by_size(tokens, bytes_of)).await.flatten()
+}

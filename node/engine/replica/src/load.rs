@@ -1,0 +1,152 @@
+//! Counts a replica's reads and writes for the balancer, and samples the keys that they access.
+//!
+//! A command costs one atomic addition. Only one in 16 takes a lock, to record its key.
+
+use parking_lot::Mutex;
+use stator_capacity::insights::AccessedKey;
+use stator_catalog::CapacityKind;
+use stator_commands::{Command, capacity::Units};
+use stator_item::{KeyPart, Token, key::row_key_token};
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+/// The number of sampled tokens that are kept.
+const SAMPLES_MAX: usize = 64;
+/// 2^64 divided by the golden ratio. Multiplying a counter by it picks commands at irregular distances, so that a
+/// client which cycles through its keys is still sampled evenly.
+const SCATTER: u64 = 0x9E37_79B9_7F4A_7C15;
+/// The write capacity units of 4 KiB, the size that counts as one request.
+const WRITE_UNITS_PER_REQUEST: u64 = 4;
+
+/// The work that a replica has done since it was last asked. A request counts once for each 4 KiB.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CountedLoad {
+    pub reads: u64,
+    pub writes: u64,
+    /// Whether the throughput limit of the partition has throttled a request.
+    pub is_throttled: bool,
+    /// The tokens of recent requests. Empty if there were no requests.
+    pub samples: Vec<Token>,
+    /// If one partition key has most of the samples, this is very likely that key. Otherwise it is any key, or empty.
+    pub frequent_key: Vec<KeyPart>,
+}
+
+#[derive(Default)]
+pub(crate) struct LoadCounter {
+    reads: AtomicU64,
+    writes: AtomicU64,
+    is_throttled: AtomicBool,
+    samples: Mutex<Samples>,
+}
+
+#[derive(Default)]
+struct Samples {
+    tokens: VecDeque<Token>,
+    /// The candidate of a majority vote (Boyer and Moore, 1981) among the keys, and its lead.
+    frequent_key: Vec<KeyPart>,
+    lead: usize,
+    /// The counters at the last [`LoadCounter::take`]. They are never reset, because they also select the samples.
+    taken: (u64, u64),
+}
+
+impl Samples {
+    fn add(&mut self, token: Token, key: Vec<KeyPart>) {
+        if self.tokens.len() == SAMPLES_MAX {
+            self.tokens.pop_front();
+        }
+        self.tokens.push_back(token);
+        if key == self.frequent_key {
+            // Limit the lead, so that a key which has cooled down is soon replaced.
+            self.lead = (self.lead + 1).min(SAMPLES_MAX / 4);
+        } else if self.lead > 0 {
+            self.lead -= 1;
+        } else {
+            (self.frequent_key, self.lead) = (key, 1);
+        }
+    }
+}
+
+impl LoadCounter {
+    /// Counts a client's command that consumed `units` of capacity.
+    pub fn count(&self, command: &Command, kind: CapacityKind, units: Units) {
+        let picked = match kind {
+            CapacityKind::Read => add(&self.reads, units.halves().div_ceil(2)),
+            CapacityKind::Write => add(&self.writes, units.halves().div_ceil(2 * WRITE_UNITS_PER_REQUEST)),
+        };
+        let Some(picked) = picked else { return };
+        let mut keys = AccessedKey::of(command);
+        if let Some(at) = picked.checked_rem(keys.len()) {
+            let key = keys.swap_remove(at).hash;
+            self.samples.lock().add(Token::of_all(&key), key);
+        }
+    }
+
+    /// Counts the entries that a table's partition has sent to this partition of a global index.
+    pub fn count_index_writes<'a>(&self, row_keys: impl Iterator<Item = &'a [u8]>) {
+        for row_key in row_keys.filter(|_| add(&self.writes, 1).is_some()) {
+            if let Ok((_, token)) = row_key_token(row_key) {
+                self.samples.lock().add(token, Vec::new());
+            }
+        }
+    }
+
+    pub fn record_throttled(&self) {
+        self.is_throttled.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the load since the last call.
+    pub fn take(&self) -> CountedLoad {
+        let mut samples = self.samples.lock();
+        let counted = (self.reads.load(Ordering::Relaxed), self.writes.load(Ordering::Relaxed));
+        let before = std::mem::replace(&mut samples.taken, counted);
+        let is_throttled = self.is_throttled.swap(false, Ordering::Relaxed);
+        if counted == before {
+            return CountedLoad { is_throttled, ..CountedLoad::default() };
+        }
+        CountedLoad {
+            reads: counted.0.wrapping_sub(before.0),
+            writes: counted.1.wrapping_sub(before.1),
+            is_throttled,
+            samples: samples.tokens.iter().copied().collect(),
+            frequent_key: samples.frequent_key.clone(),
+        }
+    }
+}
+
+/// Adds to a counter. For one call in 16, returns an arbitrary number with which to choose a key to sample.
+fn add(counter: &AtomicU64, amount: u64) -> Option<usize> {
+    let scattered = counter.fetch_add(amount, Ordering::Relaxed).wrapping_mul(SCATTER);
+    (amount > 0 && scattered >> 60 == 0).then_some((scattered >> 32) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sampling_is_even_for_a_client_that_cycles_through_its_keys() {
+        let counter = AtomicU64::new(0);
+        let mut sampled = [0; 16];
+        for number in 0..16 * 16 * 20 {
+            sampled[number % 16] += add(&counter, 1).map_or(0, |_| 1);
+        }
+        assert!(sampled.iter().all(|count| (16..=24).contains(count)), "{sampled:?}");
+    }
+
+    #[test]
+    fn take_returns_the_load_since_the_last_call_with_the_most_frequent_key() {
+        let counter = LoadCounter::default();
+        let key = |number: u64| vec![KeyPart::String(number.to_string())];
+        for number in (0..100).map(|_| 1).chain((0..300).map(|number| if number % 3 == 0 { number } else { 7 })) {
+            add(&counter.reads, 2);
+            counter.samples.lock().add(Token(number), key(number));
+        }
+        counter.record_throttled();
+        let load = counter.take();
+        assert_eq!((load.reads, load.writes, load.is_throttled), (800, 0, true));
+        assert_eq!((load.samples.len(), load.frequent_key), (SAMPLES_MAX, key(7)));
+        assert_eq!(counter.take(), CountedLoad::default());
+    }
+}
