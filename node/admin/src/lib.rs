@@ -12,6 +12,7 @@ pub mod client;
 mod health;
 mod join_secrets;
 mod keys;
+mod nodes;
 mod readiness;
 mod recovery;
 mod regions;
@@ -52,13 +53,13 @@ use stator_proto::admin::{
     AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, ClearAttributeListsReply,
     ClearAttributeListsRequest, CreateKeyReply, CreateKeyRequest, DeleteKeyReply, DeleteKeyRequest, DescribeCaReply,
     DescribeCaRequest, Digest, DigestsReply, DigestsRequest, DisableKeyReply, DisableKeyRequest, DiscoverReply,
-    DiscoverRequest, FindLogsReply, FindLogsRequest, InsightsReply, InsightsRequest, JoinSecretReply,
-    JoinSecretRequest, ListConflictsReply, ListConflictsRequest, ListJoinSecretsReply, ListJoinSecretsRequest,
-    ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest, ListRegionsReply, ListRegionsRequest,
-    ListTablesReply, ListTablesRequest, ReadExportRequest, RegionSecretReply, RegionSecretRequest, RemoveNodeReply,
-    RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RevokeJoinSecretReply, RevokeJoinSecretRequest,
-    RotateCaReply, RotateCaRequest, StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest,
-    admin_server,
+    DiscoverRequest, FindLogsReply, FindLogsRequest, HoldNodesReply, HoldNodesRequest, InsightsReply, InsightsRequest,
+    JoinSecretReply, JoinSecretRequest, ListConflictsReply, ListConflictsRequest, ListJoinSecretsReply,
+    ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest, ListRegionsReply,
+    ListRegionsRequest, ListTablesReply, ListTablesRequest, ReadExportRequest, RegionSecretReply, RegionSecretRequest,
+    RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RevokeJoinSecretReply,
+    RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, StartExportReply, StartExportRequest, StatusReply,
+    StatusRequest, TailRequest, admin_server,
 };
 use stator_storage::RocksRows;
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -150,7 +151,13 @@ impl admin_server::Admin for Administration {
 
     async fn list_nodes(&self, _request: Request<ListNodesRequest>) -> RpcResult<ListNodesReply> {
         let nodes = self.report(StatusRequest { without_partitions: true }).await.nodes;
-        Ok(Response::new(ListNodesReply { nodes }))
+        let hold_until_ms =
+            stator_catalog::hold::held_until(&self.node.catalog(), self.node.environment().clock.wall_ms());
+        Ok(Response::new(ListNodesReply { nodes, drains: nodes::drains(&self.node).await, hold_until_ms }))
+    }
+
+    async fn hold_nodes(&self, request: Request<HoldNodesRequest>) -> RpcResult<HoldNodesReply> {
+        nodes::hold(&self.node, request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> RpcResult<RemoveNodeReply> {

@@ -33,6 +33,7 @@ const FRAME_HEADER_BYTES: usize = 5;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
     FindLogs,
+    HoldNodes,
     Insights,
     ListNodes,
     RemoveNode,
@@ -40,8 +41,9 @@ pub enum Operation {
     Tail,
 }
 
-const OPERATIONS: [(&str, Operation); 6] = [
+const OPERATIONS: [(&str, Operation); 7] = [
     ("FindLogs", Operation::FindLogs),
+    ("HoldNodes", Operation::HoldNodes),
     ("Insights", Operation::Insights),
     ("ListNodes", Operation::ListNodes),
     ("RemoveNode", Operation::RemoveNode),
@@ -69,7 +71,8 @@ impl Handler for RemoteCalls {
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         let (name, operation) = request.ok_or(Error::UnknownOperation)?;
-        call.authorize_administration(Action { service: Self::NAME, name }, operation == Operation::RemoveNode)
+        let changes_cluster = matches!(operation, Operation::RemoveNode | Operation::HoldNodes);
+        call.authorize_administration(Action { service: Self::NAME, name }, changes_cluster)
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
@@ -110,6 +113,7 @@ async fn execute(
 ) -> Result<Vec<u8>, ApiError> {
     match operation {
         Operation::FindLogs => reply(admin.find_logs(Request::new(read(body)?)).await),
+        Operation::HoldNodes => reply(admin.hold_nodes(Request::new(read(body)?)).await),
         Operation::ListNodes => reply(admin.list_nodes(Request::new(read(body)?)).await),
         Operation::RemoveNode => reply(admin.remove_node(Request::new(read(body)?)).await),
         Operation::Status => Ok(frame(&without_denied(admin.report(read(body)?).await, rights))),

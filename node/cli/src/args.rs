@@ -59,7 +59,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// List or remove cluster nodes
+    /// List or remove cluster nodes, or keep them from being replaced during maintenance
     Nodes {
         #[command(subcommand)]
         command: cluster::NodesCommand,

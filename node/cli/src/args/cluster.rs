@@ -2,7 +2,8 @@
 
 use super::Target;
 use clap::{Args, Subcommand};
-use std::path::PathBuf;
+use stator_server::settings::values::positive_time;
+use std::{path::PathBuf, time::Duration};
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
@@ -39,6 +40,14 @@ pub enum NodesCommand {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Suspend the replacement of dead nodes, and automatic moves, splits and merges, during maintenance
+    Hold {
+        /// How long the hold lasts, such as 30m or 2h; replaces an earlier hold
+        #[arg(value_name = "TIME", value_parser = positive_time)]
+        duration: Duration,
+    },
+    /// End a hold early
+    Release,
 }
 
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use super::connection::{call_failed, connect_any};
 use crate::{args::AnyTarget, output};
 use serde_json::json;
 use stator_admin_common::text;
-use stator_proto::admin::{InsightsReply, InsightsRequest, contributor::List};
+use stator_proto::admin::{HotPartitionKey, InsightsReply, InsightsRequest, contributor::List};
 use stator_server::error::ServerError;
 
 const LISTS: [(List, &str); 4] = [
@@ -42,6 +42,18 @@ fn print(reply: &InsightsReply) {
     for node in &reply.unresponsive_nodes {
         output::line(&format!("WARNING: node {node} does not answer, so its request counts are missing"));
     }
+    if !reply.hot_keys.is_empty() {
+        output::line("hot partition keys, whose load no split can divide: spread their items over more keys");
+        let row = |hot: &HotPartitionKey| {
+            let key = if hot.key.is_empty() { "(enable Contributor Insights to see it)" } else { &hot.key };
+            vec![hot.partition.to_string(), text::count(hot.load), key.to_owned()]
+        };
+        output::table(&["PARTITION", "LOAD", "KEY"], reply.hot_keys.iter().map(row).collect());
+        if reply.contributors.is_empty() {
+            return;
+        }
+        output::line("");
+    }
     output::line("request counts for the current and the previous hour");
     for (list, title) in LISTS {
         let keys = keys(reply, list);
@@ -67,5 +79,10 @@ fn as_json(reply: &InsightsReply) -> String {
     });
     let mut output: serde_json::Map<String, serde_json::Value> = lists.into_iter().collect();
     output.insert("unresponsive_nodes".to_owned(), json!(reply.unresponsive_nodes));
+    let hot_keys = reply.hot_keys.iter().map(|hot| {
+        let key: serde_json::Value = serde_json::from_str(&hot.key).unwrap_or_default();
+        json!({"key": key, "partition": hot.partition, "load": hot.load})
+    });
+    output.insert("hot_keys".to_owned(), hot_keys.collect());
     serde_json::Value::from(output).to_string()
 }

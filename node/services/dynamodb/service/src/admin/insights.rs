@@ -4,9 +4,12 @@ use futures::future::join_all;
 use stator_admin_common::newest_catalog;
 use stator_capacity::insights::{self, AccessedKey, List};
 use stator_catalog::{KeyAttribute, TableDescription};
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    balance::{self, HotKey},
+};
 use stator_item::{KeyPart, TableId, json::write_value_json};
-use stator_proto::admin::{Contributor, InsightsReply, InsightsRequest, contributor};
+use stator_proto::admin::{Contributor, HotPartitionKey, InsightsReply, InsightsRequest, contributor};
 use tonic::Status;
 
 /// Returns the most accessed keys, and the nodes that did not respond.
@@ -16,7 +19,8 @@ pub async fn top_keys(node: &Node, request: InsightsRequest) -> Result<InsightsR
         .table(&request.table)
         .ok_or_else(|| Status::not_found(format!("table {} does not exist", request.table)))?;
     let resource = Resource::of(table, &request.index)?;
-    if catalog.insights(resource.table_id).and_then(|insights| insights.mode).is_none() {
+    let hot_keys = hot_keys(node, &resource).await;
+    if catalog.insights(resource.table_id).and_then(|insights| insights.mode).is_none() && hot_keys.is_empty() {
         return Err(Status::failed_precondition(format!(
             "{} does not have Contributor Insights enabled: call UpdateContributorInsights first",
             resource.name
@@ -38,7 +42,18 @@ pub async fn top_keys(node: &Node, request: InsightsRequest) -> Result<InsightsR
         requests: found.counted.requests,
         max_overcount: found.counted.max_error,
     });
-    Ok(InsightsReply { contributors: contributors.collect(), unresponsive_nodes })
+    Ok(InsightsReply { contributors: contributors.collect(), unresponsive_nodes, hot_keys })
+}
+
+/// Returns the keys that the balancer has found to be hot.
+async fn hot_keys(node: &Node, resource: &Resource<'_>) -> Vec<HotPartitionKey> {
+    let all = balance::status(node).await.unwrap_or_default().hot_keys.into_iter();
+    let describe = |HotKey { key: hash, partition, load, .. }: HotKey| {
+        let is_known = !hash.is_empty();
+        let key = if is_known { key_json(&AccessedKey { hash, range: Vec::new() }, resource) } else { String::new() };
+        HotPartitionKey { key, partition: partition.0, load }
+    };
+    all.filter(|hot| hot.table == resource.table_id).map(describe).collect()
 }
 
 /// The table or global index that an insights request refers to.
