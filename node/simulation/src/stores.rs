@@ -53,8 +53,38 @@ pub struct Call<'a> {
     pub key: &'a str,
 }
 
-/// The keys of objects that no listing has shown since they were written.
-type Unlisted = Mutex<BTreeSet<String>>;
+/// Tracks the objects that a node which deletes a backup chain cannot have seen. That node lists each of the chain's
+/// folders once, and a delayed write can land after that.
+#[derive(Default)]
+struct Listings {
+    /// The folders of backup chains that have been listed.
+    folders: BTreeSet<String>,
+    /// The objects that were written after the last listing of their folder.
+    unlisted: BTreeSet<String>,
+}
+
+impl Listings {
+    /// Returns the prefix `data/TABLE/CHAIN/` or `manifests/TABLE/CHAIN/` of a key, if it has one.
+    fn folder_of(key: &str) -> Option<&str> {
+        key.match_indices('/').nth(2).map(|(end, _)| &key[..=end])
+    }
+
+    fn record_write(&mut self, key: &str) {
+        if Listings::folder_of(key).is_none_or(|folder| self.folders.contains(folder)) {
+            self.unlisted.insert(key.to_owned());
+        }
+    }
+
+    /// Records a page of a listing. A listing of more or less than one folder does not come from a deletion.
+    fn record_listing(&mut self, prefix: &str, page: &[Object]) {
+        self.folders.extend(Listings::folder_of(prefix).filter(|folder| *folder == prefix).map(str::to_owned));
+        for object in
+            page.iter().filter(|object| Listings::folder_of(&object.key).is_none_or(|folder| folder == prefix))
+        {
+            self.unlisted.remove(&object.key);
+        }
+    }
+}
 
 type Rule = Box<dyn FnMut(&Call<'_>) -> Option<StoreFault> + Send>;
 
@@ -111,15 +141,14 @@ pub struct Stores {
     pub refused: Mutex<Option<(Bucket, ObjectError)>>,
     rule: Mutex<Option<Rule>>,
     healings: watch::Sender<()>,
-    /// The archive keys that no listing has returned since they were written.
-    unlisted: Arc<Unlisted>,
+    listings: Arc<Mutex<Listings>>,
 }
 
 impl Stores {
     pub fn new(world: Arc<World>) -> Arc<Stores> {
-        let (buckets, setup, refused, rule, healings, unlisted) = Default::default();
+        let (buckets, setup, refused, rule, healings, listings) = Default::default();
         let archive = Arc::new(MemoryObjects::new("archive"));
-        Arc::new(Stores { world, archive, buckets, setup, refused, rule, healings, unlisted })
+        Arc::new(Stores { world, archive, buckets, setup, refused, rule, healings, listings })
     }
 
     /// Installs a rule that chooses the fault, if any, for each call from now on.
@@ -133,11 +162,11 @@ impl Stores {
         self.healings.send_replace(());
     }
 
-    /// Returns the object keys in the backup archive. Objects written after the last listing are omitted, because a
-    /// node that deletes a backup chain cannot know about them.
+    /// Returns the object keys in the backup archive. Objects written after the last listing of their folder are
+    /// omitted, because a node that deletes a backup chain cannot know about them.
     pub fn listed_keys(&self) -> Vec<String> {
-        let unlisted = self.unlisted.lock();
-        self.archive.contents().into_keys().filter(|key| !unlisted.contains(key)).collect()
+        let listings = self.listings.lock();
+        self.archive.contents().into_keys().filter(|key| !listings.unlisted.contains(key)).collect()
     }
 
     /// Returns the JSON lines of all objects in `bucket` whose keys contain both `substrings`.
@@ -155,7 +184,7 @@ impl Stores {
             stores: self.clone(),
             node: id,
             objects: self.archive.clone(),
-            unlisted: self.unlisted.clone(),
+            listings: self.listings.clone(),
         };
         let deps = ArchiveDeps {
             objects: Arc::new(handle),
@@ -188,7 +217,7 @@ struct StoreHandle {
     stores: Arc<Stores>,
     node: NodeId,
     objects: Arc<dyn Objects>,
-    unlisted: Arc<Unlisted>,
+    listings: Arc<Mutex<Listings>>,
 }
 
 /// One node's handle to the clients' buckets.
@@ -203,7 +232,7 @@ impl Buckets for BucketsHandle {
             return Err(error.clone());
         }
         let objects = self.stores.buckets.open(bucket)?;
-        Ok(Arc::new(StoreHandle { stores: self.stores.clone(), node: self.node, objects, unlisted: Arc::default() }))
+        Ok(Arc::new(StoreHandle { stores: self.stores.clone(), node: self.node, objects, listings: Arc::default() }))
     }
 }
 
@@ -257,7 +286,7 @@ impl Objects for StoreHandle {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String> {
         Box::pin(self.call(("put", key), |handle, key| {
             Box::pin(async move {
-                handle.unlisted.lock().insert(key.clone());
+                handle.listings.lock().record_write(&key);
                 handle.objects.put(&key, bytes).await
             })
         }))
@@ -281,7 +310,7 @@ impl Objects for StoreHandle {
         Box::pin(self.call(("list", prefix), |handle, prefix| {
             Box::pin(async move {
                 let page = handle.objects.list(&prefix, after.as_deref()).await?;
-                handle.unlisted.lock().retain(|key| !page.iter().any(|object| object.key == *key));
+                handle.listings.lock().record_listing(&prefix, &page);
                 Ok(page)
             })
         }))
