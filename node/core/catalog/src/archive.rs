@@ -27,6 +27,7 @@ pub use schedule::{Schedule, is_backup_due};
 use crate::{Catalog, JobId};
 use serde::{Deserialize, Serialize};
 use stator_item::TableId;
+use stator_mutants::{Mutant, is};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -100,6 +101,13 @@ impl Inventory {
     /// Returns whether the table's changes are still being archived. If so, its partitions must not be closed.
     pub fn has_active_chain(&self, table: TableId) -> bool {
         self.chains_of(table).any(|chain| chain.is_active())
+    }
+
+    /// Returns whether a backup chain of the table is starting or taking its base snapshot. The manifest lists that
+    /// snapshot by partition, so none may be split or merged until it is written.
+    pub fn has_unfinished_base_snapshot(&self, table: TableId) -> bool {
+        self.chains_of(table).any(|chain| chain.is_active() && !chain.has_base_snapshot())
+            && !is(Mutant::ResizeDuringBaseSnapshot)
     }
 
     /// Returns the backup with the given id, unless it was deleted.

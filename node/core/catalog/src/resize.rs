@@ -168,6 +168,8 @@ impl<'a> Resizes<'a> {
             "it is already being split, merged or moved; retry when that has finished"
         } else if partition.members.iter().any(|member| catalog.is_lost(member.replica) || is_leaving(member.node)) {
             "one of its replicas is lost or on a node that is being removed; retry when that replica is replaced"
+        } else if catalog.archive.has_unfinished_base_snapshot(partition.table) {
+            "its table is being copied to the backup archive; retry when that has finished"
         } else {
             return Ok((partition, table));
         };

@@ -4,9 +4,12 @@
 use crate::command::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::archive::{ChainId, PointInTime};
+use stator_catalog::{
+    TokenRange,
+    archive::{ChainId, PointInTime},
+};
 use stator_changelog::SequenceNumber;
-use stator_item::Key;
+use stator_item::{Key, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of items in one [`Fill`] command.
@@ -125,6 +128,25 @@ pub struct ArchiveStatus {
     pub are_indexes_caught_up: bool,
 }
 
+/// Reads the partition's [`ArchiveLog`]. Unlike [`DescribeArchive`], a retired partition answers it too. Requires the
+/// cluster format of splits and merges.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DescribeArchiveLog;
+
+/// A partition's backup progress, and the end of its change log. The end is final once the partition has retired.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ArchiveLog {
+    /// The partition's backup progress.
+    pub status: ArchiveStatus,
+    /// The partition's last change record.
+    pub last_change: SequenceNumber,
+    /// The time of the latest [`ArchiveBarrier`], in milliseconds since the Unix epoch.
+    pub barrier_ms: u64,
+    /// The partitions that continue the log, in token order. Empty unless the partition has retired.
+    pub successors: Vec<(PartitionId, TokenRange)>,
+}
+
+impl_ask!(DescribeArchiveLog, ArchiveLog(Box<ArchiveLog>));
 impl_ask!(ReadBaseSnapshot, CopyPage(BaseSnapshotPage));
 impl_ask!(ReadChanges, Changes(Changes));
 impl_ask!(DescribeArchive, Archive(Box<ArchiveStatus>));
@@ -230,6 +252,11 @@ pub enum MoveChain {
         from: LogProgress,
         /// The new progress.
         to: LogProgress,
+    },
+    /// Drops the backup chain's cursor from a retired partition, because the chain has its whole log or has ended.
+    End {
+        /// The backup chain that needs nothing more from the partition.
+        chain: ChainId,
     },
 }
 

@@ -2,7 +2,10 @@
 
 use crate::{
     admission::{AdmittedRead, CheckCapacity},
-    archive::{ArchiveBarrier, DescribeArchive, Fill, MoveChain, ReadBaseSnapshot, ReadChanges, RetainChains, Seal},
+    archive::{
+        ArchiveBarrier, DescribeArchive, DescribeArchiveLog, Fill, MoveChain, ReadBaseSnapshot, ReadChanges,
+        RetainChains, Seal,
+    },
     caches::Load,
     control::{AdvanceLowWaterMark, Close, GetLatestStartTs, TrimGaps},
     expiry::{DescribeExpiries, Expire, IndexExpiries, ReadUnindexed},
@@ -249,6 +252,8 @@ macro_rules! with_commands {
             read IsDrained(Drain as Drain),
             /// Replaces the estimated counts of a split's or merge's successor with exact ones.
             write CorrectCounts(CorrectCounts as CorrectCounts),
+            /// Reads the progress of the backup chains and the end of the change log.
+            read DescribeArchiveLog(DescribeArchiveLog as DescribeArchiveLog),
         }
     };
 }

@@ -1,7 +1,7 @@
 //! The replies and refusals that a partition returns for commands.
 
 use crate::{
-    archive::{ArchiveStatus, BaseSnapshotPage, Changes},
+    archive::{ArchiveLog, ArchiveStatus, BaseSnapshotPage, Changes},
     caches::LoadReply,
     capacity::Throttled,
     expiry::{ExpiriesStatus, ExpiryBackfillPage},
@@ -113,6 +113,8 @@ pub enum Reply {
     Phase(Phase),
     /// The state of a split or merge.
     Resize(ResizeStatus),
+    /// A partition's backup progress and the end of its change log.
+    ArchiveLog(Box<ArchiveLog>),
 }
 
 /// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.

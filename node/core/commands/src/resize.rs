@@ -2,7 +2,7 @@
 
 use crate::{Command, command::impl_ask, items::IndexCount};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{MappingId, ResizePlan};
+use stator_catalog::{MappingId, ResizePlan, archive::ChainId};
 use stator_item::{PartitionId, RegionId, TableId};
 use std::sync::Arc;
 
@@ -67,6 +67,8 @@ pub enum Drain {
     Region(RegionId),
     /// All consumers, so that the partition may be deleted.
     All,
+    /// The upload to a backup chain.
+    Chain(ChainId),
 }
 
 /// Replaces a successor's estimated counts with exact ones, once. Holds the exact counts minus the estimates at one
@@ -88,6 +90,9 @@ impl Command {
             Command::Resize(_)
                 | Command::DescribeResize(_)
                 | Command::IsDrained(_)
+                | Command::DescribeArchiveLog(_)
+                | Command::ReadChanges(_)
+                | Command::MoveChain(_)
                 | Command::Close(_)
                 | Command::TrimGaps(_)
                 | Command::DescribeShards(_)

@@ -303,6 +303,23 @@ mutants! {
     TriggerSkipsPredecessor = "trigger-skips-predecessor",
     /// Injected bug: after a split, a successor announces a watermark although its predecessor has unsent changes.
     WatermarkSkipsPredecessor = "watermark-skips-predecessor",
+    /// Injected bug: the successors of a split do not continue the backup chains.
+    SplitDropsChains = "split-drops-chains",
+    /// Injected bug: a backup chain's manifest is written again from the successors of the partitions that took its
+    /// base snapshot.
+    RewriteManifestFromSuccessors = "rewrite-manifest-from-successors",
+    /// Injected bug: a successor archives its changes without waiting for its predecessors.
+    ArchiveBeforePredecessors = "archive-before-predecessors",
+    /// Injected bug: a backup chain that ends does not release retired partitions.
+    KeepChainInRetiredPartition = "keep-chain-in-retired-partition",
+    /// Injected bug: a backup chain starts while its table is being split or merged.
+    StartChainDuringResize = "start-chain-during-resize",
+    /// Injected bug: a partition is split or merged while a backup chain takes its base snapshot.
+    ResizeDuringBaseSnapshot = "resize-during-base-snapshot",
+    /// Injected bug: a retired partition resolves a barrier, although its intents have only moved to its successors.
+    RetiredPartitionResolvesBarrier = "retired-partition-resolves-barrier",
+    /// Injected bug: a cluster continues a backup chain in which a copy of the cluster has retired a partition.
+    IgnoreForeignLogEnd = "ignore-foreign-log-end",
 }
 
 impl Mutant {

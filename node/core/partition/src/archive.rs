@@ -5,6 +5,7 @@
 //! - After an [`ArchiveBarrier`], no write happens at or before the barrier's time, except by transactions that had
 //!   intents then.
 //! - Once [`RetainChains`] has started a chain, every change stays in the log until that chain has stored it.
+//! - The successors of a split or merge continue each chain, while the source keeps its own changes for it.
 //! - After [`Seal`](stator_commands::archive::Seal), a `Fill` has no effect.
 
 mod fill;

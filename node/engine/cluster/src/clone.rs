@@ -6,11 +6,14 @@
 use crate::{
     error::ChangeError,
     node::Node,
-    partition_client::Consistency,
     recovery::{Plan, RecoveryError},
 };
-use stator_catalog::{Catalog, Change, clone::NewIdentity};
-use stator_commands::{Refusal, archive::RetainChains};
+use stator_catalog::{Catalog, Change, Resizes, clone::NewIdentity};
+use stator_commands::{
+    Refusal,
+    archive::{MoveChain, RetainChains},
+};
+use stator_item::TableId;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Timeout of one step of cloning. It is long because partitions must replay their logs first.
@@ -57,20 +60,35 @@ pub async fn reset_identity(node: &Node, identity: NewIdentity) -> Result<Arc<Ca
     for id in others {
         node.change(Change::RemoveNode { id }, node.deadline(STEP_TIMEOUT)).await?;
     }
-    let (original, partition_client) = (node.catalog(), node.partition_client());
+    let original = node.catalog();
     // Stop archiving for the original cluster's backups. The clone forgets those backups, so its partitions would
     // otherwise retain change records for them forever.
-    let release = RetainChains { last: original.archive.last_chain, chains: BTreeSet::new() };
     for table in original.tables().filter(|table| original.archive.chains_of(table.id).next().is_some()) {
-        for partition in original.routing().partitions(table.id) {
-            let target = (table.id, partition.tokens.first);
-            match partition_client.ask(target, release.clone(), Consistency::Strong, node.deadline(STEP_TIMEOUT)).await
-            {
-                Ok(_) | Err(Refusal::NoSuchTable) => {}
-                Err(refusal) => return Err(CloneError::Archive { table: table.name.clone(), refusal }),
-            }
-        }
+        let released = release_chains(node, &original, table.id).await;
+        released.map_err(|refusal| CloneError::Archive { table: table.name.clone(), refusal })?;
     }
     node.change(Change::ResetIdentity(identity), node.deadline(STEP_TIMEOUT)).await?;
     Ok(original)
+}
+
+/// Ends all backup chains in the table's partitions, including retired ones and the successors of a pending plan.
+async fn release_chains(node: &Node, catalog: &Catalog, table: TableId) -> Result<(), Refusal> {
+    let (client, deadline) = (node.partition_client(), || node.deadline(STEP_TIMEOUT));
+    let release = RetainChains { last: catalog.archive.last_chain, chains: BTreeSet::new() };
+    let partitions = catalog.routing().partitions(table).chain(Resizes(catalog).retired(table));
+    let mut pending: BTreeSet<_> = partitions.map(|partition| partition.id).collect();
+    while let Some(partition) = pending.pop_first() {
+        match client.ask_partition(partition, release.clone(), deadline()).await {
+            Ok(_) | Err(Refusal::NoSuchTable) => continue,
+            Err(Refusal::Retired { successors }) => pending.extend(successors.iter().map(|successor| successor.id)),
+            Err(refusal) => return Err(refusal),
+        }
+        for chain in catalog.archive.chains_of(table) {
+            match client.ask_partition(partition, MoveChain::End { chain: chain.id }, deadline()).await {
+                Ok(_) | Err(Refusal::NoSuchTable | Refusal::Retired { .. }) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+    }
+    Ok(())
 }

@@ -83,6 +83,21 @@ fn split_is_refused_with_a_reason_while_it_would_be_unsafe() {
 }
 
 #[test]
+fn resize_is_refused_until_a_new_backup_chain_has_its_manifest() {
+    let (mut catalog, table) = table_of(2);
+    let [left, right] = routed(&catalog, table)[..] else { panic!("expected two partitions") };
+    done(&mut catalog, archive::ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
+    let started = archive::ChainChange::Started { from_ms: 1, key: None };
+    for change in [started, archive::ChainChange::ManifestWritten { version: 1 }] {
+        assert!(Resizes(&catalog).check_split(left).unwrap_err().contains("backup archive"));
+        assert!(Resizes(&catalog).check_merge(left, right).unwrap_err().contains("backup archive"));
+        let change = archive::ArchiveChange::Chain(table, catalog.archive.last_chain, change);
+        done(&mut catalog, change.into());
+    }
+    assert_eq!((Resizes(&catalog).check_split(left), Resizes(&catalog).check_merge(left, right)), (Ok(()), Ok(())));
+}
+
+#[test]
 fn merge_needs_neighbours_of_one_table() {
     let (mut catalog, table) = table_of(3);
     let other = active(&mut catalog, spec("other"));

@@ -3,7 +3,7 @@
 use crate::{
     change_log::changes_after,
     command::{Answer, Read},
-    regions,
+    regions, resize,
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy};
 use stator_commands::{
     Refusal, Reply,
     archive::{
-        ArchiveStatus, BaseSnapshotPage, Changes, DescribeArchive, ItemChange, ReadBaseSnapshot, ReadChanges, Row,
+        ArchiveLog, ArchiveStatus, BaseSnapshotPage, Changes, DescribeArchive, DescribeArchiveLog, ItemChange,
+        ReadBaseSnapshot, ReadChanges, Row,
     },
 };
 use stator_item::{IndexNumber, Timestamp, key, row};
@@ -114,28 +115,44 @@ fn is_foreign(version: Timestamp, state: &ReadState) -> bool {
 
 impl Read for DescribeArchive {
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
-        read.parts.archive = Some(Box::new(ArchiveStatus {
+        DescribeArchiveLog.prepare(state, read);
+    }
+
+    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
+        Ok(DescribeArchiveLog.read(state, rows)?.map(|reply| match reply {
+            Reply::ArchiveLog(log) => Reply::Archive(Box::new(log.status)),
+            other => other,
+        }))
+    }
+}
+
+impl Read for DescribeArchiveLog {
+    fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
+        let status = ArchiveStatus {
             chains: state.parts.archive.chains.clone(),
             stored_ms: None,
             items: state.counts.get(&IndexNumber::ITEMS).map_or(0, |count| count.items),
             are_indexes_caught_up: !crate::parts::Part::has_pending_work(&state.parts.feeds, state.last_change()),
-        }));
+        };
+        let successors = resize::successors(state).iter().map(|one| (one.id, one.tokens)).collect();
+        let (last_change, barrier_ms) = (state.last_change(), state.parts.archive.barrier_ms);
+        read.parts.archive = Some(Box::new(ArchiveLog { status, last_change, barrier_ms, successors }));
     }
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         if let Err(refusal) = state.table() {
             return Ok(Err(refusal));
         }
-        let mut status = state.parts.archive.clone().unwrap_or_default();
+        let mut log = state.parts.archive.clone().unwrap_or_default();
         // Use the backup chain (a base snapshot plus later changes) that has archived the most recent change. Prefer
         // chains whose snapshot is complete: a new chain has archived nothing yet, but its change log position already
         // starts at the latest change.
         let positions =
-            status.chains.values().map(|cursor| (cursor.snapshot_consistent_at().is_some(), cursor.log.up_to));
+            log.status.chains.values().map(|cursor| (cursor.snapshot_consistent_at().is_some(), cursor.log.up_to));
         if let Some((_, stored)) = positions.max() {
             let unstored = changes_after(stored, 1, state, rows)?;
-            status.stored_ms = unstored.first().map(|record| change_time_ms(record, state).saturating_sub(1));
+            log.status.stored_ms = unstored.first().map(|record| change_time_ms(record, state).saturating_sub(1));
         }
-        Ok(Ok(Reply::Archive(status)))
+        Ok(Ok(Reply::ArchiveLog(log)))
     }
 }

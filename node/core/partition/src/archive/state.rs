@@ -5,8 +5,8 @@
 
 use crate::{
     keys::tag,
-    parts::{ApplyContext, InFlight, Part, Split, stored},
-    state::PartitionState,
+    parts::{ApplyContext, InFlight, Merge, Part, Split, stored},
+    state::{PartitionState, Progress},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,9 +14,11 @@ use stator_catalog::archive::ChainId;
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber,
-    archive::{ArchiveStatus, BaseSnapshotProgress, ChainCursor, LogProgress, MoveChain, RetainChains},
+    archive::{ArchiveLog, BaseSnapshotProgress, ChainCursor, LogProgress, MoveChain, RetainChains},
+    resize::Drain,
 };
 use stator_format::first_version;
+use stator_mutants::{Mutant, is};
 use stator_rows::ReadError;
 use std::collections::BTreeMap;
 
@@ -110,7 +112,36 @@ impl Archive {
                     cursor.log = to;
                 }
             }
+            MoveChain::End { chain } => drop(self.chains.remove(&chain)),
         }
+    }
+
+    /// Returns the state of a successor that takes over from `sources`, together with `siblings - 1` others.
+    ///
+    /// It continues each chain after the sources' last record. A chain that lacks a source or a base snapshot has
+    /// ended, because the catalog plans no resize while an active chain has no manifest.
+    fn inherit(sources: &[(&Archive, &Progress)], siblings: u64) -> Archive {
+        let (mut successor, mut after, mut latest_ms) = (Archive::default(), SequenceNumber(0), 0);
+        for (source, progress) in sources {
+            successor.last = successor.last.max(source.last);
+            successor.barrier_ms = successor.barrier_ms.max(source.barrier_ms);
+            successor.is_sealed |= source.is_sealed;
+            after = after.max(progress.last_change);
+            // The sources place no more barriers, so the successor must place one after their last change.
+            latest_ms = latest_ms.max(progress.last_timestamp.wall_ms);
+        }
+        let inherit_cursor = |chain: &ChainId| {
+            let mut log = LogProgress { up_to: after, resolved_ms: u64::MAX, latest_ms, segments: 0, bytes: 0 };
+            for (source, _) in sources {
+                let cursor = source.chains.get(chain).filter(|cursor| cursor.snapshot_consistent_at().is_some())?;
+                log.resolved_ms = log.resolved_ms.min(cursor.log.resolved_ms);
+                log.bytes += cursor.log.bytes / siblings;
+            }
+            let base_snapshot = BaseSnapshotProgress::Done { read_at: after };
+            Some((*chain, ChainCursor { after, log, files: Vec::new(), base_snapshot }))
+        };
+        let chains = sources.iter().flat_map(|(source, _)| source.chains.keys());
+        Archive { chains: chains.filter_map(inherit_cursor).collect(), ..successor }
     }
 }
 
@@ -118,8 +149,8 @@ impl Part for Archive {
     const TAGS: &'static [u8] = &[tag::ARCHIVE];
     type Change = ArchiveChange;
     type InFlight = ArchiveInFlight;
-    /// The partition's backup progress for a `DescribeArchive` read, and `None` for all other reads.
-    type Read = Option<Box<ArchiveStatus>>;
+    /// The partition's backup progress for the reads that describe it, and `None` for all other reads.
+    type Read = Option<Box<ArchiveLog>>;
 
     fn load_row(&mut self, _tag: u8, _rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
         *self = stored(value)?;
@@ -159,10 +190,32 @@ impl Part for Archive {
         })
     }
 
-    /// After a split, both partitions must start a new backup chain (a base snapshot plus later changes), because a
-    /// chain's manifest has a fixed list of partitions.
-    fn split(&self, _at: &Split) -> (Archive, Archive) {
-        let half = Archive { chains: BTreeMap::new(), ..*self };
+    fn split(&self, at: &Split) -> (Archive, Archive) {
+        let mut half = Archive::inherit(&[(self, &at.progress)], 2);
+        half.chains.retain(|_, _| !is(Mutant::SplitDropsChains));
         (half.clone(), half)
+    }
+
+    fn merge(left: &Archive, right: &Archive, at: &Merge) -> Archive {
+        Archive::inherit(&[(left, &at.left), (right, &at.right)], 1)
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        if *self != Archive::default() {
+            at.put(tag::ARCHIVE, &[], self);
+        }
+    }
+
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// A retired partition keeps each cursor until [`MoveChain::End`] drops it.
+    fn is_drained(&self, consumer: Drain, _progress: &Progress) -> bool {
+        match consumer {
+            Drain::Chain(chain) => !self.chains.contains_key(&chain),
+            Drain::All => self.chains.is_empty(),
+            _ => true,
+        }
     }
 }

@@ -26,7 +26,7 @@ pub enum FoldMode {
 #[derive(Debug)]
 pub struct Fold {
     after: Bytes,
-    /// Items from this key on were dropped to stay within the memory limit. `None` if no item was dropped.
+    /// Items from this key on are left for another pass. `None` if no item is.
     end: Option<Bytes>,
     items: BTreeMap<Bytes, ItemChange>,
     bytes: usize,
@@ -39,6 +39,11 @@ impl Fold {
     /// `bytes_max` bytes of memory.
     pub fn new(after: Bytes, bytes_max: usize) -> Fold {
         Fold { after, end: None, items: BTreeMap::new(), bytes: 0, bytes_max, has_seen_later: false }
+    }
+
+    /// Leaves the items from the key `end` on, if there is one, for another pass.
+    pub fn ending_at(self, end: Option<Bytes>) -> Fold {
+        Fold { end, ..self }
     }
 
     /// Combines one logged change with the earlier changes of its item. If the memory limit is exceeded, drops the
@@ -72,8 +77,7 @@ impl Fold {
         }
     }
 
-    /// Returns the first key that did not fit in memory and needs another pass over the log, or `None` if all items
-    /// fit.
+    /// Returns the first key that needs another pass over the log, or `None` if this pass covers all items.
     pub fn end(&self) -> Option<&Bytes> {
         self.end.as_ref()
     }

@@ -7,6 +7,7 @@
 //! manifests/TABLE/CHAIN/backup-ID.json                     written after a listing has shown all the backup's files
 //! data/TABLE/CHAIN/PARTITION/copy-SHA256                   a file of the base snapshot
 //! data/TABLE/CHAIN/PARTITION/log-AFTER-UP_TO-RESOLVED-SHA256
+//! data/TABLE/CHAIN/retired-PARTITION-...                   empty; ends a partition's log and names its successors
 //! data/TABLE/CHAIN/forked-MS                               empty; later segments may belong to two histories
 //! data/TABLE/CHAIN/skew-FROM-UNTIL                         empty; changes in this period have wrong timestamps
 //! ```
@@ -68,6 +69,13 @@ impl Folder {
     /// Returns the key prefix of a clock skew marker. The start and end times of the skew follow the prefix.
     pub fn skew_marker_prefix(&self) -> String {
         format!("{}skew-", self.data())
+    }
+
+    /// Returns the key prefix of the markers that end the logs of retired partitions. [`LogEnd::name`] follows it.
+    ///
+    /// [`LogEnd::name`]: crate::LogEnd::name
+    pub fn log_end_prefix(&self) -> String {
+        format!("{}retired-", self.data())
     }
 
     /// Returns the key prefix of a partition's base snapshot files. A file's hash follows the prefix.

@@ -1,7 +1,7 @@
 //! Manifests, which list the files of a backup and hold the metadata that a restore needs. A stored manifest is two
 //! lines of JSON: the manifest and its SHA-256.
 
-use crate::{File, FileError, Folder, Segment, damaged, file::sha256};
+use crate::{File, FileError, Folder, Segment, SuccessorFiles, damaged, file::sha256};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     TableDescription,
@@ -10,7 +10,9 @@ use stator_catalog::{
 use stator_changelog::SequenceNumber;
 use stator_mutants::{Mutant, is};
 
-const VERSION: u64 = 1;
+/// The version of a manifest without successors. Releases that cannot follow splits and merges can read it.
+const FIRST_VERSION: u64 = 1;
+const VERSION: u64 = 2;
 
 /// Describes a backup chain or one backup, and lists its files.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,8 +30,11 @@ pub struct Manifest {
     /// The backup that this manifest describes. `None` if the manifest describes the backup chain itself, in which case
     /// it lists no log segments.
     pub backup: Option<BackupLabel>,
-    /// The files of each partition, ordered by the partitions' key hash ranges.
+    /// The files of each partition that existed when the backup chain started, ordered by key hash range.
     pub parts: Vec<PartitionFiles>,
+    /// The log segments of the partitions that splits and merges have created since, ordered by partition ID.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub successors: Vec<SuccessorFiles>,
 }
 
 /// The identity and point in time of a backup, as recorded in its manifest.
@@ -93,7 +98,8 @@ impl Manifest {
         fn line(value: &impl Serialize) -> Vec<u8> {
             serde_json::to_vec(value).expect("all map keys in a manifest are strings")
         }
-        let manifest = line(&Versioned { version: VERSION, manifest: self });
+        let version = if self.successors.is_empty() { FIRST_VERSION } else { VERSION };
+        let manifest = line(&Versioned { version, manifest: self });
         let checksum = line(&Checksum { sha256: hex::encode(sha256(&manifest)) });
         [manifest, checksum, Vec::new()].join(&b'\n')
     }
@@ -109,43 +115,52 @@ impl Manifest {
             return damaged("its SHA-256 does not match the recorded checksum");
         }
         match serde_json::from_slice::<Version>(manifest).or_else(damaged)?.version {
-            VERSION => serde_json::from_slice(manifest).or_else(damaged),
+            FIRST_VERSION | VERSION => serde_json::from_slice(manifest).or_else(damaged),
             other => Err(FileError::UnknownVersion(other)),
         }
     }
 
     /// Returns every file that the manifest lists, with its object key.
     pub fn files(&self) -> impl Iterator<Item = (String, &File)> {
-        self.parts.iter().flat_map(move |part| {
+        let base_files = self.parts.iter().flat_map(move |part| {
+            let label = self.folder().base_snapshot_prefix(part.partition);
+            part.base_files.iter().map(move |file| (label.clone(), file))
+        });
+        let segments = self.logs().flat_map(move |(range, segments)| {
             let folder = self.folder();
-            let label = folder.base_snapshot_prefix(part.partition);
-            let base_files = part.base_files.iter().map(move |file| (label.clone(), file));
-            let log = part.segments.iter().map(move |one| (folder.segment(part.partition, one.span()), &one.file));
-            base_files.chain(log).map(|(label, file)| (label + &file.sha256, file))
-        })
+            segments.iter().map(move |one| (folder.segment(range.partition, one.span()), &one.file))
+        });
+        base_files.chain(segments).map(|(label, file)| (label + &file.sha256, file))
     }
 }
 
 impl PartitionFiles {
-    /// Selects contiguous log segments from `listed` until they cover both `at_ms` and the end of the base snapshot.
-    ///
-    /// Returns the resolved timestamp of the selected segments, which is less than `at_ms` if more are needed. Returns
-    /// `None` if they do not reach the end of the base snapshot.
-    pub fn select_segments(&mut self, mut listed: Vec<Segment>, at_ms: u64) -> Option<u64> {
-        listed.sort();
-        self.segments.clear();
-        let needed = if is(Mutant::ReplayOnlyToBarrier) { self.after } else { self.copied_at };
-        let (mut reached, mut resolved_ms) = (self.after, 0);
-        for segment in listed {
-            if segment.after > reached || (resolved_ms >= at_ms && reached >= needed) {
-                break;
-            }
-            resolved_ms = resolved_ms.max(segment.resolved_ms);
-            if segment.up_to > reached {
-                reached = segment.up_to;
-                self.segments.push(segment);
-            }
-        }
-        (reached >= needed).then_some(resolved_ms)
+    /// Returns the change record up to which every restore must replay the partition's log.
+    pub(crate) fn replay_up_to(&self) -> SequenceNumber {
+        if is(Mutant::ReplayOnlyToBarrier) { self.after } else { self.copied_at }
     }
+}
+
+/// Selects contiguous log segments from the sorted list `listed`, starting after the record `after`, until they cover
+/// both the record `needed` and the time `at_ms`.
+///
+/// Also returns the resolved timestamp of the selected segments, which is less than `at_ms` if more are needed. It is
+/// `None` if they do not reach `needed`.
+pub fn select_segments(
+    listed: &[Segment],
+    (after, needed): (SequenceNumber, SequenceNumber),
+    at_ms: u64,
+) -> (Vec<Segment>, Option<u64>) {
+    let (mut selected, mut reached, mut resolved_ms) = (Vec::new(), after, 0);
+    for segment in listed {
+        if segment.after > reached || (resolved_ms >= at_ms && reached >= needed) {
+            break;
+        }
+        resolved_ms = resolved_ms.max(segment.resolved_ms);
+        if segment.up_to > reached {
+            reached = segment.up_to;
+            selected.push(segment.clone());
+        }
+    }
+    (selected, (reached >= needed).then_some(resolved_ms))
 }

@@ -135,11 +135,9 @@ fn restore_selects_the_log_segments_that_it_needs_and_stops_at_the_first_gap() {
             let key = folder.segment(4, (SequenceNumber(after), SequenceNumber(up_to), resolved_ms)) + &"0".repeat(64);
             Segment::parse(key.strip_prefix(&folder.log_prefix(4)).unwrap(), 1).unwrap()
         });
-        let (after, copied_at) = (SequenceNumber(10), SequenceNumber(copied_at));
-        let mut part =
-            PartitionFiles { partition: 4, token: 0, after, copied_at, base_files: Vec::new(), segments: Vec::new() };
-        let resolved_ms = part.select_segments(listed.collect(), at_ms);
-        (resolved_ms, part.segments.iter().map(|segment| segment.up_to.0).collect::<Vec<_>>())
+        let needed = (SequenceNumber(10), SequenceNumber(copied_at));
+        let (selected, resolved_ms) = select_segments(&listed.collect::<Vec<_>>(), needed, at_ms);
+        (resolved_ms, selected.iter().map(|segment| segment.up_to.0).collect::<Vec<_>>())
     };
     // The third segment comes from a deposed leader. The fifth is empty and only advances the resolved timestamp.
     let spans = [(10, 10, 100), (10, 20, 100), (10, 25, 100), (20, 30, 200), (30, 30, 300), (40, 50, 400)];
@@ -157,8 +155,8 @@ fn restore_selects_the_log_segments_that_it_needs_and_stops_at_the_first_gap() {
 #[test]
 fn manifest_with_newer_version_or_corruption_is_rejected() {
     let stored = |line: &str| format!("{line}\n{{\"sha256\":\"{}\"}}\n", hex::encode(file::sha256(line.as_bytes())));
-    let later = stored(r#"{"version":2,"what":"ever"}"#);
-    assert_eq!(Manifest::decode(later.as_bytes()), Err(FileError::UnknownVersion(2)));
+    let later = stored(r#"{"version":3,"what":"ever"}"#);
+    assert_eq!(Manifest::decode(later.as_bytes()), Err(FileError::UnknownVersion(3)));
     for damaged in [later.replace("ever", "evar"), later[..30].to_owned(), String::new(), stored(r#"{"version":1}"#)] {
         assert!(matches!(Manifest::decode(damaged.as_bytes()), Err(FileError::Damaged(_))), "{damaged}");
     }

@@ -5,7 +5,7 @@ pub mod export;
 pub mod health;
 mod restores;
 
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, resizes::ask_routed};
 use futures::{StreamExt, stream};
 use stator_admin_common::{RpcResult, change_catalog, change_error_status, newest_catalog, text};
 use stator_backup_api::BackupError;
@@ -62,7 +62,7 @@ impl backups_server::Backups for Backups {
         let mut reply = backup_to_proto(&catalog, backup);
         if backup.state == BackupState::Creating {
             (reply.progress, reply.last_error) =
-                tokio::join!(self.snapshot_progress(&catalog, backup), health::backup_blockers(self));
+                tokio::join!(self.snapshot_progress(backup), health::backup_blockers(self));
         }
         Ok(Response::new(reply))
     }
@@ -162,10 +162,10 @@ impl Backups {
 
     /// Estimates the progress of a backup's base snapshot. Items are copied in order of key hash and hashes are evenly
     /// distributed, so the last key copied from a partition gives the fraction that is done.
-    async fn snapshot_progress(&self, catalog: &Catalog, backup: &Backup) -> Option<Progress> {
-        let statuses = self.archive.ask_all(backup.table.id, &DescribeArchive).await.ok()?;
+    async fn snapshot_progress(&self, backup: &Backup) -> Option<Progress> {
+        let (_, statuses) = ask_routed(&self.archive, backup.table.id, &DescribeArchive, None).await.ok()?;
         let (mut copied, mut all, mut bytes) = (0.0, 0.0, 0);
-        for (partition, status) in catalog.routing().partitions(backup.table.id).zip(statuses) {
+        for (partition, status) in statuses {
             let (cursor, first, last) =
                 (status.chains.get(&backup.chain)?, partition.tokens.first.0, partition.tokens.last.0);
             let token = match &cursor.base_snapshot {

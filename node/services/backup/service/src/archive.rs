@@ -2,13 +2,17 @@
 //! writes get later timestamps), and finds the files needed to restore a point in time.
 
 use crate::{
-    ArchiveError, RestorePoint, Settings, Store, fork::ComparedChains, lease::LeaseObserver, metrics::Metrics,
+    ArchiveError, RestorePoint, Settings, Store,
+    fork::ComparedChains,
+    lease::LeaseObserver,
+    metrics::Metrics,
+    resizes::{Answers, ask_routed},
 };
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_archive::{Folder, Keyring};
 use stator_catalog::{
-    Outcome,
+    Catalog, Outcome,
     archive::{ArchiveChange, ChainChange, ChainId, PointInTime, SAFEGUARDS_FORMAT},
 };
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
@@ -124,13 +128,10 @@ impl Archive {
     }
 
     /// Sends a command to all partitions of a table or index. Returns their responses in the order of their key hash
-    /// ranges.
+    /// ranges. A partition that has been split or merged is replaced by its successors.
     pub async fn ask_all<A: Ask + Clone>(&self, table: TableId, command: &A) -> Result<Vec<A::Answer>, ArchiveError> {
-        let outcomes = self.partition_client.ask_all((&self.tables.catalog(), table), command, self.deadline()).await;
-        if outcomes.is_empty() {
-            return Err(stator_commands::Refusal::NoSuchTable.into());
-        }
-        Ok(outcomes.into_iter().collect::<Result<_, _>>()?)
+        let (_, answers) = ask_routed(self, table, command, None).await?;
+        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
 
     /// Returns a timestamp that is at or after every write to the table acknowledged before the call, and before every
@@ -170,19 +171,23 @@ impl Archive {
     }
 
     /// Waits until every partition has uploaded its base snapshot and all changes up to `at_ms` to a backup chain that
-    /// is still being written. Returns each partition's upload progress.
-    pub async fn wait_until_archived(
+    /// is still being written. Returns each partition's upload progress, and the catalog that routes to them.
+    ///
+    /// Retired partitions need no check, because their successors upload nothing until they have finished.
+    pub(crate) async fn wait_until_archived(
         &self,
         (table, chain): (TableId, ChainId),
         at_ms: u64,
-    ) -> Result<Vec<ChainCursor>, ArchiveError> {
+    ) -> Result<(Arc<Catalog>, Answers<ChainCursor>), ArchiveError> {
         let poll = || async move {
-            let statuses = self.ask_all(table, &DescribeArchive).await?;
-            let cursors: Option<Vec<_>> = statuses.into_iter().map(|mut status| status.chains.remove(&chain)).collect();
-            let cursors = cursors.ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
-            let is_stored =
-                |cursor: &ChainCursor| cursor.snapshot_consistent_at().is_some() && cursor.log.resolved_ms >= at_ms;
-            Ok(first_only(&cursors, Mutant::RestoreAfterFirstPartition).iter().all(is_stored).then_some(cursors))
+            let (catalog, statuses) = ask_routed(self, table, &DescribeArchive, None).await?;
+            let cursors = statuses.into_iter().map(|(one, mut status)| Some((one, status.chains.remove(&chain)?)));
+            let cursors: Answers<ChainCursor> =
+                cursors.collect::<Option<_>>().ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
+            let is_stored = first_only(&cursors, Mutant::RestoreAfterFirstPartition)
+                .iter()
+                .all(|(_, cursor)| cursor.snapshot_consistent_at().is_some() && cursor.log.resolved_ms >= at_ms);
+            Ok(is_stored.then_some((catalog, cursors)))
         };
         self.wait_for("the table's items and changes are still being archived", poll).await
     }

@@ -9,7 +9,6 @@
 
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
-use stator_cluster::Consistency;
 use stator_commands::{
     Refusal,
     archive::{BaseSnapshotPage, ReadBaseSnapshot},
@@ -112,9 +111,16 @@ impl Archive {
     /// the end of the table.
     async fn page(&self, table: TableId, after: Bytes) -> Result<(BaseSnapshotPage, Option<Bytes>), ArchiveError> {
         let token = Token(after.first_chunk().map_or(0, |token| u64::from_be_bytes(*token)));
-        let tokens = self.partition_client.partition_of(table, token).ok_or(Refusal::NoSuchTable)?.tokens;
-        let read = ReadBaseSnapshot { after, bytes_max: PAGE_BYTES };
-        let page = self.partition_client.ask((table, token), read, Consistency::Strong, self.deadline()).await?;
+        let (read, deadline) = (ReadBaseSnapshot { after, bytes_max: PAGE_BYTES }, self.deadline());
+        // Address the partition by id, because the page ends with its range.
+        let (page, tokens) = loop {
+            let partition = self.partition_client.partition_of(table, token).ok_or(Refusal::NoSuchTable)?;
+            match self.partition_client.ask_partition(partition.id, read.clone(), deadline).await {
+                Err(Refusal::Retired { .. })
+                    if self.partition_client.partition_of(table, token).is_none_or(|now| now.id != partition.id) => {}
+                page => break (page?, partition.tokens),
+            }
+        };
         let end = match page.rows.last() {
             Some(last) if !page.is_last => Some(last.key.clone()),
             // End the range at the next partition's first partition key hash. Row keys start with that hash, so the

@@ -1,7 +1,7 @@
 //! Finds the restorable backups and times from the archive's files alone, for disaster recovery without a cluster.
 
 use crate::{ArchiveError, Store};
-use stator_archive::{FileError, Folder, Manifest, layout::MANIFESTS};
+use stator_archive::{Coverage, FileError, Folder, Manifest, layout::MANIFESTS};
 use stator_catalog::archive::ChainId;
 use std::collections::BTreeSet;
 
@@ -57,21 +57,12 @@ impl Store {
     ) -> Result<(u64, Option<ArchiveError>), ArchiveError> {
         let folder = manifest.folder();
         let at_ms = self.forked_ms(&folder).await?.map_or(at_ms, |forked_ms| forked_ms.min(at_ms));
-        let (mut reached_ms, mut gap) = (at_ms, None);
-        for part in &mut manifest.parts {
-            let (log, partition) = (folder.log_prefix(part.partition), part.partition);
-            let incomplete = || ArchiveError::File { key: log.clone(), error: FileError::Incomplete { partition } };
-            let listed = self.segments(&folder, partition, None).await?;
-            let last_ms = listed.iter().map(|segment| segment.resolved_ms).max().unwrap_or(0);
-            let resolved_ms =
-                part.select_segments(listed, at_ms).filter(|resolved_ms| *resolved_ms >= manifest.from_ms);
-            let resolved_ms = resolved_ms.ok_or_else(incomplete)?;
-            reached_ms = reached_ms.min(resolved_ms);
-            if resolved_ms < last_ms.min(at_ms) {
-                gap = Some(incomplete());
-            }
-        }
-        Ok((reached_ms, gap))
+        let incomplete = |partition| ArchiveError::File {
+            key: folder.log_prefix(partition),
+            error: FileError::Incomplete { partition },
+        };
+        let Coverage { reached_ms, gap } = self.select_segments(manifest, at_ms).await?.map_err(incomplete)?;
+        Ok((reached_ms, gap.map(incomplete)))
     }
 
     /// Finds the manifest and the time that match `target`. Never silently falls back to an older time because newer

@@ -9,20 +9,24 @@
 //! - After each upload, and before it advances its cursor, the leader looks for other segments at the same position. So
 //!   if two clusters write concurrently, at least one sees the other and marks the fork for all readers.
 
-use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
+use crate::{
+    Archive, ArchiveError, ChainKey,
+    histories::mark_diverged,
+    resizes::{ask_routed, has_other_end, log_end, unfinished_logs},
+};
 use futures::future::{try_join, try_join_all};
-use stator_archive::{Folder, ItemChange, Segment};
+use stator_archive::{Folder, ItemChange, LogEnd, Segment};
 use stator_catalog::{
     Catalog,
     archive::{BackupState, Chain, ChainChange, ChainId, Inventory, RECOVERED},
 };
 use stator_changelog::SequenceNumber;
-use stator_cluster::Consistency;
 use stator_commands::{
     Refusal,
     archive::{Changes, DescribeArchive, LogProgress, ReadChanges},
 };
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::PartitionId;
+use stator_mutants::{Mutant, is};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -187,16 +191,24 @@ impl Archive {
 /// Compares the backup chain's segments with the change logs of all partitions. If any partition has diverged, none may
 /// write, because a restore would combine the two histories.
 async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, ArchiveError> {
-    let statuses = archive.ask_all(chain.table, &DescribeArchive).await?;
-    let mut logs = Vec::new();
-    for (partition, status) in archive.tables.catalog().routing().partitions(chain.table).zip(&statuses) {
+    // List the markers first. A partition that has one and then answers as live was retired only in another history.
+    let ends = archive.store.log_ends(&Folder::from(chain)).await?;
+    let (catalog, statuses) = ask_routed(archive, chain.table, &DescribeArchive, None).await?;
+    let (mut logs, mut has_foreign_end) = (Vec::new(), false);
+    for (partition, status) in &statuses {
         let cursor = status.chains.get(&chain.id).ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
+        has_foreign_end |= ends.iter().any(|end| end.partition == partition.id.0) && !is(Mutant::IgnoreForeignLogEnd);
         logs.push(PartitionLog::new(archive, chain, partition.id, cursor.log)?);
+    }
+    for (partition, log) in unfinished_logs(archive, &catalog, chain).await? {
+        let (end, cursor) = (log_end(partition.id, &log), log.status.chains[&chain.id].log);
+        has_foreign_end |= has_other_end(&ends, &end);
+        logs.push(PartitionLog { end: Some(end), ..PartitionLog::new(archive, chain, partition.id, cursor)? });
     }
     // If a marker file already records when the cluster diverged from a clone or a rolled-back version of itself, do
     // not replace that file. This cluster's upload positions may be far older than the recorded time.
     let marker = archive.store.forked_ms(&Folder::from(chain)).await?;
-    let is_other = marker.is_some() || has_other_manifest(archive, chain).await?;
+    let is_other = has_foreign_end || marker.is_some() || has_other_manifest(archive, chain).await?;
     let mut history = if is_other { History::Diverged } else { History::Same };
     for batch in logs.chunks(CONCURRENT_PARTITIONS_MAX) {
         let comparisons: Vec<_> = batch.iter().map(PartitionLog::compare).collect();
@@ -222,7 +234,7 @@ async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, Ar
 /// Marks a backup chain as broken because both this cluster and a clone of it wrote to the chain. Also writes a marker
 /// file with the latest time up to which all partitions were archived without a conflict. Restores cannot go beyond
 /// that time.
-async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError> {
+pub(crate) async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError> {
     let statuses = archive.ask_all(chain.table, &DescribeArchive).await?;
     // `None` sorts first, so the minimum is `None` if any partition no longer tracks its upload position in the backup
     // chain. In that case another node has already written the marker file for this conflict.
@@ -249,8 +261,9 @@ struct PartitionLog<'a> {
     folder: Folder,
     key: ChainKey,
     partition: u64,
-    target: (TableId, Token),
     cursor: LogProgress,
+    /// The end of the log, if the partition has retired.
+    end: Option<LogEnd>,
     is_global: bool,
 }
 
@@ -263,9 +276,8 @@ impl<'a> PartitionLog<'a> {
     ) -> Result<PartitionLog<'a>, ArchiveError> {
         let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
         let key = archive.store.chain_key(chain.key.as_ref(), &folder.data())?;
-        let target = (chain.table, catalog.partition(partition).ok_or(Refusal::NoSuchTable)?.tokens.first);
         let is_global = catalog.regions().table(chain.table).is_some();
-        Ok(PartitionLog { archive, folder, key, partition: partition.0, target, cursor, is_global })
+        Ok(PartitionLog { archive, folder, key, partition: partition.0, cursor, end: None, is_global })
     }
 
     /// Compares the change log with all archived segments that end after the partition's last recorded upload position
@@ -274,6 +286,9 @@ impl<'a> PartitionLog<'a> {
         let stored = self.archive.store.segments(&self.folder, self.partition, None).await?;
         if stored.is_empty() && self.cursor.segments > 0 {
             return Ok(History::Missing);
+        }
+        if self.end.as_ref().is_some_and(|end| !stored.iter().all(|segment| end.admits(segment))) {
+            return Ok(History::Diverged);
         }
         let mut segments = self.beyond_cursor(stored);
         // An idle partition can have thousands of empty segments at one log position. Checking the latest one covers
@@ -361,7 +376,11 @@ impl<'a> PartitionLog<'a> {
     /// can have archived.
     async fn read_log(&self, after: SequenceNumber, bytes_max: u64) -> Result<Changes, ArchiveError> {
         let read = ReadChanges { after, bytes_max };
-        Ok(self.archive.partition_client.ask(self.target, read, Consistency::Strong, self.archive.deadline()).await?)
+        Ok(self
+            .archive
+            .partition_client
+            .ask_partition(PartitionId(self.partition), read, self.archive.deadline())
+            .await?)
     }
 
     /// Returns whether an archived segment matches the change log: the log has the segment's changes, and no further
@@ -418,6 +437,7 @@ fn total_bytes(changes: &[ItemChange]) -> usize {
 mod tests {
     use super::*;
     use stator_catalog::archive::ChainState;
+    use stator_item::TableId;
 
     /// Builds a backup chain from each (table, failure reason) pair and returns the result of `is_shared` for each.
     fn shared(chains: &[(u64, Option<&str>)]) -> Vec<bool> {

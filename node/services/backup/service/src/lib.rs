@@ -26,6 +26,7 @@ mod loader;
 mod metrics;
 mod reader;
 mod requests;
+mod resizes;
 mod rollback;
 mod settings;
 mod skew;

@@ -1,7 +1,10 @@
 //! Backup and restore requests from clients and operators. Each returns once the catalog has recorded it, and the
 //! controllers do the remaining work.
 
-use crate::{Archive, ArchiveError};
+use crate::{
+    Archive, ArchiveError,
+    resizes::{ask_retired, ask_routed},
+};
 use stator_archive::Folder;
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
@@ -11,7 +14,7 @@ use stator_catalog::{
     loading::NewTable,
 };
 use stator_cluster::ChangeError;
-use stator_commands::archive::DescribeArchive;
+use stator_commands::archive::{DescribeArchive, DescribeArchiveLog};
 use stator_item::TableId;
 use std::sync::Arc;
 
@@ -78,9 +81,7 @@ impl Archive {
         // If the first base snapshot is incomplete or a partition is unavailable, report the earliest restorable time
         // as the latest one too.
         let has_base_snapshot = inventory.chain_at(table, earliest_ms).is_some_and(|chain| chain.has_base_snapshot());
-        let statuses = if has_base_snapshot { self.ask_all(table, &DescribeArchive).await.ok() } else { None };
-        let stored_ms = statuses.map(|all| all.iter().filter_map(|status| status.stored_ms).fold(now_ms, u64::min));
-        let stored_ms = stored_ms.unwrap_or(0);
+        let stored_ms = if has_base_snapshot { stored_ms(self, table, now_ms).await.unwrap_or(0) } else { 0 };
         let latest_ms = catalog.archive_clocks.skew_at(table, stored_ms).map_or(stored_ms, |skew| skew.from_ms);
         Some(Window { days, earliest_ms, latest_ms: latest_ms.max(earliest_ms) })
     }
@@ -176,6 +177,14 @@ impl Archive {
             _ => Err(ChangeError::DeadlinePassed.into()),
         }
     }
+}
+
+/// Returns the time up to which all changes of the table are archived, which is at most `now_ms`.
+async fn stored_ms(archive: &Archive, table: TableId, now_ms: u64) -> Result<u64, ArchiveError> {
+    let (catalog, live) = ask_routed(archive, table, &DescribeArchive, None).await?;
+    let retired = ask_retired(archive, (&catalog, table), &DescribeArchiveLog).await?;
+    let statuses = live.iter().map(|(_, status)| &**status).chain(retired.iter().map(|(_, log)| &log.status));
+    Ok(statuses.filter_map(|status| status.stored_ms).fold(now_ms, u64::min))
 }
 
 fn is_outside(started: &Result<StartedRestore, ArchiveError>) -> bool {

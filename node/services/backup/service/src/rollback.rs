@@ -4,13 +4,16 @@
 //! The check starts when the archive's lease file reverts to an older version. A former leader's delayed lease renewal
 //! has the same effect, so only missing files count as evidence of a rollback.
 
-use crate::{Archive, ArchiveError, Lease};
-use stator_archive::{Folder, PartitionFiles};
+use crate::{
+    Archive, ArchiveError, Lease,
+    resizes::{ask_routed, unfinished_logs},
+};
+use stator_archive::{Folder, select_segments};
 use stator_catalog::{
-    JobId,
+    JobId, PartitionDescription,
     archive::{BackupState, Chain, ChainChange, ChainId},
 };
-use stator_commands::archive::DescribeArchive;
+use stator_commands::archive::{ChainCursor, DescribeArchive};
 use stator_item::TableId;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -83,6 +86,12 @@ async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), Ar
     if has_all_files(archive, &chain).await? {
         return Ok(());
     }
+    // If the chain has ended meanwhile, its retired partitions may have stopped uploading, and its files may have been
+    // deleted. Both happen only after the live partitions have released it.
+    if !archive.ask_all(chain.table, &DescribeArchive).await?.iter().all(|status| status.chains.contains_key(&chain.id))
+    {
+        return Ok(());
+    }
     // Before treating files as missing, check that the archive is not just unmounted.
     archive.check().await?;
     tracing::warn!(table = chain.table_name, chain = %chain.id,
@@ -95,24 +104,38 @@ async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), Ar
 /// chain's manifest if it was written. Base snapshot files need no check here, because they predate the manifest and
 /// were checked when it was written.
 async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
-    let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
-    let statuses = archive.ask_all(chain.table, &DescribeArchive).await?;
-    let partitions: Vec<u64> = catalog.routing().partitions(chain.table).map(|partition| partition.id.0).collect();
-    for (partition, status) in partitions.into_iter().zip(&statuses) {
-        let Some(cursor) = status.chains.get(&chain.id) else { continue };
-        let (after, log) = (cursor.after, cursor.log);
-        let mut part = PartitionFiles {
-            partition,
-            token: 0,
-            after,
-            copied_at: log.up_to,
-            base_files: Vec::new(),
-            segments: Vec::new(),
-        };
-        let listed = archive.store.segments(&folder, partition, None).await?;
-        if part.select_segments(listed, log.resolved_ms).is_none_or(|resolved_ms| resolved_ms < log.resolved_ms) {
+    let folder = Folder::from(chain);
+    let (catalog, live) = ask_routed(archive, chain.table, &DescribeArchive, None).await?;
+    let retired = unfinished_logs(archive, &catalog, chain).await?;
+    let statuses =
+        live.iter().map(|(one, status)| (one, &**status)).chain(retired.iter().map(|(one, log)| (one, &log.status)));
+    let cursors: Vec<(&PartitionDescription, &ChainCursor)> =
+        statuses.filter_map(|(partition, status)| Some((&**partition, status.chains.get(&chain.id)?))).collect();
+    for (partition, ChainCursor { after, log, .. }) in &cursors {
+        let mut listed = archive.store.segments(&folder, partition.id.0, None).await?;
+        listed.sort();
+        let (_, resolved_ms) = select_segments(&listed, (*after, log.up_to), log.resolved_ms);
+        // A successor without segments has inherited its resolved timestamp.
+        if log.segments > 0 && resolved_ms < Some(log.resolved_ms) {
             return Ok(false);
         }
     }
-    Ok(!chain.has_base_snapshot() || !archive.store.list(&folder.manifest(None)).await?.is_empty())
+    if !chain.has_base_snapshot() {
+        return Ok(true);
+    }
+    let mut manifest = match archive.store.manifest(&folder.manifest(None)).await {
+        Err(error) if error.is_damage() => return Ok(false),
+        manifest => manifest?,
+    };
+    if archive.store.select_segments(&mut manifest, u64::MAX).await?.is_err() {
+        return Ok(false);
+    }
+    // The files must lead to each partition, unless one of its predecessors is still uploading.
+    let reachable: BTreeSet<u64> = manifest.logs().map(|(range, _)| range.partition).collect();
+    let is_waiting = |partition: &PartitionDescription| {
+        retired
+            .iter()
+            .any(|(other, _)| other.id < partition.id && other.tokens.intersection(&partition.tokens).is_some())
+    };
+    Ok(cursors.iter().all(|(partition, _)| reachable.contains(&partition.id.0) || is_waiting(partition)))
 }

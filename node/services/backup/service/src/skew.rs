@@ -6,15 +6,16 @@
 //! The timestamps do not show when the clock first ran ahead. If the catalog observed the jump, it extends the period
 //! back to it: see [`ClockChange::Advance`].
 
-use crate::{Archive, ArchiveError, Store};
+use crate::{Archive, ArchiveError, Store, resizes::ask_routed};
 use stator_archive::Folder;
-use stator_catalog::archive::{
-    ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew,
+use stator_catalog::{
+    archive::{ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew},
+    resize::Resizes,
 };
 use stator_commands::archive::ArchiveBarrier;
 use stator_item::{PartitionId, TableId};
 use stator_mutants::{Mutant, is};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,20 +51,45 @@ impl ClockSkews<'_> {
     /// future. Changes after the returned time may have future timestamps. If the object store does not respond,
     /// returns the backup chain's start time, which is a safe fallback.
     async fn last_resolved_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
-        let folder = Folder::from(chain);
-        let listed = self.0.environment.timeout(LIST_TIMEOUT, self.0.store.segments(&folder, partition.0, None)).await;
-        let segments = listed.and_then(Result::ok).unwrap_or_default();
-        segments.iter().map(|segment| segment.resolved_ms).filter(|ms| *ms <= now_ms).fold(chain.from_ms, u64::max)
+        let listed = self.0.environment.timeout(LIST_TIMEOUT, self.list_resolved_ms(chain, partition, now_ms)).await;
+        listed.and_then(Result::ok).unwrap_or(0).max(chain.from_ms)
+    }
+
+    /// Lists the segments for [`ClockSkews::last_resolved_ms`]. A partition that has no resolved timestamp of its own
+    /// yet gets the earliest one of its predecessors.
+    async fn list_resolved_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> Result<u64, ArchiveError> {
+        let (store, folder, catalog) = (&self.0.store, Folder::from(chain), self.0.tables.catalog());
+        let (mut pending, mut earliest_ms) = (BTreeSet::from([partition]), u64::MAX);
+        while let Some(id) = pending.pop_last() {
+            let segments = store.segments(&folder, id.0, None).await?;
+            if let Some(ms) = segments.iter().map(|segment| segment.resolved_ms).filter(|ms| *ms <= now_ms).max() {
+                earliest_ms = earliest_ms.min(ms);
+                continue;
+            }
+            // A predecessor leaves the catalog only after it has written its marker.
+            let (ends, resizes) = (store.log_ends(&folder).await?, Resizes(&catalog));
+            let ended = ends.iter().filter(|end| end.successors.iter().any(|range| range.partition == id.0));
+            let retired = resizes.retired(chain.table).filter(|one| resizes.successors(one.id).contains(&id));
+            let planned = resizes.plans().filter(|plan| plan.successors.iter().any(|one| one.id == id));
+            let predecessors: Vec<PartitionId> = ended
+                .map(|end| PartitionId(end.partition))
+                .chain(retired.map(|one| one.id))
+                .chain(planned.flat_map(|plan| plan.sources.clone()))
+                .collect();
+            if predecessors.is_empty() {
+                return Ok(0);
+            }
+            pending.extend(predecessors);
+        }
+        Ok(earliest_ms)
     }
 
     /// Queries the table's partitions and records any clock skew that their leaders have not reported yet.
     pub async fn detect(self, table: TableId) -> Result<(), ArchiveError> {
-        let catalog = self.0.tables.catalog();
         // Get each partition's latest write timestamp from its reply to a backup barrier command. With timestamp 0,
         // that command changes nothing.
-        let barriers = self.0.ask_all(table, &ArchiveBarrier { at_ms: 0 }).await?;
-        let partitions = catalog.routing().partitions(table).map(|partition| partition.id);
-        let latest = barriers.iter().map(|barrier| barrier.at_ms).zip(partitions).max();
+        let (_, barriers) = ask_routed(self.0, table, &ArchiveBarrier { at_ms: 0 }, None).await?;
+        let latest = barriers.iter().map(|(partition, barrier)| (barrier.at_ms, partition.id)).max();
         match latest {
             Some((timestamp_ms, partition)) => self.record(table, partition, timestamp_ms).await,
             None => Ok(()),

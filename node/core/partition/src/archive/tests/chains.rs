@@ -1,14 +1,17 @@
 //! Tests of how backup chains start and advance, retain the change log, and keep a partition from quiescing.
 
 use super::*;
+use crate::parts::{Merge, Part};
 use crate::test_helpers::{
     assert_needs_table, assert_refused_after_close, changes_nothing, halves, send_write, send_writes, write_all,
     write_at,
 };
 use stator_commands::{
     Close,
-    archive::{BaseSnapshotFile, BaseSnapshotProgress, ChainCursor},
+    archive::{BaseSnapshotFile, BaseSnapshotProgress, ChainCursor, DescribeArchiveLog},
+    resize::Drain,
 };
+use stator_item::PartitionId;
 
 const FIRST: ChainId = ChainId(1);
 const SECOND: ChainId = ChainId(2);
@@ -212,11 +215,81 @@ fn backup_chains_end_when_the_table_is_deleted() {
     assert_needs_table(ReadChanges { after: SequenceNumber(0), bytes_max: 1 });
 }
 
+/// Returns a leader that has stored two of its three changes in `FIRST`, and has no base snapshot in `SECOND`.
+fn before_resize(resolved_ms: u64) -> Leader {
+    let mut leader = with_chains(&[1, 2]);
+    send_write(&mut leader, MoveChain::BaseSnapshot { chain: FIRST, files: 0, file: None, to: done(1) });
+    store(&mut leader, FIRST, LogProgress { segments: 2, bytes: 100, ..logged(2, resolved_ms, 3_000) });
+    send_writes(&mut leader, [Command::from(Seal), ArchiveBarrier { at_ms: resolved_ms + 1_000 }.into()]);
+    leader
+}
+
+fn inherited(log: LogProgress) -> ChainCursor {
+    ChainCursor { after: log.up_to, log, files: Vec::new(), base_snapshot: done(log.up_to.0) }
+}
+
 #[test]
-fn both_halves_of_a_split_partition_inherit_its_backup_state_except_the_backup_chains() {
-    let mut leader = with_chains(&[1]);
-    send_writes(&mut leader, [Command::from(Seal), ArchiveBarrier { at_ms: 9 }.into()]);
-    let halves = halves(&leader, Token(5)).map(|half| half.archive);
-    send_writes(&mut leader, [keep(2, &[])]);
-    assert_eq!(halves.each_ref(), [leader.replica.state.archive(); 2]);
+fn split_continues_each_chain_that_has_a_base_snapshot_after_the_last_record() {
+    let leader = before_resize(2_500);
+    let mut expected = leader.replica.state.archive().clone();
+    expected.chains = [(FIRST, inherited(LogProgress { bytes: 50, ..logged(3, 2_500, 4_000) }))].into();
+    assert_eq!(halves(&leader, Token(5)).map(|half| half.archive), [expected.clone(), expected]);
+}
+
+#[test]
+fn merge_keeps_the_earlier_resolved_timestamp_and_the_later_barrier() {
+    let (left, mut right) = (before_resize(2_500), before_resize(2_200));
+    write_at(&mut right, 6_000, "put a=6");
+    let merge = |left: &Leader, right: &Leader| {
+        let (left, right, id) = (&left.replica.state, &right.replica.state, PartitionId(9));
+        let at = Merge {
+            left: left.progress.clone(),
+            right: right.progress.clone(),
+            sources: (id, id),
+            partition: id,
+            now_ms: 0,
+        };
+        Archive::merge(left.archive(), right.archive(), &at)
+    };
+    let mut expected = left.replica.state.archive().clone();
+    expected.chains = [(FIRST, inherited(LogProgress { bytes: 200, ..logged(4, 2_200, 6_000) }))].into();
+    assert_eq!([merge(&left, &right), merge(&right, &left)], [expected.clone(), expected]);
+    send_writes(&mut right, [keep(2, &[])]);
+    assert!(merge(&left, &right).chains.is_empty(), "a chain that one source has dropped has ended");
+}
+
+#[test]
+fn retired_partition_serves_its_log_and_names_its_successors() {
+    let mut source = before_resize(2_500);
+    // `resize` also checks that each successor's rows load as the same state.
+    let [mut left, mut right]: [Leader; 2] = resize(&mut [&mut source], Some(Token(5))).try_into().ok().unwrap();
+    let log = ask(&source, DescribeArchiveLog);
+    assert_eq!((log.last_change.0, log.barrier_ms, log.status.stored_ms), (3, 3_500, Some(3_999)));
+    assert_eq!(log.successors, [&left, &right].map(|one| (one.replica.state.partition(), one.replica.state.tokens())));
+    assert_eq!(change_times(&source), [2_000, 3_000, 4_000]);
+    for command in [keep(2, &[]), ArchiveBarrier { at_ms: 9_000 }.into()] {
+        assert!(matches!(refusal(&mut source, command), Some(Refusal::Retired { .. })));
+    }
+    send_write(&mut source, MoveChain::End { chain: FIRST });
+    assert_eq!(chain_ids(&source), [2]);
+    let mut merged = resize(&mut [&mut left, &mut right], None).remove(0);
+    write_at(&mut merged, 7_000, "put a=7");
+    let read = ask(&merged, ReadChanges { after: cursor(&merged, FIRST).after, bytes_max: u64::MAX });
+    assert_eq!((read.changes.len(), read.up_to.0), (1, 4));
+}
+
+#[test]
+fn partition_is_drained_for_a_chain_only_after_its_cursor_is_dropped() {
+    let mut leader = before_resize(2_500);
+    store(&mut leader, FIRST, logged(3, 4_000, 4_000));
+    let drained = |leader: &Leader| {
+        let state = &leader.replica.state;
+        [Drain::Chain(FIRST), Drain::Chain(SECOND), Drain::All]
+            .map(|one| state.archive().is_drained(one, &state.progress))
+    };
+    assert_eq!(drained(&leader), [false; 3]);
+    send_write(&mut leader, MoveChain::End { chain: FIRST });
+    assert_eq!(drained(&leader), [true, false, false]);
+    send_write(&mut leader, MoveChain::End { chain: SECOND });
+    assert_eq!(drained(&leader), [true; 3]);
 }

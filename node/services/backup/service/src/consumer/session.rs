@@ -1,21 +1,24 @@
 //! Uploads one partition's files for one backup chain while this node leads the partition.
 
 use super::Archiver;
-use crate::{Archive, ArchiveError, ClockSkews};
-use futures::future::try_join_all;
+use crate::{
+    Archive, ArchiveError, ClockSkews,
+    resizes::{ask_routed, log_end, store_log_end},
+};
 use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
 use stator_catalog::archive::{Chain, ChainChange};
 use stator_changelog::SequenceNumber;
-use stator_cluster::Consistency;
 use stator_commands::{
     archive::{
-        ArchiveBarrier, BaseSnapshotProgress, DescribeArchive, LogProgress, MoveChain, ReadBaseSnapshot, ReadChanges,
+        ArchiveBarrier, BaseSnapshotProgress, DescribeArchive, DescribeArchiveLog, LogProgress, MoveChain,
+        ReadBaseSnapshot, ReadChanges,
     },
+    resize::Drain,
     transactions::TransactionId,
 };
 use stator_jobs::PartitionLeader;
 use stator_mutants::{Mutant, is};
-use stator_partition::{PartitionState, transactions::UnfinishedTransaction};
+use stator_partition::{PartitionState, resize, transactions::UnfinishedTransaction};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Maximum bytes that one read command returns.
@@ -24,9 +27,6 @@ const READ_BYTES_MAX: u64 = 256 * 1024;
 /// that would wake this task.
 const RESOLVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QUOTA_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for sending the table's other partitions a backup barrier (a command after which all writes get later
-/// timestamps).
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that each base snapshot read waits for the node to have no client requests in flight.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(10);
 
@@ -53,6 +53,9 @@ struct ArchiveProgress {
     items_bytes: u64,
     /// The resolved timestamp: no change after `last_change` can have a time at or before it.
     resolved_ms: u64,
+    is_retired: bool,
+    /// Whether a split or merge created the partition, and it has not uploaded a segment to this chain yet.
+    is_new_successor: bool,
 }
 
 impl<'a> Session<'a> {
@@ -61,7 +64,7 @@ impl<'a> Session<'a> {
     }
 
     pub async fn run(mut self) -> Result<(), ArchiveError> {
-        let mut is_checked = false;
+        let (mut is_checked, mut are_predecessors_done) = (false, is(Mutant::ArchiveBeforePredecessors));
         while self.leader.is_leader() {
             let replica = self.leader.replica.clone();
             let Some(progress) = replica.applied(|state| self.read_progress(state)).flatten() else {
@@ -85,6 +88,18 @@ impl<'a> Session<'a> {
                 }
                 continue;
             }
+            if progress.is_new_successor && !are_predecessors_done {
+                tokio::select! {
+                    biased;
+                    done = self.wait_for_predecessors() => are_predecessors_done = done.map(|()| true)?,
+                    () = self.quota_exceeded() => {}
+                }
+                continue;
+            }
+            if progress.is_retired {
+                self.end_log(&progress).await?;
+                continue;
+            }
             let log_is_behind_snapshot = matches!(
                 progress.base_snapshot,
                 BaseSnapshotProgress::Done { read_at } if read_at > progress.log.up_to
@@ -103,6 +118,29 @@ impl<'a> Session<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Waits until the partition's predecessors have ended their logs. So each resolved timestamp that a successor
+    /// records also covers their changes.
+    async fn wait_for_predecessors(&self) -> Result<(), ArchiveError> {
+        self.leader.wait_for_predecessors(&self.archiver.node, Drain::Chain(self.chain.id)).await?;
+        // Predecessors also drop a chain that has ended, but only after this partition has dropped it.
+        match self.leader.ask(DescribeArchiveLog).await?.status.chains.contains_key(&self.chain.id) {
+            true => Ok(()),
+            false => Err(ArchiveError::NotYet("the backup chain has just ended")),
+        }
+    }
+
+    /// Uploads the last changes of a retired partition and the marker that names its successors, then drops its cursor.
+    async fn end_log(&self, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
+        if progress.log.up_to < progress.last_change || progress.resolved_ms > progress.log.resolved_ms {
+            return self.store_log(progress).await;
+        }
+        let log = self.leader.ask(DescribeArchiveLog).await?;
+        let end = log_end(self.leader.replica.description().id, &log);
+        store_log_end(self.archive, &self.chain, &end).await?;
+        tracing::debug!(partition = end.partition, chain = %self.chain.id, "archived the log of a retired partition");
+        Ok(self.leader.ask(MoveChain::End { chain: self.chain.id }).await?)
     }
 
     async fn store_next(&self, progress: &ArchiveProgress, is_log_due: bool) -> Result<(), ArchiveError> {
@@ -130,7 +168,9 @@ impl<'a> Session<'a> {
         let cursor = state.archive().chains.get(&self.chain.id)?;
         let barrier_ms = state.archive().barrier_ms;
         let mut resolved_ms = cursor.log.resolved_ms;
-        if barrier_ms > resolved_ms {
+        // The intents of a retired partition have moved to its successors, so only they can resolve its last barrier.
+        let is_retired = !resize::successors(state).is_empty();
+        if barrier_ms > resolved_ms && (!is_retired || is(Mutant::RetiredPartitionResolvesBarrier)) {
             let intents =
                 state.unfinished_transactions().filter(|one| matches!(one, UnfinishedTransaction::Intent { .. }));
             let unfinished: BTreeSet<_> = intents.map(|intent| intent.transaction()).collect();
@@ -149,6 +189,8 @@ impl<'a> Session<'a> {
             unstored_bytes: state.unstored_bytes(cursor),
             items_bytes: state.counts().first().map_or(0, |count| count.bytes),
             resolved_ms,
+            is_retired,
+            is_new_successor: cursor.log.segments == 0 && !resize::predecessors(state).is_empty(),
         })
     }
 
@@ -317,13 +359,8 @@ impl<'a> Session<'a> {
     /// This partition goes last: if the node crashes midway, the next leader still finds unresolved changes and repeats
     /// the barrier.
     async fn apply_barrier(&self, apply_barrier: ArchiveBarrier) -> Result<(), ArchiveError> {
-        let (node, own) = (&self.archiver.node, self.leader.replica.description().id);
-        let (partition_client, catalog, deadline) =
-            (node.partition_client(), node.catalog(), node.deadline(BARRIER_TIMEOUT));
-        let others = catalog.routing().partitions(self.chain.table).filter(|partition| partition.id != own);
-        let targets = others.map(|partition| (partition.table, partition.tokens.first));
-        try_join_all(targets.map(|target| partition_client.ask(target, apply_barrier, Consistency::Strong, deadline)))
-            .await?;
+        let own = self.leader.replica.description().id;
+        ask_routed(self.archive, self.chain.table, &apply_barrier, Some(own)).await?;
         self.leader.ask(apply_barrier).await?;
         Ok(())
     }

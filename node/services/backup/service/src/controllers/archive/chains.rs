@@ -1,7 +1,7 @@
 //! Drives each backup chain from its start to the deletion of its files.
 
 use super::Shared;
-use crate::ArchiveError;
+use crate::{ArchiveError, resizes::ask_retired};
 use stator_archive::{File, Folder, Manifest, PartitionFiles};
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
@@ -9,10 +9,15 @@ use stator_catalog::{
         BackupState, Chain, ChainChange, ChainId, ChainState, LAST_BACKUP_ATTEMPTS_MAX, chains_needed_for_time_reads,
         needed_chains,
     },
+    resize::Resizes,
 };
-use stator_commands::{Refusal, archive::RetainChains};
+use stator_commands::{
+    Refusal,
+    archive::{MoveChain, RetainChains},
+};
 use stator_item::TableId;
 use stator_jobs::{Job, broadcast};
+use stator_mutants::{Mutant, is};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -46,9 +51,19 @@ struct StepContext<'a> {
     needed: BTreeSet<ChainId>,
     /// Backup chains for which a backup is still being created.
     awaited: BTreeSet<ChainId>,
+    /// Tables that have a split or merge under way.
+    resizing: BTreeSet<TableId>,
 }
 
 impl StepContext<'_> {
+    /// Returns whether the table's partitions must not learn of its chains yet, because one would start in a partition
+    /// that is about to retire. The catalog accepts no further plan for such a table, so the wait is short.
+    fn waits_for_resize(&self, table: TableId) -> bool {
+        self.resizing.contains(&table)
+            && self.catalog.archive.chains_of(table).any(|chain| chain.state == ChainState::Starting)
+            && !is(Mutant::StartChainDuringResize)
+    }
+
     /// Returns whether a deleted table's final backup has failed so often that it must not be retried until the files
     /// of the failed attempts are deleted.
     fn has_too_many_failed_snapshots(&self, table: TableId) -> bool {
@@ -64,22 +79,26 @@ impl Chains {
         let now_ms = self.0.retention_ms(catalog);
         let unfinished = catalog.archive.backups.values().filter(|backup| backup.state == BackupState::Creating);
         let awaited = unfinished.map(|backup| backup.chain).collect();
-        StepContext { catalog, now_ms, needed: needed_chains(catalog, now_ms), awaited }
+        let resizing = Resizes(catalog).plans().flat_map(|plan| &plan.successors).map(|one| one.table).collect();
+        StepContext { catalog, now_ms, needed: needed_chains(catalog, now_ms), awaited, resizing }
     }
 
     fn step(&self, chain: &Chain, context: &StepContext<'_>) -> Option<Step> {
-        let StepContext { catalog, now_ms, needed, awaited } = context;
+        let StepContext { catalog, now_ms, needed, awaited, .. } = context;
         let archive = &self.0.archive;
         let key_id = chain.key.as_ref().map(|key| key.key_id.as_str());
         let has_old_key = archive.store.keys.key_id().is_some_and(|given| Some(given) != key_id);
         match chain.state {
-            ChainState::Ended { .. } | ChainState::Dropped { .. } if !chain.is_released => Some(Step::Release),
+            ChainState::Ended { .. } | ChainState::Dropped { .. } if !chain.is_released => {
+                (!context.waits_for_resize(chain.table)).then_some(Step::Release)
+            }
             ChainState::Dropped { since_ms } => {
                 let age = Duration::from_millis(now_ms.saturating_sub(since_ms));
                 (age >= archive.settings.deletion_delay).then_some(Step::Delete)
             }
             _ if !needed.contains(&chain.id) => Some(Step::Drop),
             ChainState::Ended { .. } => None,
+            ChainState::Starting if context.waits_for_resize(chain.table) => None,
             ChainState::Starting => (!context.has_too_many_failed_snapshots(chain.table)).then_some(Step::Start),
             ChainState::Open if !chain.has_base_snapshot() => Some(Step::WriteManifest),
             ChainState::Open if !catalog.archive.is_current(chain) => {
@@ -120,6 +139,10 @@ impl Chains {
             }
             Step::Release => {
                 self.sync_partitions(chain.table, catalog).await?;
+                // Retired partitions come last. Otherwise their successors would take the logs for complete.
+                if !is(Mutant::KeepChainInRetiredPartition) {
+                    ask_retired(archive, (&node.catalog(), chain.table), &MoveChain::End { chain: chain.id }).await?;
+                }
                 ChainChange::Released
             }
             Step::Drop => ChainChange::Drop { now_ms },
@@ -151,15 +174,7 @@ impl Chains {
     async fn write_manifest(&self, chain: &Chain, catalog: &Catalog) -> Result<u64, ArchiveError> {
         let archive = &self.0.archive;
         let table = catalog.table_by_id(chain.table).ok_or(Refusal::NoSuchTable)?;
-        let cursors = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
-        let parts = catalog.routing().partitions(chain.table).zip(cursors).map(|(partition, cursor)| PartitionFiles {
-            partition: partition.id.0,
-            token: partition.tokens.first.0,
-            after: cursor.after,
-            copied_at: cursor.snapshot_consistent_at().unwrap_or(cursor.log.up_to),
-            base_files: cursor.files.iter().map(File::from).collect(),
-            segments: Vec::new(),
-        });
+        let parts = self.base_snapshot(chain).await?;
         let manifest = Manifest {
             table: TableDescription { tags: BTreeMap::new(), ..TableDescription::clone(table) },
             chain: chain.id,
@@ -167,11 +182,34 @@ impl Chains {
             key: chain.key.clone(),
             from_ms: chain.from_ms,
             backup: None,
-            parts: parts.collect(),
+            parts,
+            successors: Vec::new(),
         };
         archive.check_chain_writable(chain).await?;
         archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;
         Ok(table.version)
+    }
+
+    /// Waits for the backup chain's base snapshot and returns its files.
+    async fn base_snapshot(&self, chain: &Chain) -> Result<Vec<PartitionFiles>, ArchiveError> {
+        let archive = &self.0.archive;
+        let (catalog, cursors) = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
+        let current = catalog.archive.chain(chain.table, chain.id).filter(|current| current.is_active());
+        let current = current.ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
+        // Once the chain has a manifest, the partitions that took the snapshot may have retired.
+        if current.has_base_snapshot() && !is(Mutant::RewriteManifestFromSuccessors) {
+            archive.check_chain_writable(chain).await?;
+            return Ok(archive.store.manifest(&Folder::from(chain).manifest(None)).await?.parts);
+        }
+        let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
+            partition: partition.id.0,
+            token: partition.tokens.first.0,
+            after: cursor.after,
+            copied_at: cursor.snapshot_consistent_at().unwrap_or(cursor.log.up_to),
+            base_files: cursor.files.iter().map(File::from).collect(),
+            segments: Vec::new(),
+        });
+        Ok(parts.collect())
     }
 }
 

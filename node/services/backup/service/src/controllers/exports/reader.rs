@@ -59,7 +59,7 @@ struct ExportReader {
 
 enum Entries {
     All(Box<ItemReader>),
-    Changed(ChangedItemReader),
+    Changed(Box<ChangedItemReader>),
 }
 
 impl ExportReader {
@@ -74,7 +74,9 @@ impl ExportReader {
         let (after, settings) = (std::mem::take(&mut self.after), &self.archive.settings);
         let entries = self.entries.get_or_insert_with(|| match self.after_ms {
             None => Entries::All(Box::new(first.items(self.part, after, settings))),
-            Some(ms) => Entries::Changed(ChangedItemReader::new(&self.points, ms, (self.part, after), settings)),
+            Some(ms) => {
+                Entries::Changed(Box::new(ChangedItemReader::new(&self.points, ms, (self.part, after), settings)))
+            }
         });
         self.node.requests().idle(self.node.environment(), IDLE_WAIT_TIMEOUT).await;
         let entry = |Row { key, item }| ItemChange { key, at_ms: first.at_ms, old: None, new: Some(item) };
