@@ -207,6 +207,11 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::BarrierWithoutAdvancingClock => scenarios::BARRIER_AHEAD,
         Mutant::FillAfterSeal | Mutant::BreakChainForDeletedBackup => scenarios::PAUSED_RESTORE,
         Mutant::EndChainBeforeRestore => scenarios::RESTORE_AT_ROLL_OVER,
+        Mutant::SplitDropsChains | Mutant::RewriteManifestFromSuccessors => scenarios::RESTORES_ACROSS_RESIZES,
+        Mutant::ArchiveBeforePredecessors | Mutant::KeepChainInRetiredPartition => scenarios::ARCHIVE_BEHIND_SPLIT,
+        Mutant::StartChainDuringResize | Mutant::ResizeDuringBaseSnapshot => scenarios::CHAIN_START_DURING_SPLIT,
+        Mutant::RetiredPartitionResolvesBarrier => scenarios::SPLIT_AT_BARRIER,
+        Mutant::IgnoreForeignLogEnd => scenarios::END_MARKERS,
         _ => return None,
     })
 }

@@ -355,6 +355,18 @@ scenarios! {
     HOT_PARTITION = "hot-partition", archive::safeguards::hot_partition;
     /// A stream is disabled, and is dropped after a day has passed.
     OLD_STREAM = "old-stream", archive::stored_files::old_stream;
+    /// A table is restored to times before, during and after splits and merges.
+    RESTORES_ACROSS_RESIZES = "restores-across-resizes", archive::resizes::restores;
+    /// A partition is split while its uploads fail. Then all nodes crash, the chain ends, or the table is deleted.
+    ARCHIVE_BEHIND_SPLIT = "archive-behind-split", archive::resizes::predecessor_behind;
+    /// A backup chain is requested during a split, and a split during the chain's base snapshot.
+    CHAIN_START_DURING_SPLIT = "chain-start-during-split", archive::resizes::chain_start;
+    /// Partitions are split while a restore waits for a half-finished transaction.
+    SPLIT_AT_BARRIER = "split-at-barrier", archive::resizes::split_at_barrier;
+    /// The end markers of retired partitions are late, lost, or written by a copy of the cluster.
+    END_MARKERS = "end-markers", archive::resizes::other_histories;
+    /// An incremental export reads two backup chains whose partitions split and merge.
+    EXPORT_ACROSS_RESIZES = "export-across-resizes", archive::files::exports::incremental_across_resizes;
     /// The leader that runs a trigger loses power shortly after a function call, on a table with little load. No record
     /// may be delivered twice.
     IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;

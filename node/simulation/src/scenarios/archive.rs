@@ -3,6 +3,7 @@
 mod chains;
 pub(super) mod files;
 mod fixture;
+pub(super) mod resizes;
 pub(super) mod safeguards;
 mod segments;
 pub(super) mod stored_files;

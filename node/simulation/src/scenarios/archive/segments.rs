@@ -30,15 +30,15 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Direct access to the files of the newest backup chain, bypassing the cluster.
-struct ChainFiles {
+pub(super) struct ChainFiles {
     chain: Arc<Chain>,
-    folder: Folder,
-    store: Store,
+    pub folder: Folder,
+    pub store: Store,
     key: ChainKey,
 }
 
 impl ChainFiles {
-    fn of(fixture: &ArchiveFixture<'_>) -> ChainFiles {
+    pub fn of(fixture: &ArchiveFixture<'_>) -> ChainFiles {
         let chain = fixture.chains().pop().expect("the table has a backup chain");
         let environment = fixture.ctx.cluster.environment(TABLE_NODES[0]).expect("the node is running");
         let store = Store::new(fixture.stores.archive.clone(), Arc::new(Keyring::new(&[[7; 32].into()])), environment);
@@ -47,7 +47,7 @@ impl ChainFiles {
         ChainFiles { folder: Folder::from(&*chain), chain, store, key }
     }
 
-    async fn segments(&self, partition: PartitionId) -> Vec<Segment> {
+    pub async fn segments(&self, partition: PartitionId) -> Vec<Segment> {
         self.store.segments(&self.folder, partition.0, None).await.expect("listing the segments succeeds")
     }
 
@@ -60,7 +60,7 @@ impl ChainFiles {
 
     /// Deletes the table's remaining backup files, as an operator would. The cluster keeps them because they may belong
     /// to a diverged copy of the cluster.
-    async fn delete_remaining(&self, fixture: &ArchiveFixture<'_>) -> StepResult {
+    pub async fn delete_remaining(&self, fixture: &ArchiveFixture<'_>) -> StepResult {
         for key in fixture.stores.archive.contents().into_keys().filter(|key| key.contains("/table/")) {
             self.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
         }
@@ -378,7 +378,7 @@ pub(in crate::scenarios) fn forks(seed: u64) -> ScenarioResult {
     })
 }
 
-async fn end_all_chains(fixture: &ArchiveFixture<'_>) -> StepResult {
+pub(super) async fn end_all_chains(fixture: &ArchiveFixture<'_>) -> StepResult {
     fixture.call(BackupCall::Recovery { enabled: false }).await?;
     fixture.wait_until("the deletion of all chains", |fixture| fixture.chains().is_empty()).await
 }

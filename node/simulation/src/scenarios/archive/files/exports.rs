@@ -4,7 +4,10 @@ use super::{ArchiveFixture, BUCKET, KEYS, StepResult, ensure, small_settings, wi
 use crate::{
     scenarios::{
         ScenarioResult,
-        archive::fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
+        archive::{
+            fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
+            resizes::{QUARTER, merge, split},
+        },
         context::{LONG_TIMEOUT, ScenarioContext},
     },
     stores::StoreFault,
@@ -54,6 +57,14 @@ async fn export_failure(fixture: &ArchiveFixture<'_>, request: ExportRequest) ->
 }
 
 pub(crate) fn incremental(seed: u64) -> ScenarioResult {
+    check_incremental(seed, false)
+}
+
+pub(crate) fn incremental_across_resizes(seed: u64) -> ScenarioResult {
+    check_incremental(seed, true)
+}
+
+fn check_incremental(seed: u64, has_resizes: bool) -> ScenarioResult {
     with_fixture(seed, Settings { chain_age_max: Duration::from_secs(600), ..small_settings() }, async |fixture| {
         fixture.stores.buckets.get_or_create(BUCKET);
         fixture.enable_pitr().await?;
@@ -61,10 +72,18 @@ pub(crate) fn incremental(seed: u64) -> ScenarioResult {
         let from_ms = fixture.now_ms();
         // Writes 25 to 28 go to the first backup chain. The next write ends that chain, and the last one goes to the
         // second chain.
-        fixture.write(4).await?;
+        fixture.write(2).await?;
+        if has_resizes {
+            split(fixture, 0).await?;
+            merge(fixture, QUARTER).await?;
+        }
+        fixture.write(2).await?;
         fixture.restart_all(1_000_000).await?;
         fixture.write(1).await?;
         fixture.wait_until("the end of the first chain", |fixture| fixture.chains()[0].until_ms().is_some()).await?;
+        if has_resizes {
+            split(fixture, QUARTER).await?;
+        }
         fixture.write(1).await?;
         sleep(Duration::from_secs(1)).await;
         let changes = changes_from(fixture, from_ms).await?;
