@@ -7,7 +7,7 @@
 mod metrics;
 
 use prometheus_client::registry::Registry;
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, resize::Resizes};
 use stator_cluster::{
     Node,
     progress::{PendingWork, WorkId, WorkKind, WorkState},
@@ -83,12 +83,13 @@ pub fn scan_partitions(node: &Node, catalog: &Catalog, check: impl Fn(&mut Scan)
     pending
 }
 
-/// Lists the unfinished background work of the database engine itself: replica moves and transactions.
+/// Lists the unfinished background work of the database engine itself: replica moves, splits, merges and
+/// transactions.
 pub(crate) struct EngineWork;
 
 impl WorkSource for EngineWork {
-    /// Lists the planned replica moves. The catalog does not record their progress, so the placement controller reports
-    /// how much of each snapshot has been sent.
+    /// Lists the planned replica moves, splits and merges. The catalog does not record the progress of a move, so the
+    /// placement controller reports how much of each snapshot has been sent.
     fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>) {
         for (id, _) in catalog.plans() {
             let name = match catalog.partition(id).filter(|_| id != PartitionId::CATALOG) {
@@ -96,6 +97,12 @@ impl WorkSource for EngineWork {
                 None => "replica move of the catalog".to_owned(),
             };
             pending.push(PendingWork::new(WorkId::in_partition(WorkKind::ReplicaMove, id, 0), name));
+        }
+        for plan in Resizes(catalog).plans() {
+            let Some(source) = plan.sources.first().and_then(|id| catalog.partition(*id)) else { continue };
+            let verb = if plan.is_merge() { "merge" } else { "split" };
+            let name = format!("{verb} of partition {} of {}", source.id, describe(catalog, source.table));
+            pending.push(PendingWork::new(WorkId::in_partition(WorkKind::Resize, plan.id(), 0), name));
         }
     }
 

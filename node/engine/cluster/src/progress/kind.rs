@@ -28,10 +28,11 @@ pub enum WorkKind {
     Import,
     ReplicaMove,
     ProvisionedConcurrency,
+    Resize,
 }
 
 impl WorkKind {
-    pub const ALL: [WorkKind; 19] = [
+    pub const ALL: [WorkKind; 20] = [
         WorkKind::Transaction,
         WorkKind::Table,
         WorkKind::IndexBackfill,
@@ -51,6 +52,7 @@ impl WorkKind {
         WorkKind::Import,
         WorkKind::ReplicaMove,
         WorkKind::ProvisionedConcurrency,
+        WorkKind::Resize,
     ];
 
     /// Returns the name used in metrics and in `stator status`.
@@ -75,6 +77,7 @@ impl WorkKind {
             WorkKind::Import => "import",
             WorkKind::ReplicaMove => "replica_move",
             WorkKind::ProvisionedConcurrency => "provisioned_concurrency",
+            WorkKind::Resize => "resize",
         }
     }
 
@@ -90,7 +93,8 @@ impl WorkKind {
             | WorkKind::ExpiryBackfill
             | WorkKind::Expiry
             | WorkKind::RegionCopy
-            | WorkKind::RegionFeed => 10,
+            | WorkKind::RegionFeed
+            | WorkKind::Resize => 10,
             WorkKind::Mapping
             | WorkKind::Events
             | WorkKind::ArchiveCopy
@@ -145,7 +149,7 @@ impl WorkKind {
             WorkKind::Export | WorkKind::Import => {
                 "check that the bucket is reachable, and read the log of the catalog's leader"
             }
-            WorkKind::ReplicaMove => {
+            WorkKind::ReplicaMove | WorkKind::Resize => {
                 "check the disks and the network of the partition's nodes, which `stator status --partitions` lists"
             }
         }
