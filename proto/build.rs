@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stator/admin.proto",
         "stator/backups.proto",
         "stator/anti_entropy.proto",
+        "stator/scale_out.proto",
     ];
     println!("cargo:rerun-if-changed=stator");
     let descriptors = protox::compile(files, ["."])?;

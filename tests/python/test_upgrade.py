@@ -15,6 +15,7 @@ from cluster import binary, wait_until
 from conftest import create_table, drop_table
 from exports import ended, recoverable
 from test_auto_scaling import policy, target_of
+from test_backup_commands import stator
 from test_backups import BY_G, TYPES, UNITS, backup_of, fill, item, items
 from test_check import checked
 from test_dax_control import dax_client
@@ -29,6 +30,8 @@ pytestmark = [
     pytest.mark.skipif(not OLD, reason="set STATOR_PREVIOUS_BINARY to the `stator` binary of the previous build"),
 ]
 BUCKET, RECORDS = "bucket", "records"
+# The first cluster format in which partitions split.
+SCALE_OUT_FORMAT = 8
 RECORDER = triggers.RECORDER_CODE.replace('["Keys"]["pk"]', '["Keys"]["h"]')
 ENVIRONMENT = {"Variables": {"NOTES": RECORDS}}
 TTL = {"TimeToLiveSpecification": {"Enabled": True, "AttributeName": "expires"}}
@@ -239,7 +242,14 @@ def test_rolling_upgrade_from_the_previous_build_keeps_all_resources_and_writes(
     cluster.nodes.append(spare.start().wait_ready())
     check_nodes_agree(original, [clients[0], clients_of(cluster, 3)])
     for node in cluster.nodes[2:]:
+        if cluster.nodes[0].status()["format"] < SCALE_OUT_FORMAT:
+            assert "upgrade node" in stator(cluster.nodes[0], "tables", "split", formats.TABLE, exits=1)
+            assert "upgrade all nodes" in stator(node, "tables", "split", formats.TABLE, exits=1)
         restart(cluster, node, binary(), load)
+    wait_until(lambda: cluster.nodes[0].status()["format"] >= SCALE_OUT_FORMAT, description="the new cluster format")
+    for table in (formats.TABLE, original.name):
+        assert f"table {table} has 3 partitions" in stator(cluster.nodes[0], "tables", "split", table)
+    formats.wait_for_progress(load)
     formats.end_without_loss(cluster, load)
     assert check_nodes_agree(original, clients) == expected
     original.check_delivery(*clients[0])

@@ -85,6 +85,8 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             let consistency = call.consistency.map(|_| call.consistency().as_str_name());
             json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
         }),
+        "SplitTable" => of(body, split_table),
+        "MergeTable" => of(body, merge_table),
         "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
         "StartVerification" => of(body, start_verification),
         "DescribeVerification" | "ListDifferences" => {
@@ -119,6 +121,27 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         }
     }
     fields
+}
+
+/// Leaves out the value of a key, because it is part of an item.
+fn split_table(call: calls::SplitTableRequest) -> Value {
+    use calls::split_table_request::Selection;
+    let (partition, count) = match call.selection {
+        Some(Selection::Partition(id)) => (Some(id), None),
+        Some(Selection::Count(count)) => (None, Some(count)),
+        Some(Selection::Key(_)) | None => (None, None),
+    };
+    json!({ "tableName": call.table, "indexName": call.index, "partition": partition, "count": count })
+}
+
+fn merge_table(call: calls::MergeTableRequest) -> Value {
+    use calls::merge_table_request::Selection;
+    let (partition, count) = match call.selection {
+        Some(Selection::Partition(id)) => (Some(id), None),
+        Some(Selection::Count(count)) => (None, Some(count)),
+        None => (None, None),
+    };
+    json!({ "tableName": call.table, "partition": partition, "count": count })
 }
 
 fn start_verification(call: calls::StartVerificationRequest) -> Value {

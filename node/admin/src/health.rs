@@ -11,7 +11,7 @@ use super::{Administration, NODE_DOWN_TIMEOUT, work};
 use prost::Message;
 use stator_admin_common::Size;
 use stator_backup_service::admin::health::own_failure;
-use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes};
+use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes, resize::Resizes};
 use stator_cluster::{
     NoMajority,
     health::{self, STREAM_QUOTA_WARN_PERCENT},
@@ -226,8 +226,9 @@ impl ClusterHealth {
                 continue;
             };
             *sizes.by_table.entry(table.id).or_default() += bytes;
-            // The stream size quota throttles writes only to a table whose stream is enabled.
-            if table.stream().is_none() {
+            // The stream size quota throttles writes only to a table whose stream is enabled, and a retired partition
+            // takes no writes.
+            if table.stream().is_none() || Resizes(catalog).is_retired(PartitionId(partition)) {
                 continue;
             }
             sizes.all.max_partition_bytes = sizes.all.max_partition_bytes.max(bytes);

@@ -7,6 +7,7 @@
 
 mod admission;
 mod audit;
+mod balance;
 mod ca;
 pub mod client;
 mod health;
@@ -17,6 +18,7 @@ mod readiness;
 mod recovery;
 mod regions;
 mod remote;
+mod resize;
 mod socket;
 mod status;
 mod token;
@@ -56,10 +58,10 @@ use stator_proto::admin::{
     DiscoverRequest, FindLogsReply, FindLogsRequest, HoldNodesReply, HoldNodesRequest, InsightsReply, InsightsRequest,
     JoinSecretReply, JoinSecretRequest, ListConflictsReply, ListConflictsRequest, ListJoinSecretsReply,
     ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest, ListRegionsReply,
-    ListRegionsRequest, ListTablesReply, ListTablesRequest, ReadExportRequest, RegionSecretReply, RegionSecretRequest,
-    RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RevokeJoinSecretReply,
-    RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, StartExportReply, StartExportRequest, StatusReply,
-    StatusRequest, TailRequest, admin_server,
+    ListRegionsRequest, ListTablesReply, ListTablesRequest, MergeTableRequest, ReadExportRequest, RegionSecretReply,
+    RegionSecretRequest, RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest,
+    RevokeJoinSecretReply, RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, SplitTableRequest,
+    StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest, admin_server,
 };
 use stator_storage::RocksRows;
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -216,6 +218,18 @@ impl admin_server::Admin for Administration {
         _request: Request<ClearAttributeListsRequest>,
     ) -> RpcResult<ClearAttributeListsReply> {
         dax::clear_attribute_lists(&self.node).await.map(Response::new)
+    }
+
+    type SplitTableStream = resize::Replies;
+
+    async fn split_table(&self, request: Request<SplitTableRequest>) -> RpcResult<resize::Replies> {
+        resize::split(self, request.into_inner()).await.map(Response::new)
+    }
+
+    type MergeTableStream = resize::Replies;
+
+    async fn merge_table(&self, request: Request<MergeTableRequest>) -> RpcResult<resize::Replies> {
+        resize::merge(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_regions(&self, _request: Request<ListRegionsRequest>) -> RpcResult<ListRegionsReply> {

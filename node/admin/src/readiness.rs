@@ -5,7 +5,9 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use stator_catalog::{AcceleratorView, Catalog, decommission::is_leaving};
+use stator_catalog::{
+    AcceleratorView, Catalog, PartitionDescription, decommission::is_leaving, loading::is_loading, resize::Resizes,
+};
 use stator_cluster::{Impairment, NoMajority, Node};
 use stator_gateway::ReadinessCheck;
 use stator_lambda_service::function_name;
@@ -39,11 +41,25 @@ pub fn readiness(node: &Node) -> Result<(), String> {
     {
         return Err("the node's disk is nearly full".to_owned());
     }
-    let Some(missing) = NoMajority::seen_by(node) else { return Ok(()) };
+    let Some(missing) = without_majority(node) else { return Ok(()) };
     // If a large cluster loses some partitions, they are unavailable through every node. Stay ready in that case,
     // because otherwise all nodes would leave the load balancer and the remaining partitions would not be served.
-    let serves_the_rest = reachable.len() > unreachable.len() && missing.groups.len() < catalog.partitions().count();
+    let serving = catalog.partitions().filter(|group| serves_clients(&catalog, group)).count();
+    let serves_the_rest = reachable.len() > unreachable.len() && missing.groups.len() < serving;
     if serves_the_rest { Ok(()) } else { Err(missing.to_string()) }
+}
+
+/// Returns whether clients read and write items through this Raft group. A retired partition has no items, and the
+/// partitions of a table that is being restored may have a single voter each.
+fn serves_clients(catalog: &Catalog, group: &PartitionDescription) -> bool {
+    let is_loading = catalog.owning_table(group.table).is_some_and(|table| is_loading(catalog, table.id));
+    !is_loading && !Resizes(catalog).is_retired(group.id)
+}
+
+/// Returns the Raft groups that serve clients and have no majority.
+fn without_majority(node: &Node) -> Option<NoMajority> {
+    let catalog = node.catalog();
+    NoMajority::of(node, |group| serves_clients(&catalog, group))
 }
 
 /// Returns the functions that are failing to process the stream records of their event source mappings.
@@ -98,7 +114,7 @@ impl Collector for HealthMetrics {
             (
                 "stator_cluster_groups_without_majority",
                 "Raft groups (partitions and the catalog) for which this node cannot reach a majority of voters",
-                NoMajority::seen_by(&self.node).map_or(0, |missing| missing.groups.len() as u64),
+                without_majority(&self.node).map_or(0, |missing| missing.groups.len() as u64),
             ),
         ] {
             ConstGauge::new(value as i64).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
@@ -109,6 +125,6 @@ impl Collector for HealthMetrics {
         for function in functions {
             ConstGauge::new(1_i64).encode(family.encode_family(&[("function", function)])?)?;
         }
-        Ok(())
+        crate::balance::encode_metrics(&self.node, &mut encoder)
     }
 }

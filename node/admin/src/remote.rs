@@ -163,10 +163,13 @@ fn check_read_access(rights: Rights<'_>, table: &str, index: Option<&str>) -> Re
 fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
     let denied = status.tables.extract_if(.., |table| rights.check_table("DescribeTable", &table.name, None).is_err());
     let denied: BTreeSet<String> = denied.map(|table| table.name).collect();
-    for partition in &mut status.partitions {
-        if partition.table.split('/').next().is_some_and(|table| denied.contains(table)) {
-            (partition.items, partition.bytes) = (0, 0);
-        }
+    let is_denied = |name: &str| name.split('/').next().is_some_and(|table| denied.contains(table));
+    for partition in status.partitions.iter_mut().filter(|partition| is_denied(&partition.table)) {
+        (partition.items, partition.bytes) = (0, 0);
+    }
+    let changes = status.balance.iter_mut().flat_map(|balance| &mut balance.changes);
+    for change in changes.filter(|change| is_denied(&change.table)) {
+        (change.bytes_done, change.bytes_total) = (0, 0);
     }
     status
 }

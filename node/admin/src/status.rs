@@ -1,7 +1,7 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
 use super::{
-    Administration,
+    Administration, balance,
     health::{cluster_health, failed_replicas},
     work,
 };
@@ -11,7 +11,7 @@ use stator_admin_common::text;
 use stator_backup_service::admin::health as archive_health;
 use stator_catalog::{
     AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
-    decommission::is_leaving,
+    decommission::is_leaving, resize::Resizes,
 };
 use stator_cluster::{Impairments, ReplicaReport, Report};
 use stator_dax_service::AcceleratorStats;
@@ -43,7 +43,11 @@ fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms 
 impl Administration {
     pub(super) async fn report(&self, request: StatusRequest) -> StatusReply {
         let catalog = self.node.catalog();
-        let (snapshot, node_health) = tokio::join!(self.collect_snapshot(&catalog), cluster_health(self, true));
+        let (snapshot, node_health, balancer) = tokio::join!(
+            self.collect_snapshot(&catalog),
+            cluster_health(self, true),
+            stator_cluster::balance::status(&self.node)
+        );
         let archive_warnings = archive_health::warnings(
             &catalog,
             &node_health.archive_failures(),
@@ -93,6 +97,7 @@ impl Administration {
             streams: Some(streams.all),
             work: work::encode(&unfinished),
             verifications,
+            balance: Some(balance::describe(&catalog, balancer.as_ref())),
             archive: archive_health::archive_location(&self.archive, &catalog),
             failing_functions: readiness::failing_functions(&catalog),
             queued_invocations: node_health.queued_invocations().collect(),
@@ -175,7 +180,7 @@ impl ClusterSnapshot {
     fn partition(&self, catalog: &Catalog, partition: &PartitionDescription) -> Partition {
         let reports: Vec<_> = self.reports_of(partition.id).collect();
         let leader = leader(&reports);
-        let best_report = leader.or(reports.first().copied());
+        let (items, bytes) = self.counts(catalog, partition.id);
         Partition {
             id: partition.id.0,
             table_id: partition.table.0,
@@ -184,15 +189,35 @@ impl ClusterSnapshot {
             last_token: partition.tokens.last.0,
             epoch: partition.epoch,
             leader: leader.map_or(0, |(node, _)| node.0),
-            items: best_report.map_or(0, |(_, report)| report.items),
-            bytes: best_report.map_or(0, |(_, report)| report.bytes),
-            quiescent: best_report.is_some_and(|(_, report)| report.quiescent),
+            items,
+            bytes,
+            quiescent: self.best_report(partition.id).is_some_and(|report| report.quiescent),
             replicas: self.replicas(partition),
+            retired: Resizes(catalog).is_retired(partition.id),
         }
     }
 
+    /// Returns the report of the partition's leader, or else of any replica.
+    fn best_report(&self, partition: PartitionId) -> Option<&ReplicaReport> {
+        let reports: Vec<_> = self.reports_of(partition).collect();
+        leader(&reports).or(reports.first().copied()).map(|(_, report)| report)
+    }
+
+    /// Returns a partition's number of items and their size. The successors of a split or merge take over the items
+    /// before the catalog lists them. Until then, their counts are shown with the first source.
+    fn counts(&self, catalog: &Catalog, partition: PartitionId) -> (u64, u64) {
+        let own = |id| self.best_report(id).map(|report| (report.items, report.bytes));
+        let inherited = Resizes(catalog).plan_of(partition).and_then(|plan| {
+            let counts: Vec<_> = plan.successors.iter().map(|successor| own(successor.id)).collect::<Option<_>>()?;
+            let counted = counts.iter().filter(|_| plan.sources.first() == Some(&partition));
+            Some(counted.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1)))
+        });
+        inherited.or_else(|| own(partition)).unwrap_or_default()
+    }
+
     fn table(&self, catalog: &Catalog, description: &TableDescription, partitions: &[Partition]) -> Table {
-        let sources = catalog.routing().partitions(description.id);
+        // The consumers of a retired partition keep running until they have processed its last change.
+        let sources = catalog.routing().partitions(description.id).chain(Resizes(catalog).retired(description.id));
         let mut summary = table(description, partitions);
         for partition in sources {
             let reports: Vec<_> = self.reports_of(partition.id).collect();
@@ -232,7 +257,7 @@ impl ClusterSnapshot {
 }
 
 /// Returns `TABLE`, or `TABLE/INDEX` if `table_id` belongs to a global index.
-fn table_name(catalog: &Catalog, table_id: TableId) -> String {
+pub(super) fn table_name(catalog: &Catalog, table_id: TableId) -> String {
     let Some(table) = catalog.owning_table(table_id) else { return String::new() };
     match table.global_index_by_id(table_id) {
         Some(index) => format!("{}/{}", table.name, index.name),
@@ -247,7 +272,7 @@ fn leader<'a>(reports: &[&'a (NodeId, ReplicaReport)]) -> Option<&'a (NodeId, Re
 }
 
 fn table(table: &TableDescription, partitions: &[Partition]) -> Table {
-    let own = || partitions.iter().filter(|partition| partition.table_id == table.id.0);
+    let own = || partitions.iter().filter(|partition| partition.table_id == table.id.0 && !partition.retired);
     Table {
         id: table.id.0,
         name: table.name.clone(),

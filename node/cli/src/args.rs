@@ -139,7 +139,7 @@ pub enum Command {
         #[arg(long, default_value = "", hide_default_value = true, value_name = "PATTERN")]
         filter: String,
     },
-    /// Configure which tables are served from the cache, and at which consistency level
+    /// Split or merge a table's partitions, and configure its cache
     Tables {
         #[command(subcommand)]
         command: tables::TablesCommand,

@@ -1,6 +1,6 @@
 //! Arguments of `stator tables`.
 
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use stator_proto::admin;
 
 #[derive(Subcommand, Debug)]
@@ -26,6 +26,43 @@ pub enum TablesCommand {
     /// Delete the attribute name lists that DAX clients have defined, to free their quota. Items are not changed.
     /// Restart all DAX clients afterwards
     ClearAttributeLists,
+    /// Split partitions in the middle, and wait until that is done. Without options, splits the partition with the
+    /// widest range of key hashes
+    Split(SplitArgs),
+    /// Merge adjacent partitions, and wait until that is done. Without options, merges the pair with the narrowest
+    /// range of key hashes
+    Merge(MergeArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct SplitArgs {
+    /// The table's name
+    pub table: String,
+    /// Split this global or vector index instead of the table
+    #[arg(long, value_name = "NAME")]
+    pub index: Option<String>,
+    /// Split this partition; `stator status --partitions` lists the ids
+    #[arg(long, value_name = "ID", group = "selection")]
+    pub partition: Option<u64>,
+    /// Split the partition that holds this partition key: a string, a number, or a binary in Base64. Repeat the option
+    /// if an index's partition key has several attributes
+    #[arg(long, value_name = "VALUE", group = "selection", allow_negative_numbers = true)]
+    pub key: Vec<String>,
+    /// Keep splitting until there are at least this many partitions
+    #[arg(long, group = "selection")]
+    pub count: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub struct MergeArgs {
+    /// The table's name
+    pub table: String,
+    /// Merge this partition with the next one, or the last partition with the previous one
+    #[arg(long, value_name = "ID", group = "selection")]
+    pub partition: Option<u64>,
+    /// Keep merging until there are at most this many partitions
+    #[arg(long, group = "selection")]
+    pub count: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]

@@ -1,6 +1,7 @@
 //! `stator status`: prints the cluster's health, advice on any problems, and an overview of the cluster, as text or
 //! JSON.
 
+mod balance;
 mod frame;
 pub mod health;
 mod work;
@@ -146,6 +147,7 @@ fn print(status: &StatusReply, with_partitions: bool) {
     output::line("");
     output::nodes(&status.nodes);
     tables(&status.tables);
+    status.balance.iter().for_each(balance::print);
     work::print(&status.work);
     if with_partitions {
         let heads = ["PARTITION", "TABLE", "EPOCH", "LEADER", "REPLICAS ON NODES", "LAG", "ITEMS", "SIZE"];
@@ -215,7 +217,7 @@ fn partition(partition: &Partition) -> Vec<String> {
     let lags: Option<Vec<u64>> = partition.replicas.iter().map(|replica| replica.lag).collect();
     let lag = lags.and_then(|lags| lags.into_iter().max());
     vec![
-        partition.id.to_string(),
+        if partition.retired { format!("{} (retired)", partition.id) } else { partition.id.to_string() },
         if partition.table.is_empty() { "(deleted)".to_owned() } else { partition.table.clone() },
         partition.epoch.to_string(),
         if partition.leader == 0 { "none".to_owned() } else { partition.leader.to_string() },
@@ -244,7 +246,7 @@ fn as_json(status: &StatusReply) -> Value {
     });
     let partitions = status.partitions.iter().map(|partition| {
         json!({
-            "id": partition.id, "table": partition.table, "epoch": partition.epoch,
+            "id": partition.id, "table": partition.table, "epoch": partition.epoch, "retired": partition.retired,
             "leader": non_zero(partition.leader),
             // Partition tokens (key hashes) are encoded as strings, because not every JSON parser supports 64-bit
             // integers.
@@ -274,6 +276,7 @@ fn as_json(status: &StatusReply) -> Value {
         "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
         "archive": archive, "streams": status.streams.map(streams_as_json),
         "anti_entropy": status.verifications.iter().map(super::anti_entropy::status_json).collect::<Vec<_>>(),
+        "balance": status.balance.as_ref().map(balance::as_json),
         "work": status.work.iter().map(work::as_json).collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,

@@ -1,15 +1,21 @@
-//! `stator tables`: shows and changes each table's settings for the in-memory read cache (accelerator).
+//! `stator tables`: splits and merges a table's partitions, and shows and changes its settings for the in-memory read
+//! cache (accelerator).
 
 use super::connection::{call_failed, change_failed, connect};
 use crate::{
-    args::{Target, tables::TablesCommand},
+    args::{
+        Target,
+        tables::{MergeArgs, SplitArgs, TablesCommand},
+    },
     output,
 };
 use serde_json::json;
 use stator_proto::admin::{
     AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, ListTablesRequest,
+    MergeTableRequest, PartitionKey, ResizeProgress, SplitTableRequest, merge_table_request, split_table_request,
 };
 use stator_server::error::ServerError;
+use tonic::{Code, Response, Status, Streaming};
 
 pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
@@ -33,6 +39,35 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
                 false => "There are no attribute lists.",
             });
         }
+        TablesCommand::Split(arguments) => print_progress(admin.split_table(split_request(arguments)).await).await?,
+        TablesCommand::Merge(arguments) => print_progress(admin.merge_table(merge_request(arguments)).await).await?,
+    }
+    Ok(())
+}
+
+fn split_request(SplitArgs { table, index, partition, key, count }: SplitArgs) -> SplitTableRequest {
+    use split_table_request::Selection;
+    let key = (!key.is_empty()).then_some(Selection::Key(PartitionKey { values: key }));
+    let selection = partition.map(Selection::Partition).or(count.map(Selection::Count)).or(key);
+    SplitTableRequest { table, index: index.unwrap_or_default(), selection }
+}
+
+fn merge_request(MergeArgs { table, partition, count }: MergeArgs) -> MergeTableRequest {
+    use merge_table_request::Selection;
+    MergeTableRequest { table, selection: partition.map(Selection::Partition).or(count.map(Selection::Count)) }
+}
+
+/// Prints the progress of splits or merges until the call ends.
+async fn print_progress(reply: Result<Response<Streaming<ResizeProgress>>, Status>) -> Result<(), ServerError> {
+    let failed = |status: Status| match status.code() {
+        Code::Unimplemented => ServerError::Administration(
+            "the node runs an earlier release, which cannot split or merge: upgrade all nodes".to_owned(),
+        ),
+        _ => change_failed(status),
+    };
+    let mut replies = reply.map_err(failed)?.into_inner();
+    while let Some(progress) = replies.message().await.map_err(failed)? {
+        output::line(&progress.message);
     }
     Ok(())
 }

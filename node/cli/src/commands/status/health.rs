@@ -124,6 +124,8 @@ impl fmt::Display for HealthStatus {
 struct GroupProblems {
     missing: NoMajority,
     without_majority: BTreeSet<String>,
+    /// Tables with a retired partition that has no majority. Their items stay available.
+    with_unreadable_changes: BTreeSet<String>,
     without_leader: BTreeSet<String>,
     incomplete: BTreeSet<String>,
     storing_nodes: usize,
@@ -134,6 +136,8 @@ impl GroupProblems {
         let alive: BTreeSet<u64> = status.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
         let changing = status.tables.iter().filter(|table| matches!(&*table.status, "CREATING" | "DELETING"));
         let changing: BTreeSet<u64> = changing.map(|table| table.id).collect();
+        let retired = status.partitions.iter().filter(|partition| partition.retired).map(|partition| partition.id);
+        let retired: BTreeSet<u64> = retired.collect();
         let served = status
             .partitions
             .iter()
@@ -149,14 +153,21 @@ impl GroupProblems {
             let voters = || replicas.iter().filter(|replica| replica.role() != Role::Learner);
             let is_voting = |replica: &&Replica| alive.contains(&replica.node);
             let members = voters().filter(|replica| status.nodes.iter().any(|node| node.id == replica.node));
-            if 2 * voters().filter(is_voting).count() <= voters().count() || status.without_majority.contains(&id) {
+            let lacks_majority =
+                2 * voters().filter(is_voting).count() <= voters().count() || status.without_majority.contains(&id);
+            let lacks_replica = storing_nodes >= VOTERS && members.count() < VOTERS;
+            if retired.contains(&id) {
+                // A retired partition may be deleted at any moment, so a missing leader or report is no problem.
+                groups.incomplete.extend(lacks_replica.then(|| name.clone()));
+                groups.with_unreadable_changes.extend(lacks_majority.then_some(name));
+            } else if lacks_majority {
                 let down_voters = voters().filter(|replica| !alive.contains(&replica.node));
                 groups.missing.unresponsive.extend(down_voters.map(|replica| NodeId(replica.node)));
                 groups.without_majority.insert(name);
             } else if leader == 0 {
                 groups.without_leader.insert(name);
             } else if voters().filter(is_voting).any(|replica| replica.lag.is_none_or(|lag| lag > REPLICA_LAG_MAX))
-                || (storing_nodes >= VOTERS && members.count() < VOTERS)
+                || lacks_replica
             {
                 groups.incomplete.insert(name);
             }
@@ -166,6 +177,13 @@ impl GroupProblems {
 
     fn warnings(&self, command: FormatCommand<'_>) -> Vec<String> {
         let (mut warnings, status_command) = (Vec::new(), command("status --partitions"));
+        if !self.with_unreadable_changes.is_empty() {
+            let of = names(&self.with_unreadable_changes);
+            warnings.push(format!(
+                "a retired partition of {of} has no majority: items are served, but indexes, streams and backups wait \
+                 for its changes. Start the missing nodes"
+            ));
+        }
         if !self.without_leader.is_empty() {
             let of = names(&self.without_leader);
             warnings.push(format!(
@@ -359,6 +377,20 @@ mod tests {
             "HEALTHY",
             "",
         );
+    }
+
+    #[test]
+    fn retired_partition_degrades_the_cluster_only_if_it_has_no_majority() {
+        let leaderless = health_status(|status| {
+            let partition = &mut status.partitions[0];
+            (partition.retired, partition.leader, partition.replicas[0].lag) = (true, 0, None);
+        });
+        assert_health(&leaderless, "HEALTHY", "");
+        let lost = health_status(|status| {
+            status.partitions[0].retired = true;
+            kill(status, &[4, 5]);
+        });
+        assert_health(&lost, "DEGRADED", "a retired partition of table orders has no majority");
     }
 
     #[test]

@@ -1,0 +1,93 @@
+//! The cluster's balance, and the splits, merges and moves in progress, for the status and for metrics.
+
+use crate::status::table_name;
+use prometheus_client::{
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, gauge::ConstGauge},
+};
+use stator_catalog::{Catalog, Member, placement::target, resize::Resizes};
+use stator_cluster::{
+    Node,
+    balance::{self, BalancerStatus, NodeStatus},
+};
+use stator_proto::admin::{Balance, NodeBalance, PartitionChange, partition_change::Kind};
+use std::{collections::BTreeMap, fmt};
+
+/// Describes the balance. The changes come from the catalog, so they are listed even if `balancer` is `None`.
+pub(super) fn describe(catalog: &Catalog, balancer: Option<&BalancerStatus>) -> Balance {
+    let nodes = balancer.into_iter().flat_map(|status| {
+        status.nodes.iter().map(|(id, node)| NodeBalance {
+            id: id.0,
+            bytes: node.bytes,
+            load: node.load,
+            cpu_percent: node.cpu_percent.map(u32::from),
+            disk_free_bytes: node.disk.as_ref().map(|disk| disk.free_bytes),
+            presumed_lost: status.presumed_lost.contains(id),
+        })
+    });
+    Balance {
+        nodes: nodes.collect(),
+        changes: [resizes(catalog), moves(catalog, balancer)].concat(),
+        hold_until_ms: balancer.and_then(|status| status.hold_until_ms),
+    }
+}
+
+fn resizes(catalog: &Catalog) -> Vec<PartitionChange> {
+    let changes = Resizes(catalog).plans().map(|plan| PartitionChange {
+        kind: if plan.is_merge() { Kind::Merge } else { Kind::Split }.into(),
+        table: plan.successors.first().map(|successor| table_name(catalog, successor.table)).unwrap_or_default(),
+        partitions: plan.sources.iter().map(|source| source.0).collect(),
+        successors: plan.successors.iter().map(|successor| successor.id.0).collect(),
+        ..PartitionChange::default()
+    });
+    changes.collect()
+}
+
+fn moves(catalog: &Catalog, balancer: Option<&BalancerStatus>) -> Vec<PartitionChange> {
+    let reported = balancer.into_iter().flat_map(|status| &status.moves);
+    let bytes: BTreeMap<_, _> = reported.map(|one| (one.partition, (one.bytes_done, one.bytes_total))).collect();
+    let only_in = |one: &[Member], other: &[Member]| -> Vec<u64> {
+        let missing = one.iter().filter(|member| other.iter().all(|known| known.replica != member.replica));
+        missing.map(|member| member.node.0).collect()
+    };
+    let changes = catalog.plans().filter_map(|(id, _)| catalog.partition(id)).map(|partition| {
+        let (bytes_done, bytes_total) = bytes.get(&partition.id).copied().unwrap_or_default();
+        PartitionChange {
+            kind: Kind::Move.into(),
+            table: table_name(catalog, partition.table),
+            partitions: vec![partition.id.0],
+            successors: Vec::new(),
+            from_nodes: only_in(&partition.members, target(catalog, partition)),
+            to_nodes: only_in(target(catalog, partition), &partition.members),
+            bytes_done,
+            bytes_total,
+        }
+    });
+    changes.collect()
+}
+
+/// Writes the gauges of the balancer's latest round. Only the catalog's leader has them.
+pub(super) fn encode_metrics(node: &Node, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    type Measure = fn(&NodeStatus) -> u64;
+    let Some(status) = balance::local_status(node) else { return Ok(()) };
+    for (name, help, value) in [
+        ("stator_balance_moves", "Replica moves in progress", status.moves.len()),
+        ("stator_balance_presumed_lost_nodes", "Dead nodes whose replicas are replaced", status.presumed_lost.len()),
+        ("stator_balance_hot_keys", "Partition keys whose load no split can divide", status.hot_keys.len()),
+    ] {
+        ConstGauge::new(value as i64).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+    }
+    let measures: [(&str, &str, Measure); 4] = [
+        ("stator_balance_node_replicas", "Replicas on each node", |node| node.replicas),
+        ("stator_balance_node_leaders", "Partitions that each node leads", |node| node.leaders),
+        ("stator_balance_node_bytes", "Total size of the replicas on each node", |node| node.bytes),
+        ("stator_balance_node_load", "Weighted requests per second on each node", |node| node.load),
+    ];
+    for (name, help, measure) in measures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (id, node) in &status.nodes {
+            ConstGauge::new(measure(node) as i64).encode(family.encode_family(&[("node", id.0)])?)?;
+        }
+    }
+    Ok(())
+}
