@@ -75,9 +75,8 @@ def test_demo_loses_no_orders_under_faults_and_cleans_up_on_quit(demo, folder):
         press(demo, key)
 
         def is_taken_over(region):
-            return region["health"] == "degraded" and any(
-                node == {"fault": fault, "leads": 0} for node in region["nodes"]
-            )
+            states = [(node["fault"], node["leads"]) for node in region["nodes"]]
+            return region["health"] == "degraded" and (fault, 0) in states
 
         orders = wait_for_status(demo, is_taken_over)["regions"][0]["orders"]
         wait_for_status(demo, lambda region: region["orders"] > orders + 20)
@@ -91,6 +90,15 @@ def test_demo_loses_no_orders_under_faults_and_cleans_up_on_quit(demo, folder):
     findings = json.loads(demo.communicate(timeout=TIMEOUT_SECONDS)[0].splitlines()[-1])["findings"]
     assert (demo.returncode, findings["lost"], findings["wrong_accounts"]) == (0, 0, 0) and findings["orders"] > 40
     assert not list(folder.iterdir()) and not any(map(is_running, nodes))
+
+
+def test_demo_fills_an_added_node_and_loses_no_orders(demo):
+    wait_for_status(demo, lambda region: region["health"] == "healthy")
+    press(demo, "a")
+    wait_for_status(demo, lambda region: [node["replicas"] > 0 for node in region["nodes"]] == [True] * 4)
+    press(demo, "q")
+    findings = json.loads(demo.communicate(timeout=TIMEOUT_SECONDS)[0].splitlines()[-1])["findings"]
+    assert (demo.returncode, findings["lost"], findings["wrong_accounts"]) == (0, 0, 0)
 
 
 def test_nodes_do_not_outlive_a_demo_that_is_killed(demo):

@@ -35,6 +35,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// The name and node count of each region. Node faults are injected only in the first region.
 const REGIONS: [(&str, usize); 2] = [("us-east-1", 3), ("eu-west-1", 1)];
+/// The number of nodes that the user can add to the first region. More would not fit on the screen.
+const ADDED_NODES_MAX: usize = 3;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// The demo stops after this long, so that a forgotten demo does not fill the disk.
 const DEMO_TIME_LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
@@ -43,6 +45,7 @@ const KEYS: &str = "Keys:
   k  kill the node that leads the most partitions (kill -9)
   p  pause that node (SIGSTOP)
   c  isolate that node from the other nodes
+  a  add a node, which then receives its share of the replicas
   s  slow down the link between the two regions
   l  cut that link
   r  heal all faults
@@ -85,7 +88,9 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
         address_seed: random.next_u64(),
     };
     let selected = REGIONS.iter().take(arguments.regions.into()).zip(0..);
-    let clusters = selected.map(|(&(name, nodes), number)| Cluster::start(&shared, (number, name), nodes));
+    let clusters = selected.map(|(&(name, nodes), number)| {
+        Cluster::start(&shared, (number, name), nodes, if number == 0 { ADDED_NODES_MAX } else { 0 })
+    });
     let clusters = try_join_all(clusters).await?;
     let home = &clusters[0];
     shop::create_tables(home).await?;
@@ -132,6 +137,7 @@ async fn handle_keys(faults: Faults<'_>, board: &RefCell<Board>) -> Result<(), S
             match keys.next().await {
                 b'q' => return Ok(()),
                 b'r' => faults.heal_all()?,
+                b'a' => faults.add_node()?,
                 key => Fault::of_key(key).into_iter().for_each(|fault| faults.inject(fault)),
             }
         }

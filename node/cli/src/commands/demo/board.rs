@@ -54,6 +54,10 @@ pub struct Node {
     pub fault: Option<Fault>,
     /// Whether the node is alive, according to the latest cluster status.
     pub is_alive: bool,
+    /// Whether the user has added the node, and the cluster has not reported it as alive yet.
+    pub is_joining: bool,
+    /// The number of partitions of which the node has a replica, and the number of those that it leads.
+    pub replicas: u64,
     pub leads: u64,
 }
 

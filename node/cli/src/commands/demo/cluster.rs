@@ -40,8 +40,10 @@ pub struct Cluster<'a> {
     /// The index of this cluster's region.
     pub number: usize,
     pub region: &'static str,
-    /// The nodes in the order in which they joined, so `nodes[i]` has node id `i + 1`.
+    /// The initial nodes in the order in which they joined, so `nodes[i]` has node id `i + 1`. Clients use only these.
     pub nodes: Vec<Node>,
+    /// The nodes that the user can add. Their processes do not run until then.
+    spares: Vec<Node>,
 }
 
 pub struct Node {
@@ -56,13 +58,14 @@ pub struct Node {
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts `count` nodes and returns once all of them have joined.
+    /// Starts `count` nodes and returns once all of them have joined. Also prepares `spares` more nodes.
     pub async fn start(
         shared: &'a SharedResources<'a>,
         (number, region): (usize, &'static str),
         count: usize,
+        spares: usize,
     ) -> Result<Cluster<'a>, ServerError> {
-        let mut cluster = Cluster { shared, number, region, nodes: Vec::new() };
+        let mut cluster = Cluster { shared, number, region, nodes: Vec::new(), spares: Vec::new() };
         for _ in 0..count {
             let node = cluster.next_node().await?;
             node.start()?;
@@ -75,12 +78,22 @@ impl<'a> Cluster<'a> {
             }
             cluster.nodes.push(node);
         }
+        for _ in 0..spares {
+            let node = cluster.next_node().await?;
+            cluster.spares.push(node);
+        }
         Ok(cluster)
+    }
+
+    /// Returns the initial nodes, followed by the nodes that the user has added or can add.
+    pub fn all_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().chain(&self.spares)
     }
 
     async fn next_node(&self) -> Result<Node, ServerError> {
         let SharedResources { folder, key, links, address_seed } = self.shared;
-        let slot = SLOTS_PER_REGION * self.number + self.nodes.len();
+        let index = self.all_nodes().count();
+        let slot = SLOTS_PER_REGION * self.number + index;
         let [second, third, ..] = address_seed.to_le_bytes();
         // Stay below the kernel's ephemeral port range.
         let (host, port) =
@@ -88,12 +101,14 @@ impl<'a> Cluster<'a> {
         let (clients, peers) = (format!("{host}:{port}"), format!("{host}:{}", port + 1));
         let proxy = links.listen(Callers::Nodes, slot, peers.clone()).await;
         let proxy = proxy.map_err(ServerError::io("cannot listen on loopback"))?;
-        let data = folder.join(format!("{}-{}", self.region, self.nodes.len() + 1));
+        let data = folder.join(format!("{}-{}", self.region, index + 1));
 
         let mut command = Command::new(env::current_exe().map_err(ServerError::io("cannot find this program"))?);
         command.args(["start", "--region", self.region]);
         command.args(["--peer-advertise", &proxy.address.to_string(), "--parent", &process::id().to_string()]);
         command.args(["--memory", "128MiB", "--threads", "1", "--disk-reserve", "64MiB"]);
+        // Give an added node partitions to take over, and let it take them while the user watches.
+        command.args(["--partitions", "4", "--balance-interval", "1s"]);
         command.args(self.nodes.first().map(|first| format!("--join={}", first.proxy.address)));
         // Clear the environment so that the user's settings do not apply, and keep temporary files in the demo's
         // folder.

@@ -1,6 +1,9 @@
-//! The node and network faults that the user injects by pressing keys in the demo.
+//! The node and network faults that the user injects by pressing keys in the demo, and the nodes that the user adds.
 
-use super::{board::Board, cluster::Cluster};
+use super::{
+    board::{Board, Node},
+    cluster::Cluster,
+};
 use stator_admin_common::text;
 use stator_links::{Endpoint, Rule};
 use stator_server::error::ServerError;
@@ -63,12 +66,13 @@ impl<'a> Faults<'a> {
 
     /// Injects `fault` into the node that leads the most partitions, among the nodes that have no fault yet.
     fn break_node(&self, board: &mut Board, fault: Fault) -> String {
-        let unaffected = board.regions[0].nodes.iter_mut().enumerate().filter(|(_, node)| node.fault.is_none());
-        let Some((index, state)) = unaffected.max_by_key(|(_, node)| node.leads) else {
+        let nodes = board.regions[0].nodes.iter_mut().zip(self.clusters[0].all_nodes()).zip(1..);
+        let unaffected = nodes.filter(|((state, _), _)| state.fault.is_none());
+        let Some(((state, node), id)) = unaffected.max_by_key(|((state, _), _)| state.leads) else {
             return "no healthy node is left: press r to heal all faults".to_owned();
         };
         state.fault = Some(fault);
-        let (node, id, led) = (&self.clusters[0].nodes[index], index + 1, state.leads);
+        let led = state.leads;
         let done = match fault {
             Fault::Killed => {
                 node.kill();
@@ -94,11 +98,29 @@ impl<'a> Faults<'a> {
         }
     }
 
+    /// Starts another node in the first region. Nodes join one at a time, so that their ids follow their order.
+    pub fn add_node(&self) -> Result<(), ServerError> {
+        let board = &mut *self.board.borrow_mut();
+        let states = &mut board.regions[0].nodes;
+        let event = match self.clusters[0].all_nodes().nth(states.len()) {
+            None => format!("the demo is limited to {} nodes", states.len()),
+            Some(_) if states.iter().any(|state| state.fault.is_some()) => "press r before you add a node".to_owned(),
+            Some(_) if states.iter().any(|state| state.is_joining) => "the last node is still joining".to_owned(),
+            Some(node) => {
+                node.start()?;
+                states.push(Node { is_joining: true, ..Node::default() });
+                format!("you added node {}", states.len())
+            }
+        };
+        board.add_event(event);
+        Ok(())
+    }
+
     pub fn heal_all(&self) -> Result<(), ServerError> {
         let board = &mut *self.board.borrow_mut();
         let mut was_broken = board.link_fault.take().is_some();
         for (cluster, region) in self.clusters.iter().zip(&mut board.regions) {
-            for (node, state) in cluster.nodes.iter().zip(&mut region.nodes) {
+            for (node, state) in cluster.all_nodes().zip(&mut region.nodes) {
                 was_broken |= state.fault.take().is_some();
                 node.start()?;
             }
@@ -113,7 +135,7 @@ impl<'a> Faults<'a> {
     fn set_rules(&self, board: &Board) {
         let regions = self.clusters.iter().zip(&board.regions);
         let nodes = regions.flat_map(|(cluster, region)| {
-            let nodes = cluster.nodes.iter().zip(&region.nodes);
+            let nodes = cluster.all_nodes().zip(&region.nodes);
             nodes.map(|(node, state)| (Endpoint::Node(node.slot), cluster.number, state.fault == Some(Fault::Isolated)))
         });
         let nodes: Vec<(Endpoint, usize, bool)> = nodes.collect();

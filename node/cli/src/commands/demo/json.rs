@@ -9,7 +9,10 @@ pub fn snapshot(board: &mut Board) -> String {
     let at = board.now().as_secs_f64();
     let events: Value = board.events.drain(..).map(|(_, event)| event).collect();
     let regions = board.regions.iter_mut().map(|region| {
-        let nodes = region.nodes.iter().map(|node| json!({"fault": node.fault.map(Fault::name), "leads": node.leads}));
+        let nodes = region
+            .nodes
+            .iter()
+            .map(|node| json!({"fault": node.fault.map(Fault::name), "leads": node.leads, "replicas": node.replicas}));
         let deliveries = region
             .replication
             .deliveries

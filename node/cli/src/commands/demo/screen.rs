@@ -1,6 +1,6 @@
 //! Renders the demo's state as text. The screen fits 80 columns and 24 rows, even with two regions.
 
-use super::board::{Board, OrderStats, Region};
+use super::board::{Board, Node, OrderStats, Region};
 use crate::commands::status::health::Health;
 use stator_admin_common::text;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub type Line = Vec<(Style, String)>;
 pub fn lines(board: &Board) -> Vec<Line> {
     let (home, now) = (&board.regions[0], board.now());
     let region_suffix = if board.regions.len() > 1 { format!(" in {}", home.name) } else { String::new() };
-    let title = format!("{:<60}{:>6}", format!("  a shop on three nodes{region_suffix}"), clock(now));
+    let title = format!("{:<60}{:>6}", format!("  a shop on {} nodes{region_suffix}", home.nodes.len()), clock(now));
     let mut lines = vec![vec![(Style::Strong, " Stator demo".to_owned()), (Style::Faint, title)], vec![]];
     lines.extend([health_line(home), vec![]]);
     lines.extend(stats_lines(home, now.as_secs()));
@@ -111,13 +111,19 @@ fn nodes(region: &Region) -> impl Iterator<Item = Line> {
     region.nodes.iter().zip(1..).map(|(node, id)| {
         let (style, state) = match node.fault {
             Some(fault) => (Style::Bad, fault.name().to_uppercase()),
+            None if node.is_joining => (Style::Notable, "joining".to_owned()),
             None if node.is_alive => (Style::Good, "up".to_owned()),
             None => (Style::Notable, "unresponsive".to_owned()),
         };
         let mut line = vec![(Style::Plain, format!(" node {id}  ")), (style, format!("{state:<8} "))];
         if node.fault.is_none() {
-            line.push((Style::Plain, format!("leads {:>2} of {} partitions  ", node.leads, region.partitions)));
-            line.push((Style::Accent, "■ ".repeat(node.leads as usize)));
+            let Node { replicas, leads, .. } = *node;
+            line.push((
+                Style::Plain,
+                format!("has {replicas:>2} of {} partitions, leads {leads:>2}  ", region.partitions),
+            ));
+            line.push((Style::Accent, "■".repeat(leads as usize)));
+            line.push((Style::Faint, "■".repeat(replicas.saturating_sub(leads) as usize)));
         }
         line
     })
@@ -152,8 +158,14 @@ fn keys(board: &Board) -> Vec<Line> {
             .flat_map(|(key, what)| [(Style::Accent, format!(" {key}")), (Style::Plain, format!(" {what} "))])
             .collect()
     };
-    let first =
-        line(&[("k", "kill a node"), ("p", "pause a node"), ("c", "isolate a node"), ("r", "heal all"), ("q", "quit")]);
+    let first = line(&[
+        ("k", "kill a node"),
+        ("p", "pause one"),
+        ("c", "isolate one"),
+        ("a", "add one"),
+        ("r", "heal all"),
+        ("q", "quit"),
+    ]);
     match board.regions.len() {
         1 => vec![first, vec![(Style::Faint, format!(" To use AWS tools on the tables, run: . {}", board.access))]],
         _ => vec![first, line(&[("s", "slow the link between the regions"), ("l", "cut that link")])],
@@ -183,6 +195,8 @@ mod tests {
                 super::super::REGIONS.into_iter().take(regions),
                 "/tmp/stator-demo-1234567/access".to_owned(),
             );
+            let added = (0..super::super::ADDED_NODES_MAX).map(|_| Node { replicas: 12, leads: 4, ..Node::default() });
+            board.regions[0].nodes.extend(added);
             (0..200).for_each(|number| board.add_event(format!("event {number}")));
             board.begin_order(0, 0);
             board.end_order(0, 0, 12_345, None);
