@@ -35,7 +35,7 @@ chaos: ## Inject faults into three nodes for two minutes and check the history. 
 chaos: packages ## Options: ARGS="--faults pause,isolate"
 	cargo build --quiet --bin stator --bin stator-chaos
 	$(CARGO_TARGET_DIR)/debug/stator-chaos run --workload register,counter \
-		--faults kill,kill-leader,isolate,isolate-leader --duration 2m \
+		--faults kill,kill-leader,isolate,isolate-leader,split+kill,merge+isolate,move --duration 2m \
 		--report chaos-report.html --history chaos-history.jsonl $(ARGS)
 
 # The first seed defaults to one that no earlier soak used. Keeping freed memory between runs saves 10% of the time.

@@ -10,6 +10,7 @@ mod network;
 mod pair;
 mod power;
 mod process;
+mod resize;
 
 pub use kind::{FaultName, Kind, Requirement};
 

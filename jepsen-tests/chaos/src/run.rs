@@ -152,9 +152,11 @@ impl RunConfig {
             None => stator_program(arguments.stator.as_deref())?,
         };
         let flags = ["start", "--memory", "128MiB", "--log-level", "info,openraft=error", "--partitions", "4"];
+        // Faults last only seconds, so the balancer must act sooner than by default.
+        let flags = flags.into_iter().chain(["--balance-interval", "1s"]);
         Ok(Plan {
             program,
-            arguments: flags.map(str::to_owned).to_vec(),
+            arguments: flags.map(str::to_owned).collect(),
             nodes: usize::try_from(arguments.nodes).unwrap_or(3),
             region,
             network: self.network,

@@ -24,13 +24,13 @@ fn chaos(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn three_nodes_survive_a_leader_kill_and_a_network_partition() {
+fn three_nodes_survive_a_leader_kill_during_splits_and_a_network_partition_during_merges() {
     let directory = tempfile::tempdir().expect("create a temporary directory");
     let file = |name: &str| directory.path().join(name).display().to_string();
     let (report, history, junit) = (file("report.html"), file("history.jsonl"), file("junit.xml"));
     let stator = stator().display().to_string();
-    let mut arguments =
-        vec!["run", "--workload", "register,counter", "--faults", "kill-leader,isolate", "--duration", "24s"];
+    let faults = "split+kill-leader,merge+isolate";
+    let mut arguments = vec!["run", "--workload", "register,counter", "--faults", faults, "--duration", "24s"];
     arguments.extend([
         "--stator",
         &stator,
@@ -74,6 +74,17 @@ fn two_regions_survive_a_network_partition_between_them_and_a_node_kill() {
     let checked = chaos(&["check", &history]);
     let printed = String::from_utf8_lossy(&checked.stdout);
     assert!(printed.contains("regions: 0 violations, 0 undecided"), "{printed}");
+}
+
+#[test]
+fn replicas_move_to_a_new_node_and_back_without_losing_a_write() {
+    let stator = stator().display().to_string();
+    let mut arguments = vec!["run", "--workload", "register,bank", "--faults", "move", "--duration", "10s"];
+    arguments.extend(["--rate", "60", "--clients", "2", "--stator", &stator, "--seed", "7"]);
+    let output = chaos(&arguments);
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("replicas before its removal"), "{printed}");
 }
 
 /// Two corrupted nodes are replaced in turn. The second new node builds its state from the Raft log, long after the

@@ -10,6 +10,7 @@ use super::{
     pair::Pair,
     power::PowerCut,
     process::{Kill, Pause, RollingRestart, Transfer},
+    resize::Resize,
 };
 use crate::{cluster::NetworkFault, disk::DiskMode};
 use std::{fmt, str::FromStr};
@@ -65,10 +66,13 @@ pub enum Kind {
     Join,
     Remove,
     Transfer,
+    Split,
+    Merge,
+    Move,
 }
 
 /// All faults, each with its command-line name and description.
-const ALL: [(Kind, &str, &str); 29] = [
+const ALL: [(Kind, &str, &str); 32] = [
     (Kind::Kill, "kill", "kill -9 one node, then restart it"),
     (Kind::KillLeader, "kill-leader", "kill and restart the node that leads the most partitions"),
     (Kind::KillMinority, "kill-minority", "kill and restart a minority of the nodes"),
@@ -98,6 +102,9 @@ const ALL: [(Kind, &str, &str); 29] = [
     (Kind::Join, "join", "add a node, then remove it again"),
     (Kind::Remove, "remove", "kill and permanently remove one node, then add a new one"),
     (Kind::Transfer, "transfer", "stop the leader gracefully, so that it transfers leadership"),
+    (Kind::Split, "split", "split partitions of the workloads' tables and indexes, one after another"),
+    (Kind::Merge, "merge", "merge partitions of the workloads' tables (needs a table without a stream)"),
+    (Kind::Move, "move", "add a node, wait until replicas have moved to it, then drain it"),
 ];
 
 impl Kind {
@@ -110,10 +117,11 @@ impl Kind {
         ALL.iter().find(|(kind, ..)| *kind == self).map_or("", |(_, name, _)| name)
     }
 
-    /// Returns whether the fault changes the cluster's membership or leadership. Only such a fault can come first in a
-    /// combined fault, such as `join+kill`.
+    /// Returns whether the fault changes the cluster's membership, partitions or leadership. Only such a fault can come
+    /// first in a combined fault, such as `join+kill`.
     fn is_placement(self) -> bool {
-        matches!(self, Kind::Join | Kind::Remove | Kind::Transfer | Kind::RollingRestart)
+        use Kind::{Join, Merge, Move, Remove, RollingRestart, Split, Transfer};
+        matches!(self, Join | Remove | Transfer | RollingRestart | Split | Merge | Move)
     }
 
     pub fn requirement(self) -> Option<Requirement> {
@@ -159,6 +167,9 @@ impl Kind {
             Kind::Join => Box::new(Join::default()),
             Kind::Remove => Box::new(Remove::default()),
             Kind::Transfer => Box::new(Transfer::default()),
+            Kind::Split => Box::new(Resize::split()),
+            Kind::Merge => Box::new(Resize::merge()),
+            Kind::Move => Box::new(Join::until_filled()),
         }
     }
 }

@@ -7,13 +7,30 @@ use crate::{
     rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Adds a node to the cluster, and removes it again.
 #[derive(Default)]
 pub(super) struct Join {
     node_index: usize,
-    replicas: u64,
+    /// Whether the node stays until the balancer has moved a table's replica to it.
+    waits_for_replicas: bool,
+    replicas: usize,
+}
+
+impl Join {
+    pub fn until_filled() -> Join {
+        Join { waits_for_replicas: true, ..Join::default() }
+    }
+
+    /// Returns the number of partitions of tables that the new node is a member of.
+    fn count_replicas(&self, cluster: &Cluster) -> Option<usize> {
+        let (node, status) = (cluster.node_status(self.node_index)?, cluster.status()?);
+        let replicas = status["partitions"].as_array()?.iter().filter_map(|one| one["replicas"].as_array()).flatten();
+        Some(replicas.filter(|replica| replica["node"] == node["id"]).count())
+    }
 }
 
 /// Kills a node and permanently removes it from the cluster.
@@ -45,8 +62,14 @@ impl Fault for Join {
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.replicas =
-                cluster.node_status(self.node_index).and_then(|node| node["replicas"].as_u64()).unwrap_or(0);
+            let deadline = Instant::now() + HEALTHY_TIMEOUT;
+            loop {
+                self.replicas = self.count_replicas(cluster).unwrap_or(0);
+                if self.evidence().is_some() || Instant::now() >= deadline {
+                    break;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
             cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
             // Remove the node before killing it, because it should exit on its own when it learns of its removal.
             cluster.remove(self.node_index).await?;
@@ -57,7 +80,8 @@ impl Fault for Join {
     }
 
     fn evidence(&self) -> Option<String> {
-        Some(format!("the node was a member, with {} replicas before its removal", self.replicas))
+        (self.replicas > 0 || !self.waits_for_replicas)
+            .then(|| format!("the node was a member, with {} replicas before its removal", self.replicas))
     }
 }
 
