@@ -74,6 +74,8 @@ class Node:
         self.accelerator = None
         self.process = None
         self.variables = {}
+        # A command prefix that replaces itself with the node's process.
+        self.wrapper = []
 
     @property
     def endpoint(self):
@@ -83,9 +85,8 @@ class Node:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("STATOR_")}
         environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET} | self.variables
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [self.binary, *self.arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
-            )
+            command = [*self.wrapper, self.binary, *self.arguments]
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
         return self
 
     def wait_ready(self, seconds_max=READY_SECONDS_MAX):

@@ -101,6 +101,10 @@ pub struct BenchArgs {
     #[arg(long)]
     pub keep: bool,
 
+    /// Use the tables of an earlier run with --keep and the same --items, instead of replacing them
+    #[arg(long)]
+    pub reuse: bool,
+
     /// Append one line per measured operation to this file: end time (µs since the Unix epoch), latency (µs), workload
     /// and database
     #[arg(long, value_name = "FILE")]

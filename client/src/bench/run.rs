@@ -78,6 +78,9 @@ pub(super) fn measure_all(args: &BenchArgs) -> Result<Report, Error> {
 }
 
 async fn prepare(args: &BenchArgs, peers: &[Peer]) -> Result<(), Error> {
+    if args.reuse {
+        return Ok(());
+    }
     for peer in peers {
         for table in peer.tables_for(&args.workloads) {
             print_status(&format!("loading {} items of {} bytes into {}", args.items, args.item_bytes, peer.name));
