@@ -239,3 +239,31 @@ tests:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 13m
         exp_samples: []
+
+  - name: one split is cancelled, and later one every minute
+    interval: 1m
+    input_series:
+      - series: 'stator_resize_cancelled_total{job="stator", cluster="c", instance="1"}'
+        values: 0x4 1x34 2+1x10
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 46m
+        exp_samples:
+          - {labels: '{alertname="StatorResizesCancelled", severity="ticket"}', value: 1}
+
+  - name: a key stays hot while the catalog's leader changes
+    interval: 1m
+    input_series:
+      - {series: 'stator_balance_hot_keys{job="stator", cluster="c", instance="1"}', values: 1x15 stale}
+      - {series: 'stator_balance_hot_keys{job="stator", cluster="c", instance="2"}', values: _x16 0 0 1x20}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 32m
+        exp_samples:
+          - {labels: '{alertname="StatorHotKey", severity="ticket"}', value: 1}

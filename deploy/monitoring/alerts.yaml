@@ -123,3 +123,25 @@ groups:
           summary: "Cluster {{ $labels.cluster }} found {{ $value }} items of {{ $labels.table }}
             that differ between regions"
           runbook: docs/operations.md#statorregionsdiffer
+
+      # A node that restarts can cancel one or two. The sum covers a change of the catalog's leader, which counts them.
+      - alert: StatorResizesCancelled
+        expr: |
+          sum by (cluster) (increase(stator_resize_cancelled_total[30m])) >= 3
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Splits or merges in cluster {{ $labels.cluster }} keep being cancelled; run stator status"
+          runbook: docs/operations.md#statorresizescancelled
+
+      # Only the catalog's leader reports this. The window bridges the time in which a new leader measures the load.
+      - alert: StatorHotKey
+        expr: |
+          max by (cluster) (max_over_time(stator_balance_hot_keys[5m])) > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has a hot partition key; run stator insights to find it"
+          runbook: docs/operations.md#statorhotkey

@@ -8,6 +8,7 @@ text     Lists lines that the previous block must print, in this order. `...` ma
          retried until its output matches.
 
 `<!-- test: stop NAME -->`, `kill` and `restart` act on a machine's latest node, where the page tells the reader to.
+`<!-- test: repeat ADDRESS... -->` starts nodes like the current machine's, with its address replaced.
 Addresses 10.0.0.x are replaced by 127.0.0.x, and ports by free ports.
 """
 
@@ -147,6 +148,11 @@ class Reader:
         wait_until(has_started, SECONDS_MAX, f"the startup message in {log}")
 
     def act(self, action, machine=HERE):
+        if action == "repeat":
+            _, command = self.nodes[self.machine]
+            for other in machine.split():
+                self.start(other, command.replace(self.localised(self.machine), self.localised(other)))
+            return
         process, command = self.nodes[machine]
         if action == "restart":
             self.start(machine, command)

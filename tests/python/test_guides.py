@@ -19,6 +19,7 @@ GUIDES = (
     "two-regions",
     "backups",
     "from-aws",
+    "grow-and-shrink",
 )
 
 
@@ -35,7 +36,7 @@ def test_readme_is_short_and_its_commands_work(reader):
     reader.follow("README.md")
 
 
-@pytest.mark.parametrize("guide", ["first-application", "function", "two-regions"])
+@pytest.mark.parametrize("guide", ["first-application", "function", "two-regions", "grow-and-shrink"])
 def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
 

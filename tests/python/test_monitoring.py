@@ -73,7 +73,8 @@ def test_node_exports_every_referenced_metric(tmp_path):
         )
         client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
         stator(node, "backup", "schedule", "orders")
-        for series in ('stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'):
+        failing, lag = 'stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'
+        for series in (failing, lag, "stator_balance_node_load{"):
             clusters.wait_until(lambda: series in node.metrics(), description=series)
         clusters.wait_until(
             lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), description="the first anti-entropy pass"
