@@ -12,5 +12,6 @@ pub(crate) mod write;
 
 #[cfg(test)]
 pub(crate) use collection::COLLECTION_BYTES_MAX;
-pub(crate) use collection::encode_size as encode_collection_size;
 pub(crate) use get::build_get_reply;
+#[cfg(test)]
+pub(crate) use stator_rows::items::encode_collection_size;

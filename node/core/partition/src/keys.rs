@@ -9,6 +9,9 @@ use stator_changelog::SequenceNumber;
 use stator_commands::EntryNumber;
 use stator_item::{Bounds, PartitionId, key::prefix_end};
 
+pub use stator_rows::changes::changes_bounds;
+pub(crate) use stator_rows::changes::{change_key, change_sequence};
+
 /// The tag byte that follows the partition id in a `State` key. Tags are persisted, so never reuse one.
 pub(crate) mod tag {
     pub const APPLIED: u8 = 0;
@@ -61,26 +64,6 @@ pub fn final_state_key(partition: PartitionId) -> Bytes {
 /// rows, such as the applied Raft position.
 pub fn state_bounds(partition: PartitionId) -> Bounds {
     (state_key(partition, tag::PROGRESS, &[]).to_vec(), prefix_end(&partition.0.to_be_bytes()))
-}
-
-/// Returns the key range of the partition's change records in the `Changes` column family.
-pub fn changes_bounds(partition: PartitionId) -> Bounds {
-    let prefix = partition.0.to_be_bytes().to_vec();
-    let end = prefix_end(&prefix);
-    (prefix, end)
-}
-
-pub(crate) fn change_key(partition: PartitionId, sequence: SequenceNumber) -> Bytes {
-    let mut key = Vec::with_capacity(16);
-    key.extend_from_slice(&partition.0.to_be_bytes());
-    key.extend_from_slice(&sequence.0.to_be_bytes());
-    key.into()
-}
-
-/// Extracts the sequence number from the key of a change record.
-pub(crate) fn change_sequence(key: &[u8]) -> Option<SequenceNumber> {
-    let (_, sequence) = key.split_first_chunk::<8>()?;
-    Some(SequenceNumber(u64::from_be_bytes(sequence.try_into().ok()?)))
 }
 
 /// Returns the key of the row with all deduplication records of one Raft entry. They share a row, because one row per

@@ -2,4 +2,19 @@
 //!
 //! The search compares every vector in the requested range, so the result is exact. AWS's result is approximate.
 
-mod read;
+use crate::{
+    command::{Answer, Read},
+    state::ReadState,
+};
+use stator_commands::{Reply, vectors::Search};
+use stator_rows::ReadRows;
+use stator_scan::search_page;
+
+impl Read for Search {
+    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
+        match state.table() {
+            Ok(table) => Ok(search_page(self, table, (&state.progress).into(), rows)?.map(Reply::SearchResult)),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+}

@@ -18,6 +18,9 @@ const CACHED_UPDATE_BYTES_MAX: usize = 8 << 10;
 /// These rows are ordered by partition key hash like all others, so a partition split does not move them.
 pub const COLLECTION_SIZES: IndexNumber = IndexNumber(u16::MAX);
 
+/// The format version that begins the row with an item collection's size.
+pub const COLLECTION_SIZE_VERSION: u8 = 1;
+
 /// Reserved index number in the keys of the rows that order items by expiry time, in tables with time to live.
 pub const EXPIRIES: IndexNumber = IndexNumber(u16::MAX - 1);
 
@@ -33,6 +36,13 @@ pub fn written_rows<'k>(items: impl IntoIterator<Item = &'k Key>, table: &TableD
     let has_collections = !table.local_indexes.is_empty();
     let of = |key| [Some(item_row_key(table, key)), has_collections.then(|| collection_row_key(table, key))];
     items.into_iter().flat_map(of).flatten().collect()
+}
+
+/// Returns the value of the row that holds an item collection's size in bytes.
+pub fn encode_collection_size(size: u64) -> Vec<u8> {
+    let mut value = vec![COLLECTION_SIZE_VERSION];
+    value.extend_from_slice(&size.to_be_bytes());
+    value
 }
 
 /// Returns the key of an item's row.

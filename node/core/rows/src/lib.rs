@@ -1,5 +1,6 @@
 //! The rows of a partition: interfaces to read and write them without a storage engine, and the layout of each kind of
-//! row in the `Items` column family (items, index entries, the expiry index and tombstones).
+//! row in the `Items` column family (items, index entries, the expiry index and tombstones), and the keys of change
+//! records.
 //!
 //! This crate knows no commands and no partition state. Its encodings are persisted, so they must not change.
 
@@ -7,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod access;
+pub mod changes;
 pub mod expiry;
 pub mod global_index;
 pub mod items;

@@ -71,6 +71,11 @@ impl SourcePositions {
         changed
     }
 
+    /// Returns each known range of the table with its last received change record, in token order.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (TokenRange, SequenceNumber)> {
+        self.by_first.iter().map(|(first, known)| (TokenRange { first: *first, last: known.last }, known.up_to))
+    }
+
     /// Returns whether no batch of changes has been received from any table partition.
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()

@@ -6,11 +6,13 @@ use crate::{effects::Effects, evaluate::EvalReader};
 use stator_catalog::TableDescription;
 use stator_commands::{Refusal, items::WriteOptions};
 use stator_item::Key;
-use stator_rows::{ReadError, RowWrite, items::collection_row_key};
+use stator_rows::{
+    ReadError, RowWrite,
+    items::{COLLECTION_SIZE_VERSION, collection_row_key, encode_collection_size},
+};
 
 /// Maximum size of an item collection in a table with local indexes, in bytes.
 pub(crate) const COLLECTION_BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
-const SIZE_VERSION: u8 = 1;
 
 /// Returns the item collection's size in bytes if the command requests it and the table has a local index.
 pub(super) fn size_if_requested(
@@ -46,7 +48,7 @@ pub(super) fn change(
     if change > 0 && after > bytes_max {
         return Err(Refusal::CollectionFull.into());
     }
-    let value = (after > 0).then(|| encode_size(after).into());
+    let value = (after > 0).then(|| encode_collection_size(after).into());
     effects.rows.push(RowWrite { key: row_key.into(), value });
     Ok(options.collection_size.then_some(after))
 }
@@ -54,17 +56,11 @@ pub(super) fn change(
 fn read(reader: &mut EvalReader<'_>, row_key: &[u8]) -> Result<u64, ReadError> {
     match reader.row(row_key)?.as_deref() {
         None => Ok(0),
-        Some([SIZE_VERSION, size @ ..]) if size.len() == 8 => {
+        Some([COLLECTION_SIZE_VERSION, size @ ..]) if size.len() == 8 => {
             Ok(size.iter().fold(0, |size, byte| size << 8 | u64::from(*byte)))
         }
         Some(_) => Err(ReadError::damaged("item collection's size", "unexpected encoding")),
     }
-}
-
-pub(crate) fn encode_size(size: u64) -> Vec<u8> {
-    let mut value = vec![SIZE_VERSION];
-    value.extend_from_slice(&size.to_be_bytes());
-    value
 }
 
 #[cfg(test)]

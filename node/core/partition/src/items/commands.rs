@@ -1,4 +1,4 @@
-//! Executes the commands that write single items, read pages and count items.
+//! Executes the commands that write single items and count items.
 
 use super::write;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 use stator_catalog::TableDescription;
 use stator_commands::{
     Reply,
-    items::{Count, Delete, Page, Put, UpdateItem},
+    items::{Count, Delete, Put, UpdateItem},
 };
 use stator_rows::{ReadError, ReadRows, items::written_rows};
 
@@ -28,15 +28,6 @@ macro_rules! writes_one_item {
 }
 
 writes_one_item!(Put as Put, UpdateItem as Update, Delete as Delete);
-
-impl Read for Page {
-    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        match state.table() {
-            Ok(table) => Ok(super::page::read(self, table, state, rows)?.map(Reply::Page)),
-            Err(refusal) => Ok(Err(refusal)),
-        }
-    }
-}
 
 impl Read for Count {
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {

@@ -3,14 +3,11 @@
 //!
 //! An item is decoded only if its vector is near enough to enter the result.
 
-use crate::{
-    command::{Answer, Read},
-    state::ReadState,
-};
+use crate::OwnedRange;
 use bytes::Bytes;
 use stator_catalog::{TableDescription, VectorSchema};
 use stator_commands::{
-    Refusal, Reply,
+    Refusal,
     vectors::{NearestNeighbours, Neighbour, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult},
 };
 use stator_expression::Projection;
@@ -22,26 +19,18 @@ use stator_rows::{
 };
 use std::{ops::ControlFlow, slice};
 
-impl Read for Search {
-    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        match state.table() {
-            Ok(table) => Ok(read(self, table, state, rows)?.map(Reply::SearchResult)),
-            Err(refusal) => Ok(Err(refusal)),
-        }
-    }
-}
-
-fn read(
+/// Reads a page of a vector search. The outer error is a storage failure.
+pub fn search_page(
     search: &Search,
     table: &TableDescription,
-    state: &ReadState,
+    owned: OwnedRange,
     rows: &dyn ReadRows,
 ) -> Result<Result<SearchResult, Refusal>, ReadError> {
-    let schema = table.global_index_by_id(state.progress.table).and_then(|index| index.vector.as_ref());
+    let schema = table.global_index_by_id(owned.table).and_then(|index| index.vector.as_ref());
     let Some(schema) = schema.filter(|schema| schema.dimensions == search.vector.len()) else {
         return Ok(Err(Refusal::Invalid("The table does not have the specified index".to_owned())));
     };
-    let bounds = match bounds(search, state) {
+    let bounds = match bounds(search, owned) {
         Ok(bounds) => bounds,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -62,15 +51,15 @@ fn read(
     scan.into_result().map(Ok)
 }
 
-fn bounds(search: &Search, state: &ReadState) -> Result<Bounds, Refusal> {
-    let (rows, tokens) = (state.progress.table, &state.progress.tokens);
-    let stale = Refusal::StaleEpoch { current: state.progress.epoch };
+fn bounds(search: &Search, owned: OwnedRange) -> Result<Bounds, Refusal> {
+    let (rows, tokens) = (owned.table, &owned.tokens);
+    let stale = Refusal::StaleEpoch { current: owned.epoch };
     let (mut start, end) = match &search.range {
         SearchRange::Hash(hash) if !tokens.contains(Token::of_all(slice::from_ref(hash))) => return Err(stale),
         SearchRange::Hash(hash) => key::prefix_bounds(key::compound_hash_prefix(rows, slice::from_ref(hash))),
         SearchRange::Tokens(requested) => {
-            let owned = requested.intersection(tokens).ok_or(stale)?;
-            key::token_bounds(rows, IndexNumber::ITEMS, owned.first, owned.last)
+            let here = requested.intersection(tokens).ok_or(stale)?;
+            key::token_bounds(rows, IndexNumber::ITEMS, here.first, here.last)
         }
     };
     if let Some(after) = &search.after {

@@ -1,8 +1,7 @@
 //! Checks the integrity of a global index partition: each entry on its own, and all entries against the counters.
 //! Whether the entries match the items can only be checked together with the table's partitions.
 
-use super::{CheckReport, hex};
-use crate::state::PartitionState;
+use crate::{CheckReport, Summary, hex};
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_commands::items::IndexCount;
 use stator_item::{IndexNumber, KeyPart, key, row, size};
@@ -10,13 +9,13 @@ use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, global_index::pars
 use std::ops::ControlFlow;
 
 pub(super) fn check_entries(
-    state: &PartitionState,
+    state: &Summary<'_>,
     table: &TableDescription,
     rows: &dyn ReadRows,
     report: &mut CheckReport,
 ) -> Result<(), ReadError> {
-    let Some(index) = state.global_index() else { return Ok(()) };
-    let tokens = state.tokens();
+    let Some(index) = table.global_index_by_id(state.table) else { return Ok(()) };
+    let tokens = state.tokens;
     let bounds = key::token_bounds(index.id, IndexNumber::ITEMS, tokens.first, tokens.last);
     let mut found = IndexCount::default();
     rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, stored| {
@@ -28,7 +27,7 @@ pub(super) fn check_entries(
         }
         ControlFlow::Continue(())
     })?;
-    let recorded = state.counts().into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
+    let recorded = state.counts.iter().copied().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
     if recorded != found {
         report.add_finding(|| {
             format!(

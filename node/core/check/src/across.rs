@@ -6,15 +6,9 @@
 //! skipped and counted.
 //!
 //! Memory is bounded: the check holds one row at a time, and a hash for each item with undelivered changes. A table
-//! partition with more than [`PENDING_ITEMS_MAX`] such items is skipped.
+//! partition with more than `pending_items_max` such items is skipped.
 
-use super::{CheckReport, hex, without_header};
-use crate::{
-    change_log,
-    global_indexes::IndexFeed,
-    keys::{change_key, change_sequence, changes_bounds},
-    state::PartitionState,
-};
+use crate::{CheckReport, FeedSummary, Summary, hex, without_header};
 use bytes::Bytes;
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_changelog::{ChangeRecord, SequenceNumber, decode_record};
@@ -22,25 +16,13 @@ use stator_commands::global_indexes::Backfill;
 use stator_item::{IndexNumber, Item, Key, KeyPart, TableId, key, row};
 use stator_rows::{
     Direction, FamilyKind, ReadError, ReadRows,
+    changes::{change_key, change_sequence, changes_bounds},
     global_index::{self, Entry},
     items::item_row_key,
     visit_all, visit_until,
 };
 use std::{collections::BTreeMap, ops::ControlFlow};
 use xxhash_rust::xxh3::xxh3_64;
-
-/// Maximum number of items in one table partition whose changes have not reached the global index yet. With more, the
-/// partition is not compared with the index.
-const PENDING_ITEMS_MAX: usize = if cfg!(test) { 64 } else { 1 << 18 };
-
-/// A partition's state together with its stored rows.
-#[derive(Clone, Copy)]
-pub struct StoredPartition<'s> {
-    /// The replica's applied state.
-    pub state: &'s PartitionState,
-    /// The store that contains the partition's rows.
-    pub rows: &'s dyn ReadRows,
-}
 
 /// The result of comparing a global index with its table.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -51,12 +33,16 @@ pub struct IndexComparison {
     pub skipped_pairs: u64,
 }
 
+/// A partition's state, and the store that contains its rows.
+type Stored<'s> = (Summary<'s>, &'s dyn ReadRows);
+
 /// A table partition, with the position that each index partition has reached in its change log.
 struct Source<'s> {
-    stored: StoredPartition<'s>,
+    state: &'s Summary<'s>,
+    rows: &'s dyn ReadRows,
     table: &'s TableDescription,
     index: &'s GlobalIndex,
-    feed: &'s IndexFeed,
+    feed: FeedSummary<'s>,
     /// For each index partition, the last change record that it has received, or `None` if the two partitions cannot be
     /// compared.
     positions: Vec<Option<SequenceNumber>>,
@@ -66,23 +52,23 @@ struct Source<'s> {
 }
 
 /// Compares the given partitions of a table (`sources`) with the given partitions of one of its global indexes
-/// (`receivers`). Closed partitions, and those that do not know the index, are ignored.
+/// (`receivers`). Table partitions that are closed or do not know the index are ignored. Each partition is given
+/// with the store of its rows.
 pub fn compare_index(
     index: TableId,
-    sources: &[StoredPartition<'_>],
-    receivers: &[StoredPartition<'_>],
+    sources: &[Stored<'_>],
+    receivers: &[Stored<'_>],
+    pending_items_max: usize,
 ) -> Result<IndexComparison, ReadError> {
     let mut comparison = IndexComparison::default();
-    let receivers: Vec<StoredPartition<'_>> =
-        receivers.iter().copied().filter(|receiver| !receiver.state.is_closed()).collect();
     let mut known = Vec::new();
     for source in sources {
-        known.extend(Source::of(*source, index, &receivers)?);
+        known.extend(Source::of(source, index, receivers, pending_items_max)?);
     }
     comparison.skipped_pairs =
         known.iter().flat_map(|source| &source.positions).filter(|position| position.is_none()).count() as u64;
     for source in &known {
-        source.check_items(&receivers, &mut comparison.report)?;
+        source.check_items(receivers, &mut comparison.report)?;
     }
     for (number, receiver) in receivers.iter().enumerate() {
         check_entries(&known, (number, receiver), &mut comparison.report)?;
@@ -92,26 +78,26 @@ pub fn compare_index(
 
 impl<'s> Source<'s> {
     fn of(
-        stored: StoredPartition<'s>,
+        (state, rows): &'s Stored<'s>,
         index: TableId,
-        receivers: &[StoredPartition<'_>],
+        receivers: &[Stored<'_>],
+        pending_items_max: usize,
     ) -> Result<Option<Source<'s>>, ReadError> {
-        let state = stored.state;
-        let Some(table) = state.description().filter(|_| !state.is_closed()) else { return Ok(None) };
-        let (Some(index), Some(feed)) = (table.global_index_by_id(index), state.parts.feeds.get(index)) else {
+        let Some(table) = state.description else { return Ok(None) };
+        let (Some(index), Some(feed)) = (table.global_index_by_id(index), state.feeds.get(&index).copied()) else {
             return Ok(None);
         };
-        let first = change_log::contiguous_from(state);
-        let last = state.progress.last_change;
-        let position = |receiver: &StoredPartition<'_>| {
-            let position = receiver.state.parts.received.position(state.tokens()).unwrap_or(feed.start_sequence);
+        let first = state.contiguous_from;
+        let last = state.last_change;
+        let position = |(receiver, _): &Stored<'_>| {
+            let position = receiver.position(state.tokens).unwrap_or(feed.start_sequence);
             // The replicas cannot be compared if the index replica is ahead of the table replica, or if it lacks
             // records that the table replica has already trimmed.
             (position <= last && position.next() >= first).then_some(position)
         };
         let positions = receivers.iter().map(position).collect();
-        let mut source = Source { stored, table, index, feed, positions, pending_items: BTreeMap::new() };
-        if !source.find_changes()? {
+        let mut source = Source { state, rows: *rows, table, index, feed, positions, pending_items: BTreeMap::new() };
+        if !source.find_changes(pending_items_max)? {
             source.pending_items.clear();
             source.positions.fill(None);
         }
@@ -120,22 +106,22 @@ impl<'s> Source<'s> {
 
     /// Collects the items whose latest change at least one index partition has not received. Returns `false` if there
     /// are too many.
-    fn find_changes(&mut self) -> Result<bool, ReadError> {
+    fn find_changes(&mut self, items_max: usize) -> Result<bool, ReadError> {
         let Some(lowest) = self.positions.iter().flatten().min() else { return Ok(true) };
-        let (state, table) = (self.stored.state, self.table);
-        let mut bounds = changes_bounds(state.partition());
-        bounds.0 = change_key(state.partition(), lowest.next()).to_vec();
+        let (state, table) = (self.state, self.table);
+        let mut bounds = changes_bounds(state.partition);
+        bounds.0 = change_key(state.partition, lowest.next()).to_vec();
         let pending_items = &mut self.pending_items;
-        visit_until(self.stored.rows, FamilyKind::Changes, &bounds, Direction::Forward, |row_key, stored| {
+        visit_until(self.rows, FamilyKind::Changes, &bounds, Direction::Forward, |row_key, stored| {
             // Skip damaged records: the partition's own integrity check reports them.
             let Some(sequence) = change_sequence(row_key) else { return Ok(ControlFlow::Continue(())) };
             let Ok(record) = decode_record(sequence, stored) else { return Ok(ControlFlow::Continue(())) };
             if let Some(item) = changed_item(table, &record)? {
                 pending_items.insert(item, sequence);
             }
-            Ok(if pending_items.len() > PENDING_ITEMS_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            Ok(if pending_items.len() > items_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
-        Ok(self.pending_items.len() <= PENDING_ITEMS_MAX)
+        Ok(self.pending_items.len() <= items_max)
     }
 
     /// Returns whether the index partition has received the item's latest change, and so must match the item.
@@ -145,7 +131,7 @@ impl<'s> Source<'s> {
     }
 
     fn is_backfilled(&self, row_key: &[u8]) -> bool {
-        match &self.feed.backfill {
+        match self.feed.backfill {
             Backfill::Done => true,
             Backfill::UpTo(last) => row_key <= &last[..],
         }
@@ -157,10 +143,10 @@ impl<'s> Source<'s> {
     }
 
     /// Checks that every item that belongs in the index has a correct entry there.
-    fn check_items(&self, receivers: &[StoredPartition<'_>], report: &mut CheckReport) -> Result<(), ReadError> {
-        let tokens = self.stored.state.tokens();
+    fn check_items(&self, receivers: &[Stored<'_>], report: &mut CheckReport) -> Result<(), ReadError> {
+        let tokens = self.state.tokens;
         let bounds = key::token_bounds(self.table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
-        visit_all(self.stored.rows, FamilyKind::Items, &bounds, |row_key, stored| {
+        visit_all(self.rows, FamilyKind::Items, &bounds, |row_key, stored| {
             self.check_item((row_key, stored), receivers, report)
         })
     }
@@ -168,20 +154,20 @@ impl<'s> Source<'s> {
     fn check_item(
         &self,
         (row_key, stored): (&[u8], &[u8]),
-        receivers: &[StoredPartition<'_>],
+        receivers: &[Stored<'_>],
         report: &mut CheckReport,
     ) -> Result<(), ReadError> {
         // Skip rows that cannot be decoded: the partition's own integrity check reports them.
         let Ok(Some(entry)) = self.entry(stored) else { return Ok(()) };
         let (_, token) = key::row_key_token(&entry.row_key).map_err(|error| ReadError::damaged("row key", error))?;
-        let Some(number) = receivers.iter().position(|receiver| receiver.state.tokens().contains(token)) else {
+        let Some(number) = receivers.iter().position(|(receiver, _)| receiver.tokens.contains(token)) else {
             return Ok(());
         };
         if !self.must_agree(number, row_key) || !self.is_backfilled(row_key) {
             return Ok(());
         }
         report.items += 1;
-        let found = receivers[number].rows.get(&entry.row_key)?;
+        let found = receivers[number].1.get(&entry.row_key)?;
         let finding = match found.as_deref().map(without_header) {
             Some(Some(found)) if found == (entry.size, &entry.encoded[..]) => return Ok(()),
             Some(_) => "does not match the item",
@@ -196,13 +182,13 @@ impl<'s> Source<'s> {
 /// Checks that every entry in an index partition belongs to an item of the table.
 fn check_entries(
     sources: &[Source<'_>],
-    (number, receiver): (usize, &StoredPartition<'_>),
+    (number, (receiver, rows)): (usize, &Stored<'_>),
     report: &mut CheckReport,
 ) -> Result<(), ReadError> {
     let Some(source) = sources.first() else { return Ok(()) };
-    let tokens = receiver.state.tokens();
+    let tokens = receiver.tokens;
     let bounds = key::token_bounds(source.index.id, IndexNumber::ITEMS, tokens.first, tokens.last);
-    visit_all(receiver.rows, FamilyKind::Items, &bounds, |row_key, _| check_entry(sources, number, row_key, report))
+    visit_all(*rows, FamilyKind::Items, &bounds, |row_key, _| check_entry(sources, number, row_key, report))
 }
 
 fn check_entry(
@@ -215,7 +201,7 @@ fn check_entry(
     // Skip keys that cannot be decoded: the partition's own integrity check reports them.
     let Ok((_, item_key)) = global_index::parse_row_key(first.table, first.index, row_key) else { return Ok(()) };
     let token = item_key.token();
-    let Some(source) = sources.iter().find(|source| source.stored.state.tokens().contains(token)) else {
+    let Some(source) = sources.iter().find(|source| source.state.tokens.contains(token)) else {
         return Ok(());
     };
     let item = item_row_key(source.table, &item_key);
@@ -225,7 +211,7 @@ fn check_entry(
         return Ok(());
     }
     report.index_entries += 1;
-    let stored = source.stored.rows.get(&item)?;
+    let stored = source.rows.get(&item)?;
     let entry = stored.map(|stored| source.entry(&stored)).transpose()?.flatten();
     if entry.is_none_or(|entry| entry.row_key != row_key) {
         let name = &source.index.name;

@@ -1,6 +1,6 @@
 //! Computes the range of row keys that a Query or Scan page reads.
 
-use crate::state::ReadState;
+use crate::OwnedRange;
 use stator_catalog::TableDescription;
 use stator_commands::{
     Refusal,
@@ -11,10 +11,10 @@ use stator_item::{Bounds, IndexNumber, Key, KeyPart, TableId, Token, Value, key}
 
 /// Returns the page's row key range, clipped to this partition and to the resume position. The range is empty if its
 /// start is not before its end.
-pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Result<Bounds, Refusal> {
-    let stale = Refusal::StaleEpoch { current: state.progress.epoch };
+pub(super) fn of(page: &Page, table: &TableDescription, owned: OwnedRange) -> Result<Bounds, Refusal> {
+    let stale = Refusal::StaleEpoch { current: owned.epoch };
     let (mut start, mut end) = match &page.range {
-        PageRange::Hash { hash, .. } if !state.progress.tokens.contains(Token::of(hash)) => {
+        PageRange::Hash { hash, .. } if !owned.tokens.contains(Token::of(hash)) => {
             return Err(stale);
         }
         PageRange::Hash { hash, range: None } => key::hash_bounds(table.id, page.index, hash),
@@ -22,14 +22,14 @@ pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Re
             range_bounds(key::hash_prefix(table.id, page.index, hash), range)?
         }
         PageRange::Tokens(tokens) => {
-            let here = tokens.intersection(&state.progress.tokens).ok_or(stale)?;
-            key::token_bounds(state.progress.table, page.index, here.first, here.last)
+            let here = tokens.intersection(&owned.tokens).ok_or(stale)?;
+            key::token_bounds(owned.table, page.index, here.first, here.last)
         }
-        PageRange::Compound { hash, .. } if !state.progress.tokens.contains(Token::of_all(hash)) => {
+        PageRange::Compound { hash, .. } if !owned.tokens.contains(Token::of_all(hash)) => {
             return Err(stale);
         }
         PageRange::Compound { hash, equal, range } => {
-            let mut prefix = key::compound_hash_prefix(state.progress.table, hash);
+            let mut prefix = key::compound_hash_prefix(owned.table, hash);
             equal.iter().for_each(|part| part.encode_into(&mut prefix));
             match range {
                 Some(range) => range_bounds(prefix, range)?,
@@ -38,7 +38,7 @@ pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Re
         }
     };
     if let Some(after) = &page.after {
-        let resume_key = position_row_key(page.index, table, state.progress.table, after)?;
+        let resume_key = position_row_key(page.index, table, owned.table, after)?;
         if page.backward {
             end = Some(end.map_or(resume_key.clone(), |end| end.min(resume_key)));
         } else {

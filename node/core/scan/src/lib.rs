@@ -1,0 +1,24 @@
+//! Reads one page of a Query, a Scan or a vector search from the rows of one partition.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
+
+mod page;
+mod search;
+
+pub use page::read_page;
+pub use search::search_page;
+
+use stator_catalog::TokenRange;
+use stator_item::TableId;
+
+/// The rows that a partition owns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OwnedRange {
+    /// The table or global index that the partition belongs to.
+    pub table: TableId,
+    /// The partition's range of partition key hashes.
+    pub tokens: TokenRange,
+    /// The partition's epoch, which it reports when it refuses a read outside `tokens`.
+    pub epoch: u64,
+}
