@@ -90,7 +90,7 @@ impl<'s> Source<'s> {
         let first = state.contiguous_from;
         let last = state.last_change;
         let position = |(receiver, _): &Stored<'_>| {
-            let position = receiver.position(state.tokens).unwrap_or(feed.start_sequence);
+            let position = receiver.position(state, feed.start_sequence)?;
             // The replicas cannot be compared if the index replica is ahead of the table replica, or if it lacks
             // records that the table replica has already trimmed.
             (position <= last && position.next() >= first).then_some(position)

@@ -27,8 +27,8 @@ pub(super) fn check_entries(
         }
         ControlFlow::Continue(())
     })?;
-    let recorded = state.counts.iter().copied().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
-    if recorded != found {
+    let recorded = state.counts.iter().flatten().find(|count| count.index == IndexNumber::ITEMS);
+    if let Some(recorded) = recorded.filter(|recorded| **recorded != found) {
         report.add_finding(|| {
             format!(
                 "index {}: the counters say {} entries of {} bytes, but there are {} entries of {} bytes",

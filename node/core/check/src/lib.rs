@@ -61,6 +61,7 @@ impl CheckReport {
 pub fn check(state: &Summary<'_>, rows: &dyn ReadRows) -> Result<CheckReport, ReadError> {
     let mut report = CheckReport::default();
     match state.description {
+        _ if state.is_retired => {}
         Some(table) if table.global_index_by_id(state.table).is_some() => {
             global::check_entries(state, table, rows, &mut report)?;
         }
@@ -230,8 +231,8 @@ fn check_indexes(
     for LocalIndex { number, name, .. } in &table.local_indexes {
         let stored = count_rows(state, table, *number, rows)?;
         report.index_entries += stored;
-        let recorded = state.counts.iter().find(|count| count.index == *number).map_or(0, |count| count.items);
-        if stored != recorded {
+        let recorded = state.counts.iter().flatten().find(|count| count.index == *number).map(|count| count.items);
+        if let Some(recorded) = recorded.filter(|recorded| *recorded != stored) {
             report.add_finding(|| format!("index {name} has {stored} entries, and its counter says {recorded}"));
         }
     }
@@ -262,7 +263,7 @@ fn check_expiries(
 }
 
 fn check_counts(state: &Summary<'_>, totals: &RowTotals, report: &mut CheckReport) {
-    for recorded in state.counts.iter().copied() {
+    for recorded in state.counts.iter().flatten().copied() {
         let index = recorded.index;
         let found = totals.by_index.get(&index).copied().unwrap_or(IndexCount { index, ..IndexCount::default() });
         if recorded != found {

@@ -133,6 +133,14 @@ pub struct MoveFeed {
     pub backfill: Backfill,
 }
 
+impl MoveFeed {
+    /// Returns the command that makes a retired partition give up its undelivered changes for a deleted index. Such a
+    /// partition takes no table description, which is how the others learn of the deletion.
+    pub fn release(index: TableId) -> MoveFeed {
+        MoveFeed { index, to: SequenceNumber(u64::MAX), backfill: Backfill::Done }
+    }
+}
+
 /// Reads how far each global index has received this partition's changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DescribeFeeds;
@@ -142,6 +150,12 @@ impl_ask!(MoveFeed, Done);
 impl_ask!(DescribeFeeds, Feeds(Vec<FeedStatus>));
 
 impl Backfill {
+    /// Returns the backfill progress of two merged partitions. If the left one is not done, the items of the right one
+    /// are processed again.
+    pub fn merge(left: &Backfill, right: &Backfill) -> Backfill {
+        if *left == Backfill::Done { right.clone() } else { left.clone() }
+    }
+
     /// Returns the backfill progress of the left and the right half of a partition that is split at the partition key
     /// hash `at`.
     pub fn split(&self, at: Token) -> (Backfill, Backfill) {

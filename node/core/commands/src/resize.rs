@@ -107,6 +107,8 @@ impl Command {
                 | Command::MoveRegionFeed(_)
                 | Command::ReleaseLog(_)
                 | Command::DescribeRegionFeeds(_)
+                | Command::ReadFeed(_)
+                | Command::MoveFeed(_)
         )
     }
 

@@ -320,6 +320,12 @@ mutants! {
     RetiredPartitionResolvesBarrier = "retired-partition-resolves-barrier",
     /// Injected bug: a cluster continues a backup chain in which a copy of the cluster has retired a partition.
     IgnoreForeignLogEnd = "ignore-foreign-log-end",
+    /// Injected bug: after a split, a transaction is finished only in the successor that owns its first item there.
+    FinishFirstSuccessorOnly = "finish-first-successor-only",
+    /// Injected bug: a partition sends changes to a global index before its predecessors have sent theirs.
+    DeliverBeforePredecessor = "deliver-before-predecessor",
+    /// Injected bug: after an index partition has split, its deliveries go to the left successor only.
+    DeliverToFirstSuccessor = "deliver-to-first-successor",
 }
 
 impl Mutant {

@@ -5,7 +5,7 @@ mod tests;
 
 pub use stator_check::{CheckReport, FINDINGS_MAX, IndexComparison};
 
-use crate::{change_log, state::PartitionState};
+use crate::{change_log, resize, state::PartitionState};
 use stator_check::{FeedSummary, Summary};
 use stator_item::TableId;
 use stator_rows::{ReadError, ReadRows};
@@ -29,17 +29,21 @@ pub fn check(state: &PartitionState, rows: &dyn ReadRows) -> Result<CheckReport,
 }
 
 /// Compares the given partitions of a table (`sources`) with the given partitions of one of its global indexes
-/// (`receivers`). Closed partitions, and those that do not know the index, are ignored.
+/// (`receivers`). Closed and retired partitions, and those that do not know the index, are ignored.
 pub fn compare_index<'s>(
     index: TableId,
     sources: &[StoredPartition<'s>],
     receivers: &[StoredPartition<'s>],
 ) -> Result<IndexComparison, ReadError> {
     let summaries = |partitions: &[StoredPartition<'s>]| -> Vec<_> {
-        let with_items = partitions.iter().filter(|stored| !stored.state.is_closed());
+        let with_items = partitions.iter().filter(|stored| has_items(stored.state));
         with_items.map(|stored| (summary(stored.state), stored.rows)).collect()
     };
     stator_check::compare_index(index, &summaries(sources), &summaries(receivers), PENDING_ITEMS_MAX)
+}
+
+fn has_items(state: &PartitionState) -> bool {
+    !state.is_closed() && resize::successors(state).is_empty()
 }
 
 fn summary(state: &PartitionState) -> Summary<'_> {
@@ -52,7 +56,9 @@ fn summary(state: &PartitionState) -> Summary<'_> {
         table: state.table(),
         tokens: state.tokens(),
         description: state.description.as_deref().filter(|_| !state.is_closed()),
-        counts: state.counts(),
+        is_retired: !resize::successors(state).is_empty(),
+        has_predecessors: !resize::predecessors(state).is_empty(),
+        counts: (!resize::has_estimated_counts(state)).then(|| state.counts()),
         expiry_index: state.parts.expiries.expiry_index().map(|index| (index.attribute.as_str(), &index.backfill)),
         kept_changes: change_log::kept_ranges(state),
         contiguous_from: change_log::contiguous_from(state),

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
 use stator_commands::transactions::{Decision, ItemLocation, RequestToken, TransactionId};
 use stator_format::first_version;
-use stator_item::{Key, Timestamp};
+use stator_item::{Key, Timestamp, Token};
 
 /// The change that a transaction applies to an item if it commits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -142,6 +142,15 @@ pub enum TransactionChange {
         /// Tokens of transactions decided before this time (milliseconds since 1970) are dropped.
         before_ms: u64,
     },
+    /// Like `Remember`, for clusters that can split partitions.
+    RememberWithHome {
+        /// The `ClientRequestToken`.
+        token: String,
+        /// The record to keep for the token.
+        request: RememberedRequest,
+        /// The partition key hash of the transaction's first item. After a split, only its owner keeps the record.
+        home: Token,
+    },
 }
 
 impl TransactionChange {
@@ -153,7 +162,9 @@ impl TransactionChange {
             TransactionChange::Decide { decision: Decision::Committed(committed), .. } => {
                 committed.participants.len() * size_of::<ItemLocation>()
             }
-            TransactionChange::Remember { token, .. } => token.len() + 64,
+            TransactionChange::Remember { token, .. } | TransactionChange::RememberWithHome { token, .. } => {
+                token.len() + 64
+            }
             TransactionChange::Decide { .. }
             | TransactionChange::Forget { .. }
             | TransactionChange::ForgetRequests { .. } => 64,

@@ -50,6 +50,11 @@ pub fn slice(token: Token, first: Token) -> Token {
     Token(token.0 & !within).max(first)
 }
 
+/// Returns whether a partition boundary at `token` leaves all keys of the expiry index as they are.
+pub fn is_slice_start(token: Token) -> bool {
+    slice(token, Token::MIN) == token
+}
+
 /// Returns the first key hash of each range (slice) into which the expiry index divides a partition.
 pub fn slices(tokens: TokenRange) -> impl Iterator<Item = Token> {
     let next = move |slice: &Token| {

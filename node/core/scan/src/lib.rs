@@ -22,3 +22,11 @@ pub struct OwnedRange {
     /// The partition's epoch, which it reports when it refuses a read outside `tokens`.
     pub epoch: u64,
 }
+
+impl OwnedRange {
+    /// Returns whether the partition owns all of `tokens`. It must refuse any other range, because the sender would
+    /// take a reply for a part of the range as the reply for all of it.
+    fn contains(&self, tokens: TokenRange) -> bool {
+        self.tokens.contains(tokens.first) && self.tokens.contains(tokens.last)
+    }
+}

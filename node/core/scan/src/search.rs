@@ -57,10 +57,8 @@ fn bounds(search: &Search, owned: OwnedRange) -> Result<Bounds, Refusal> {
     let (mut start, end) = match &search.range {
         SearchRange::Hash(hash) if !tokens.contains(Token::of_all(slice::from_ref(hash))) => return Err(stale),
         SearchRange::Hash(hash) => key::prefix_bounds(key::compound_hash_prefix(rows, slice::from_ref(hash))),
-        SearchRange::Tokens(requested) => {
-            let here = requested.intersection(tokens).ok_or(stale)?;
-            key::token_bounds(rows, IndexNumber::ITEMS, here.first, here.last)
-        }
+        SearchRange::Tokens(requested) if !owned.contains(*requested) => return Err(stale),
+        SearchRange::Tokens(requested) => key::token_bounds(rows, IndexNumber::ITEMS, requested.first, requested.last),
     };
     if let Some(after) = &search.after {
         start = start.max(key::successor(after));

@@ -34,7 +34,7 @@ use stator_rows::expiry::{self, Window};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -64,6 +64,8 @@ pub struct ReplicaDeps {
     pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
     /// The total number of request tokens held by the node's replicas.
     pub request_tokens: Arc<AtomicUsize>,
+    /// The cluster's format in this node's copy of the catalog, or 0 before the node has a copy.
+    pub cluster_format: Arc<AtomicU32>,
     pub effects_memory: Arc<EffectsMemory>,
     pub claims: Arc<Claims>,
     /// Set to the reason when the node must stop because rows can no longer be read or written.

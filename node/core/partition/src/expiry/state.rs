@@ -5,20 +5,24 @@
 use crate::{
     command::{Answer, Read},
     keys::tag,
-    parts::{ApplyContext, Part, Split, stored},
+    parts::{ApplyContext, Merge, Part, Split, stored},
     state::{PartitionState, ReadState},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TableDescription;
+use stator_catalog::{PartitionDescription, TableDescription};
 use stator_commands::{
     Reply,
     expiry::{DescribeExpiries, ExpiriesStatus},
     global_indexes::Backfill,
 };
 use stator_format::first_version;
-use stator_item::IndexNumber;
-use stator_rows::{ReadError, ReadRows, expiry::bounds, items::EXPIRIES};
+use stator_item::{IndexNumber, Token};
+use stator_rows::{
+    ReadError, ReadRows,
+    expiry::{bounds, is_slice_start},
+    items::EXPIRIES,
+};
 use std::sync::Arc;
 
 /// The TTL attribute of a partition's expiry index, and the progress of the index's backfill.
@@ -63,6 +67,17 @@ impl PartitionState {
 impl Expiries {
     pub(crate) fn expiry_index(&self) -> Option<&ExpiryIndex> {
         self.0.as_deref()
+    }
+
+    /// Returns the state of a successor of a split or merge at the token `boundary`. The expiry index is kept, with
+    /// the progress `backfill`, only if the boundary is the start of a slice. Inside a slice, the rows of the right
+    /// side change their keys, so `retire` deletes the index and the backfill starts again.
+    fn successor(&self, boundary: Token, backfill: impl FnOnce(&Backfill) -> Backfill) -> Expiries {
+        Expiries(self.expiry_index().map(|index| {
+            let backfill =
+                if is_slice_start(boundary) { backfill(&index.backfill) } else { Backfill::UpTo(Bytes::new()) };
+            Arc::new(ExpiryIndex { attribute: index.attribute.clone(), backfill })
+        }))
     }
 
     fn put(&mut self, expiry_index: ExpiryIndex, at: &mut ApplyContext<'_>) {
@@ -125,11 +140,39 @@ impl Part for Expiries {
         self.0.as_ref().map(|_| EXPIRIES)
     }
 
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     fn split(&self, at: &Split) -> (Expiries, Expiries) {
-        let Some(expiry_index) = self.expiry_index() else { return Default::default() };
-        let (left, right) = expiry_index.backfill.split(at.token);
-        let half =
-            |backfill| Expiries(Some(Arc::new(ExpiryIndex { attribute: expiry_index.attribute.clone(), backfill })));
-        (half(left), half(right))
+        (
+            self.successor(at.token, |backfill| backfill.split(at.token).0),
+            self.successor(at.token, |backfill| backfill.split(at.token).1),
+        )
+    }
+
+    /// Both sources have the same attribute, because the table's description does not change during a merge.
+    fn merge(left: &Expiries, right: &Expiries, at: &Merge) -> Expiries {
+        let of_right = right.expiry_index().map_or(Backfill::UpTo(Bytes::new()), |index| index.backfill.clone());
+        left.successor(at.right.tokens.first, |of_left| Backfill::merge(of_left, &of_right))
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        if let Some(expiry_index) = self.expiry_index() {
+            at.put(tag::EXPIRIES, &[], expiry_index);
+        }
+    }
+
+    fn retire(&mut self, at: &mut ApplyContext<'_>, successors: &[PartitionDescription]) {
+        let tokens = at.progress.tokens;
+        let boundary = match successors {
+            [_, right] => right.tokens.first,
+            [merged] if merged.tokens.last > tokens.last => Token(tokens.last.0 + 1),
+            _ => tokens.first,
+        };
+        if self.0.is_some() && !is_slice_start(boundary) {
+            at.delete_items(bounds(at.progress.table, tokens));
+        }
+        self.close(at);
     }
 }

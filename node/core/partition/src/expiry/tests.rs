@@ -2,6 +2,7 @@
 //! items.
 
 mod limits;
+mod resize;
 
 use super::*;
 use crate::{

@@ -41,7 +41,7 @@ fn evaluate_delivery(
     if let Err(refusal) = check(delivery, reader) {
         return Ok((None, Err(refusal)));
     }
-    let known = reader.received(delivery.source).unwrap_or(delivery.start_sequence);
+    let known = reader.received(delivery.source).unwrap_or_default().max(delivery.start_sequence);
     let is_gap = delivery.after > known && !is(Mutant::ApplyDeliveryAfterGap);
     let is_late = delivery.up_to < known && !is(Mutant::ApplyDeliveryTwice);
     let has_nothing_new = delivery.up_to == known && delivery.page.is_empty() && !is(Mutant::ApplyDeliveryTwice);

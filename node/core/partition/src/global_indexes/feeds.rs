@@ -6,16 +6,17 @@ use crate::{
     command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{ApplyContext, Part, PartChange, Split, number, stored},
-    state::{PartitionState, ReadState},
+    parts::{ApplyContext, Merge, Part, PartChange, Split, number, stored},
+    state::{PartitionState, Progress, ReadState},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{GlobalIndex, TableDescription};
+use stator_catalog::{GlobalIndex, PartitionDescription, TableDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     Refusal, Reply,
     global_indexes::{Backfill, DescribeFeeds, FeedStatus, MoveFeed},
+    resize::Drain,
 };
 use stator_format::first_version;
 use stator_item::TableId;
@@ -54,13 +55,19 @@ impl Write for MoveFeed {
         let state = reader.state();
         let refused = |reason: &str| Ok(ctx.refused(Refusal::Invalid(reason.to_owned())));
         let Some(feed) = state.parts.feeds.get(self.index) else {
+            // A partition may have retired before the index was created, or after it had stopped feeding the index.
+            if reader.is_retired() {
+                return Ok(ctx.done(Ok(None)));
+            }
             return refused("this partition does not feed the index");
         };
-        if self.to > state.last_change() {
+        // A retired partition writes no more records, so a later position means the end of its log.
+        let to = if reader.is_retired() { self.to.min(state.last_change()) } else { self.to };
+        if to > state.last_change() {
             return refused("the cursor cannot move past the last change record");
         }
-        let moves = feed.cursor < self.to || feed.backfill < self.backfill;
-        Ok(ctx.done(Ok(moves.then(|| PartChange::Feeds(self.clone())))))
+        let moves = feed.cursor < to || feed.backfill < self.backfill;
+        Ok(ctx.done(Ok(moves.then(|| PartChange::Feeds(MoveFeed { to, ..self.clone() })))))
     }
 }
 
@@ -163,6 +170,10 @@ impl Part for Feeds {
         }
     }
 
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// After a partition split, each new partition continues the index backfill for its own items. The parent partition
     /// delivers the changes that were made before the split.
     fn split(&self, at: &Split) -> (Feeds, Feeds) {
@@ -174,6 +185,36 @@ impl Part for Feeds {
             Feeds(Arc::new(feeds.collect()))
         };
         (half(&|backfill| backfill.split(at.token).0), half(&|backfill| backfill.split(at.token).1))
+    }
+
+    /// Both sources feed the same indexes, because the table's description does not change during a merge.
+    fn merge(left: &Feeds, right: &Feeds, at: &Merge) -> Feeds {
+        let start_sequence = at.left.last_change.max(at.right.last_change);
+        let feeds = left.0.iter().map(|(index, feed)| {
+            let of_right = right.get(*index).map_or(Backfill::UpTo(Bytes::new()), |feed| feed.backfill.clone());
+            let backfill = Backfill::merge(&feed.backfill, &of_right);
+            (*index, IndexFeed { start_sequence, cursor: start_sequence, backfill })
+        });
+        Feeds(Arc::new(feeds.collect()))
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        self.0.iter().for_each(|(index, feed)| at.put(tag::FEED, &index.0.to_be_bytes(), feed));
+    }
+
+    /// Keeps the cursors, to deliver the remaining change records. The successors continue the backfills.
+    fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
+        Arc::make_mut(&mut self.0).values_mut().for_each(|feed| feed.backfill = Backfill::Done);
+        self.write_rows(at);
+    }
+
+    fn is_drained(&self, consumer: Drain, progress: &Progress) -> bool {
+        let cursor = match consumer {
+            Drain::Index(index) => self.get(index).map(|feed| feed.cursor),
+            Drain::All => self.slowest(),
+            _ => None,
+        };
+        cursor.is_none_or(|cursor| cursor >= progress.last_change)
     }
 }
 

@@ -4,10 +4,10 @@
 use crate::{
     evaluate::EvalReader,
     keys::tag,
-    parts::{self, ApplyContext, Part, Split, number, stored},
+    parts::{self, ApplyContext, Merge, Part, Split, number, stored},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::{PartitionDescription, TokenRange};
 use stator_changelog::SequenceNumber;
 use stator_commands::EntryNumber;
 use stator_format::first_version;
@@ -29,8 +29,9 @@ first_version!(1, DeliveryReceipt => "delivery receipt", ReceivedUpTo => "positi
 /// An index partition's position in the change log of each table partition. Table partitions are identified by their
 /// range of partition key hashes (tokens).
 ///
-/// Guarantees: ranges do not overlap, and a position never decreases. When a table partition splits, each new range
-/// starts at the position of the old range.
+/// Guarantees: ranges do not overlap, and a position never decreases. A table partition's position is the highest of
+/// all ranges that overlap it. The successors of a split or merge continue the sequence numbers of their predecessors,
+/// so a late delivery of a predecessor is stale as soon as any successor has delivered a change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SourcePositions {
     /// One entry for each table partition, keyed by the start of its hash range. The value holds the end of that range
@@ -49,26 +50,20 @@ pub struct ReceivedUpTo {
 }
 
 impl SourcePositions {
-    /// Returns the last change record received from a table partition, or `None` if nothing has been received from it.
+    /// Returns the last change record received from a table partition, its predecessors or its successors, or `None`
+    /// if there is none.
     pub fn position(&self, source: TokenRange) -> Option<SequenceNumber> {
-        let (_, known) = self.by_first.range(..=source.first).next_back()?;
-        (source.last <= known.last).then_some(known.up_to)
+        self.overlapping(source).map(|(_, known)| known.up_to).max()
     }
 
-    /// Records that the changes of the table partition with the hash range `source` have been received up to `up_to`.
-    /// Returns each hash range whose stored position changed, identified by its first partition key hash (token).
-    fn receive(&mut self, source: TokenRange, up_to: SequenceNumber) -> Vec<(Token, ReceivedUpTo)> {
-        let around = self.by_first.range(..=source.first).next_back().map(|(first, known)| (*first, *known));
-        let mut changed = vec![(source.first, ReceivedUpTo { last: source.last, up_to })];
-        if let Some((first, known)) = around.filter(|(_, known)| source.last <= known.last) {
-            debug_assert!(known.up_to <= up_to, "a position must never decrease");
-            let before = source.first.0.checked_sub(1).filter(|before| *before >= first.0);
-            let behind = source.last.0.checked_add(1).filter(|behind| *behind <= known.last.0);
-            changed.extend(before.map(|last| (first, ReceivedUpTo { last: Token(last), ..known })));
-            changed.extend(behind.map(|first| (Token(first), known)));
-        }
-        self.by_first.extend(changed.iter().copied());
-        changed
+    fn overlapping(&self, source: TokenRange) -> impl Iterator<Item = (Token, ReceivedUpTo)> {
+        let not_after = self.by_first.range(..=source.last).rev();
+        not_after.take_while(move |(_, known)| known.last >= source.first).map(|(first, known)| (*first, *known))
+    }
+
+    fn put(&mut self, first: Token, known: ReceivedUpTo, at: &mut ApplyContext<'_>) {
+        at.put(tag::RECEIVED, &first.0.to_be_bytes(), &known);
+        self.by_first.insert(first, known);
     }
 
     /// Returns each known range of the table with its last received change record, in token order.
@@ -95,10 +90,21 @@ impl Part for SourcePositions {
 
     fn for_reads(&self) {}
 
+    /// Replaces the positions of all tokens in `source`. Known ranges keep their parts outside `source`.
     fn apply(&mut self, DeliveryReceipt { source, up_to }: DeliveryReceipt, at: &mut ApplyContext<'_>) {
-        for (first, known) in self.receive(source, up_to) {
-            at.put(tag::RECEIVED, &first.0.to_be_bytes(), &known);
+        for (first, known) in self.overlapping(source).collect::<Vec<_>>() {
+            debug_assert!(known.up_to <= up_to, "a position must never decrease");
+            if first < source.first {
+                self.put(first, ReceivedUpTo { last: Token(source.first.0 - 1), ..known }, at);
+            } else if first > source.first {
+                self.by_first.remove(&first);
+                at.delete(tag::RECEIVED, &first.0.to_be_bytes());
+            }
+            if known.last > source.last {
+                self.put(Token(source.last.0 + 1), known, at);
+            }
         }
+        self.put(source.first, ReceivedUpTo { last: source.last, up_to }, at);
     }
 
     fn close(&mut self, at: &mut ApplyContext<'_>) {
@@ -106,10 +112,28 @@ impl Part for SourcePositions {
         self.by_first.clear();
     }
 
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Both halves of a split index partition keep all change log positions, because the positions refer to the table's
     /// partitions, which this split does not affect.
     fn split(&self, _at: &Split) -> (SourcePositions, SourcePositions) {
         (self.clone(), self.clone())
+    }
+
+    /// Returns no positions: only index partitions have any, and the catalog never merges those.
+    fn merge(left: &SourcePositions, right: &SourcePositions, _at: &Merge) -> SourcePositions {
+        debug_assert!(left.is_empty() && right.is_empty(), "index partitions must not be merged");
+        SourcePositions::default()
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        self.by_first.iter().for_each(|(first, known)| at.put(tag::RECEIVED, &first.0.to_be_bytes(), known));
+    }
+
+    fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
+        self.close(at);
     }
 }
 
@@ -127,52 +151,16 @@ impl parts::InFlight<DeliveryReceipt> for InFlight {
     }
 }
 
-impl InFlight {
-    /// Returns the change log position and the Raft entry of the newest unapplied batch of changes from a table
-    /// partition, or from its parent before a split.
-    fn position(&self, source: TokenRange) -> Option<(SequenceNumber, EntryNumber)> {
-        let covers = |range: &TokenRange| range.first <= source.first && source.last <= range.last;
-        let (entry, newest) = self.0.iter().rev().find(|(_, received)| covers(&received.source))?;
-        Some((newest.up_to, *entry))
-    }
-}
-
 impl EvalReader<'_> {
-    /// Returns the last change record received from a table partition, including batches that are not applied yet.
+    /// Like [`SourcePositions::position`], including batches that are not applied yet.
     pub fn received(&mut self, source: TokenRange) -> Option<SequenceNumber> {
-        match self.in_flight().received.position(source) {
-            Some((up_to, entry)) => {
-                self.depend_on(entry);
-                Some(up_to)
+        let mut position = self.state().parts.received.position(source);
+        for (entry, receipt) in &self.in_flight().received.0 {
+            if receipt.source.intersection(&source).is_some() {
+                self.depend_on(*entry);
+                position = position.max(Some(receipt.up_to));
             }
-            None => self.state().parts.received.position(source),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn range(first: u64, last: u64) -> TokenRange {
-        TokenRange { first: Token(first), last: Token(last) }
-    }
-
-    #[test]
-    fn index_remembers_which_changes_it_received_after_the_table_partition_splits() {
-        let mut received = SourcePositions::default();
-        assert_eq!(received.position(range(0, 99)), None);
-        assert_eq!(received.receive(range(0, 99), SequenceNumber(5)).len(), 1);
-        assert_eq!(received.position(range(0, 99)), Some(SequenceNumber(5)));
-        for (part, changed) in [(range(50, 99), 2), (range(10, 19), 3)] {
-            assert_eq!(received.position(part), Some(SequenceNumber(5)));
-            assert_eq!(received.receive(part, SequenceNumber(8)).len(), changed);
-            assert_eq!(received.position(part), Some(SequenceNumber(8)));
-        }
-        for (part, up_to) in [(range(0, 9), 5), (range(20, 49), 5), (range(60, 70), 8), (range(10, 12), 8)] {
-            assert_eq!(received.position(part), Some(SequenceNumber(up_to)), "{part:?}");
-        }
-        assert_eq!(received.position(range(0, 19)), None, "the sub-ranges of this range have different positions");
-        assert_eq!(received.position(range(90, 100)), None);
+        position
     }
 }

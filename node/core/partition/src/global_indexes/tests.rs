@@ -4,6 +4,7 @@
 mod comparison;
 mod disabled_streams;
 mod receiving;
+mod resize;
 mod search;
 mod sessions;
 mod source_and_receiver;

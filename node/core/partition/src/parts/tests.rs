@@ -23,14 +23,16 @@ fn id(number: u128) -> TransactionId {
     TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
 }
 
-/// Returns the state of a subsystem, such as transactions, as a restart would load it from the rows written at the end
-/// of the next Raft entry.
-fn reloaded<P: Part>(part: &mut P, progress: &Progress) -> P {
+/// Returns the state of a subsystem, such as transactions, as a restart would load it from its rows.
+fn reloaded<P: Part>(part: &P, progress: &Progress) -> P {
     let mut writes = RowWrites::default();
-    part.end_entry(
-        EntryNumber(1),
-        &mut ApplyContext { partition: PARTITION, progress, now_ms: 0, is_retired: false, writes: &mut writes },
-    );
+    part.write_rows(&mut ApplyContext {
+        partition: PARTITION,
+        progress,
+        now_ms: 0,
+        is_retired: false,
+        writes: &mut writes,
+    });
     let mut loaded = P::default();
     for change in writes.changes {
         let RowChange::Put { key, value, .. } = change else { continue };
@@ -61,7 +63,7 @@ proptest! {
         leader.write(&Decide { transaction: id(3), verdict }.into()).expect("the commit should succeed");
 
         let at = at(&leader, token);
-        let (mut left, mut right) = leader.replica.state.parts.split(&at);
+        let (left, right) = leader.replica.state.parts.split(&at);
         let description = table(false, false);
         for key in keys {
             let row_key = item_row_key(&description, &key);
@@ -69,7 +71,7 @@ proptest! {
             prop_assert_eq!(left.transactions.intent(&row_key).is_some(), !is_right);
             prop_assert_eq!(right.transactions.intent(&row_key).is_some(), is_right);
         }
-        for half in [&mut left.transactions, &mut right.transactions] {
+        for half in [&left.transactions, &right.transactions] {
             prop_assert!(half.is_aborted(id(2)), "both children must know the transaction's decision");
             prop_assert!(half.committed(id(3)).is_some() && half.request("token").is_some());
             let restarted = reloaded(half, &at.progress);

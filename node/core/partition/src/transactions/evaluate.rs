@@ -14,7 +14,7 @@ use crate::{
     parts::PartChange,
 };
 use bytes::Bytes;
-use stator_catalog::TableDescription;
+use stator_catalog::{SCALE_OUT_FORMAT, TableDescription};
 use stator_commands::{
     Refusal, Reply,
     items::{WriteOptions, WriteReply},
@@ -24,7 +24,7 @@ use stator_commands::{
         TRANSACTION_BYTES_MAX, TransactOne, TransactOneResult, TransactionId, TransactionWrite, Verdict,
     },
 };
-use stator_item::{Timestamp, size::encoded_bytes_max};
+use stator_item::{Timestamp, Token, size::encoded_bytes_max};
 use stator_mutants::Mutant;
 use stator_rows::{
     ReadError,
@@ -100,7 +100,8 @@ fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactO
     }
     if let Some(request) = &one.request {
         let transaction = one.others.as_ref().map(|others| others.transaction);
-        effects.parts.push(ctx.remember_request(request, transaction));
+        let home = one.writes.first().map(|write| write.key().token());
+        effects.parts.push(ctx.remember_request(reading, request, transaction, home));
     }
     if let Some(PreparedParticipants { transaction, participants, .. }) = &one.others {
         let committed = CommitRecord { timestamp: version, participants: participants.clone() };
@@ -269,9 +270,19 @@ fn remembered_request(reading: &mut EvalReader<'_>, request: &RequestToken) -> O
 }
 
 impl EvalContext<'_> {
-    fn remember_request(&self, request: &RequestToken, transaction: Option<TransactionId>) -> PartChange {
-        let remembered = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
-        PartChange::Transactions(TransactionChange::Remember { token: request.token.clone(), request: remembered })
+    fn remember_request(
+        &self,
+        reading: &EvalReader<'_>,
+        request: &RequestToken,
+        transaction: Option<TransactionId>,
+        home: Option<Token>,
+    ) -> PartChange {
+        let token = request.token.clone();
+        let request = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
+        PartChange::Transactions(match home.filter(|_| reading.cluster_format() >= SCALE_OUT_FORMAT) {
+            Some(home) => TransactionChange::RememberWithHome { token, request, home },
+            None => TransactionChange::Remember { token, request },
+        })
     }
 }
 
@@ -311,7 +322,9 @@ fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) 
             let is_same = other.payload == request.payload;
             return ctx.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch });
         }
-        effects.parts.push(ctx.remember_request(request, Some(decide.transaction)));
+        // The home has prepared like the other participants, so its intents name the transaction's first item.
+        let home = reading.intents_of(decide.transaction).values().next().map(|intent| intent.home.token);
+        effects.parts.push(ctx.remember_request(reading, request, Some(decide.transaction), home));
     }
     let change = TransactionChange::Decide { transaction: decide.transaction, decision: decision.clone() };
     effects.parts.push(PartChange::Transactions(change));

@@ -24,7 +24,7 @@ use stator_commands::{
 use stator_format::{Record, first_version};
 use std::{
     collections::{BTreeMap, VecDeque},
-    mem,
+    mem, slice,
     sync::Arc,
 };
 
@@ -34,6 +34,8 @@ pub(crate) const ROWS_MAX: usize = 1024;
 /// An upper bound on the log entries that a leader has in flight. Each may add a row to the transaction journal before
 /// the current command is applied.
 const ENTRIES_AHEAD_MAX: usize = 16;
+/// Maximum size in bytes of the intents in one of the rows with which the successor of a split or merge starts.
+const INHERITED_ROW_BYTES_MAX: usize = ENTRY_BYTES_MAX - 2 * ENTRY_BYTES_FULL;
 
 /// The intents and commit records that were added and not yet removed.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -72,6 +74,13 @@ pub(super) struct Journal {
 }
 
 impl LiveRecords {
+    /// Returns the ids of all records: first the intents, then the commit records.
+    fn ids(&self) -> impl Iterator<Item = RecordId> {
+        let intents =
+            self.intents.iter().map(|(row_key, intent)| RecordId::Intent(intent.transaction, row_key.clone()));
+        intents.chain(self.committed.keys().copied().map(RecordId::Commit))
+    }
+
     fn contains(&self, record: &RecordId) -> bool {
         match record {
             RecordId::Intent(transaction, row_key) => {
@@ -95,6 +104,32 @@ impl LiveRecords {
 }
 
 impl Journal {
+    /// Returns the journal of a partition that starts with the records `open`, after a split or merge. The records are
+    /// divided into rows that each fit in a snapshot message. Rows are numbered up to `last_entry` at most, so that
+    /// they sort before those of the partition's own entries.
+    pub fn of(open: &LiveRecords, last_entry: EntryNumber) -> Journal {
+        let (mut journal, mut row_bytes) = (Journal::default(), 0);
+        for record in open.ids() {
+            let (bytes, next) = (open.bytes_of(slice::from_ref(&record)), EntryNumber(journal.rows.len() as u64));
+            match journal.rows.back_mut() {
+                Some((_, row)) if row_bytes + bytes <= INHERITED_ROW_BYTES_MAX || next > last_entry => row.push(record),
+                _ => {
+                    journal.rows.push_back((next, vec![record]));
+                    row_bytes = 0;
+                }
+            }
+            row_bytes += bytes;
+        }
+        journal
+    }
+
+    /// Writes all rows of a journal that [`Journal::of`] returned.
+    pub fn write_rows(&self, open: &LiveRecords, at: &mut ApplyContext<'_>) {
+        for (entry, added) in &self.rows {
+            at.put_encoded(tag::JOURNAL, &entry.0.to_be_bytes(), encode_row(&[], added, open));
+        }
+    }
+
     pub fn add(&mut self, record: RecordId) {
         self.added.push(record);
     }
@@ -169,10 +204,7 @@ impl Journal {
     /// Resets a journal that has no stored rows. All remaining intents and commit records are written again in the row
     /// of the current log entry.
     pub fn reset(&mut self, open: &LiveRecords) {
-        let intents =
-            open.intents.iter().map(|(row_key, intent)| RecordId::Intent(intent.transaction, row_key.clone()));
-        let added = intents.chain(open.committed.keys().copied().map(RecordId::Commit)).collect();
-        *self = Journal { added, ..Journal::default() };
+        *self = Journal { added: open.ids().collect(), ..Journal::default() };
     }
 }
 

@@ -5,6 +5,7 @@
 //! advancing the low-water mark, the start time before which transactions are rejected. Commit records are limited by
 //! the intents that they belong to.
 
+mod resize;
 #[cfg(test)]
 mod tests;
 
@@ -15,18 +16,19 @@ use super::{
 use crate::{
     evaluate::EvalReader,
     keys::tag,
-    parts::{ApplyContext, Part, Split, number, stored},
+    parts::{ApplyContext, Merge, Part, Split, number, stored},
     state::{PartitionState, REMEMBERED_AGE_MS_MAX, REMEMBERED_COUNT_MAX},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use stator_catalog::PartitionDescription;
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal,
     transactions::{CommitRecord, Decision, ItemLocation, REQUEST_AGE_MS_MAX, TransactionId},
 };
-use stator_format::first_version;
-use stator_item::{TableId, key};
+use stator_format::{Record, first_version};
+use stator_item::{TableId, Token};
 use stator_mutants::Mutant;
 use stator_rows::ReadError;
 use std::{
@@ -87,6 +89,28 @@ struct Aborted;
 
 first_version!(1, Aborted => "aborted transaction");
 
+/// The value of a request token's row.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct StoredRequest {
+    request: RememberedRequest,
+    /// The partition key hash of the transaction's first item. `None` if the cluster's format did not have it yet.
+    home: Option<Token>,
+}
+
+impl Record for StoredRequest {
+    const NAME: &'static str = RememberedRequest::NAME;
+    const VERSION: u8 = 2;
+    type Former = RememberedRequest;
+
+    fn from_former(request: RememberedRequest) -> StoredRequest {
+        StoredRequest { request, home: None }
+    }
+
+    fn to_former(&self) -> Option<RememberedRequest> {
+        self.home.is_none().then(|| self.request.clone())
+    }
+}
+
 /// A partition's transaction state: intents, commit and abort records, and request tokens.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Transactions {
@@ -96,7 +120,7 @@ pub struct Transactions {
     of_transaction: BTreeMap<TransactionId, BTreeSet<Bytes>>,
     intents_bytes: usize,
     aborted: BTreeSet<TransactionId>,
-    requests: BTreeMap<String, RememberedRequest>,
+    requests: BTreeMap<String, StoredRequest>,
     requests_by_age: BTreeSet<(u64, String)>,
 }
 
@@ -154,7 +178,7 @@ impl Transactions {
 
     /// Returns the record of a request token, if the partition remembers the token.
     pub fn request(&self, token: &str) -> Option<&RememberedRequest> {
-        self.requests.get(token)
+        self.requests.get(token).map(|stored| &stored.request)
     }
 
     /// Returns whether the partition has neither intents nor commit records.
@@ -233,12 +257,23 @@ impl Transactions {
         Some(intent)
     }
 
-    fn remember(&mut self, token: String, request: RememberedRequest) -> Option<RememberedRequest> {
-        self.requests_by_age.insert((request.decided_ms, token.clone()));
-        let decided_ms = request.decided_ms;
-        let former = self.requests.insert(token.clone(), request).filter(|former| former.decided_ms != decided_ms)?;
-        self.requests_by_age.remove(&(former.decided_ms, token));
-        Some(former)
+    /// Records a request token. If that replaces a record with another commit time, returns that time.
+    fn remember(&mut self, token: String, stored: StoredRequest) -> Option<u64> {
+        let decided_ms = stored.request.decided_ms;
+        self.requests_by_age.insert((decided_ms, token.clone()));
+        let former_ms = self.requests.insert(token.clone(), stored)?.request.decided_ms;
+        if former_ms == decided_ms {
+            return None;
+        }
+        self.requests_by_age.remove(&(former_ms, token));
+        Some(former_ms)
+    }
+
+    fn put_request(&mut self, token: String, stored: StoredRequest, at: &mut ApplyContext<'_>) {
+        at.put(tag::REQUEST, &request_key(stored.request.decided_ms, &token), &stored);
+        if let Some(former_ms) = self.remember(token.clone(), stored) {
+            at.delete(tag::REQUEST, &request_key(former_ms, &token));
+        }
     }
 }
 
@@ -260,12 +295,12 @@ impl Part for Transactions {
             _ => {
                 let (decided_ms, token) = rest.split_first_chunk::<8>().ok_or_else(damaged)?;
                 let token = String::from_utf8(token.to_vec()).map_err(|_| damaged())?;
-                let request: RememberedRequest = stored(value)?;
-                if request.decided_ms != u64::from_be_bytes(*decided_ms) {
+                let stored: StoredRequest = stored(value)?;
+                if stored.request.decided_ms != u64::from_be_bytes(*decided_ms) {
                     let mismatch = "the time in a request token's key does not match its value";
                     return Err(ReadError::damaged("state row", mismatch));
                 }
-                self.remember(token, request);
+                self.remember(token, stored);
                 Ok(())
             }
         }
@@ -303,10 +338,10 @@ impl Part for Transactions {
                 self.journal.remove(RecordId::Commit(transaction));
             }
             TransactionChange::Remember { token, request } => {
-                at.put(tag::REQUEST, &request_key(request.decided_ms, &token), &request);
-                if let Some(former) = self.remember(token.clone(), request) {
-                    at.delete(tag::REQUEST, &request_key(former.decided_ms, &token));
-                }
+                self.put_request(token, StoredRequest { request, home: None }, at);
+            }
+            TransactionChange::RememberWithHome { token, request, home } => {
+                self.put_request(token, StoredRequest { request, home: Some(home) }, at);
             }
             TransactionChange::ForgetRequests { before_ms } => {
                 let kept = self.requests_by_age.split_off(&(before_ms, String::new()));
@@ -387,26 +422,28 @@ impl Part for Transactions {
         Ok(())
     }
 
-    /// On a partition split, moves each intent to the half that owns its item. Commit records, abort records and
-    /// request tokens are copied to both halves and expire as usual, because they do not store the key hash that would
-    /// determine their half.
+    /// Never refuses. In a merge, the intents of the second source may wait for a decision in the first, which has
+    /// already retired.
+    fn check_retire(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     fn split(&self, at: &Split) -> (Transactions, Transactions) {
-        let half = |owns_row: &dyn Fn(&Bytes) -> bool| {
-            let mut half = Transactions {
-                open: LiveRecords { committed: self.open.committed.clone(), ..LiveRecords::default() },
-                aborted: self.aborted.clone(),
-                requests: self.requests.clone(),
-                requests_by_age: self.requests_by_age.clone(),
-                ..Transactions::default()
-            };
-            for (row_key, intent) in self.open.intents.iter().filter(|(row_key, _)| owns_row(row_key)) {
-                half.add_intent(row_key.clone(), intent.clone());
-            }
-            half.journal.reset(&half.open);
-            half
-        };
-        let is_right = |row_key: &Bytes| key::row_key_token(row_key).is_ok_and(|(_, token)| token >= at.token);
-        (half(&|row_key| !is_right(row_key)), half(&is_right))
+        (resize::half(self, at, |token| token < at.token), resize::half(self, at, |token| token >= at.token))
+    }
+
+    fn merge(left: &Transactions, right: &Transactions, at: &Merge) -> Transactions {
+        resize::union([left, right], at)
+    }
+
+    fn write_rows(&self, at: &mut ApplyContext<'_>) {
+        resize::write_rows(self, at);
+    }
+
+    /// Keeps nothing, because the successors answer for all transactions.
+    fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
+        Self::TAGS.iter().for_each(|tag| at.delete_below(*tag, None));
+        *self = Transactions::default();
     }
 }
 

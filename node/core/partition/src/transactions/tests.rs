@@ -6,6 +6,7 @@ mod edges;
 mod in_flight;
 mod model;
 mod requests;
+mod resize;
 mod sizes;
 mod stored;
 

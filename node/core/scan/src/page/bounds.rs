@@ -9,7 +9,7 @@ use stator_commands::{
 use stator_expression::RangeCondition;
 use stator_item::{Bounds, IndexNumber, Key, KeyPart, TableId, Token, Value, key};
 
-/// Returns the page's row key range, clipped to this partition and to the resume position. The range is empty if its
+/// Returns the page's row key range, clipped to the resume position. The range is empty if its
 /// start is not before its end.
 pub(super) fn of(page: &Page, table: &TableDescription, owned: OwnedRange) -> Result<Bounds, Refusal> {
     let stale = Refusal::StaleEpoch { current: owned.epoch };
@@ -21,10 +21,8 @@ pub(super) fn of(page: &Page, table: &TableDescription, owned: OwnedRange) -> Re
         PageRange::Hash { hash, range: Some(range) } => {
             range_bounds(key::hash_prefix(table.id, page.index, hash), range)?
         }
-        PageRange::Tokens(tokens) => {
-            let here = tokens.intersection(&owned.tokens).ok_or(stale)?;
-            key::token_bounds(owned.table, page.index, here.first, here.last)
-        }
+        PageRange::Tokens(tokens) if !owned.contains(*tokens) => return Err(stale),
+        PageRange::Tokens(tokens) => key::token_bounds(owned.table, page.index, tokens.first, tokens.last),
         PageRange::Compound { hash, .. } if !owned.tokens.contains(Token::of_all(hash)) => {
             return Err(stale);
         }

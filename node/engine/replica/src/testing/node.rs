@@ -191,6 +191,7 @@ impl Node {
             flushes: Arc::default(),
             compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
+            cluster_format: Arc::default(),
             effects_memory: Arc::default(),
             claims: Arc::default(),
             failure: Arc::default(),

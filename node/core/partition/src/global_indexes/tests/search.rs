@@ -49,7 +49,11 @@ fn run_search(cluster: &Cluster, index: TableId, search: &Search) -> (Vec<(f64, 
     for (_, leader) in cluster.receivers.values().filter(|(owner, _)| *owner == index) {
         let mut after = None;
         loop {
-            let next = Search { after, distance_max: nearest.distance_max(), ..search.clone() };
+            let range = match &search.range {
+                SearchRange::Tokens(_) => SearchRange::Tokens(leader.replica.state.tokens()),
+                SearchRange::Hash(_) => search.range.clone(),
+            };
+            let next = Search { range, after, distance_max: nearest.distance_max(), ..search.clone() };
             let found: SearchResult = match leader.read(&Command::Search(Box::new(next))) {
                 Ok(Reply::SearchResult(found)) => found,
                 // The searched partition key belongs to the other index partition.
@@ -193,7 +197,7 @@ fn vector_search_applies_its_limits_on_bytes_read_key_range_and_distance() {
     assert_eq!((near.nearest.iter().map(|one| one.distance).collect(), near.vectors_bytes), (vec![-4.0, -3.0], 32));
 
     index.replica.state.progress.tokens = range(0, 0);
-    for range in [SearchRange::Tokens(range(1, 9)), SearchRange::Hash(KeyPart::String("p".to_owned()))] {
+    for range in [SearchRange::Tokens(range(0, 9)), SearchRange::Hash(KeyPart::String("p".to_owned()))] {
         assert_eq!(refusal(&mut index, Search { range, ..all.clone() }), Some(Refusal::StaleEpoch { current: 1 }));
     }
     assert!(!Command::from(all.clone()).must_be_strong());

@@ -276,11 +276,11 @@ fn scan_segments_cover_the_table_and_stay_within_the_partition() {
         |leader: &Leader, number| read(leader, &page(0, PageRange::Tokens(TokenRange::slice(number, 4)))).scanned_count;
     assert_eq!((0..4).map(|number| segment(&leader, number)).sum::<u64>(), items.len() as u64);
     leader.replica.state.progress.tokens = TokenRange::slice(1, 4);
-    let here = segment(&leader, 1);
-    let all = read(&leader, &page(0, PageRange::Tokens(TokenRange::ALL)));
-    assert_eq!(all.scanned_count, here, "rows of other partitions in the same store must not be returned");
-    let elsewhere = Command::Page(page(0, PageRange::Tokens(TokenRange::slice(2, 4))));
-    assert_eq!(leader.read(&elsewhere), Err(Refusal::StaleEpoch { current: 1 }));
+    segment(&leader, 1);
+    for not_owned in [TokenRange::ALL, TokenRange::slice(0, 2), TokenRange::slice(2, 4)] {
+        let scan = Command::Page(page(0, PageRange::Tokens(not_owned)));
+        assert_eq!(leader.read(&scan), Err(Refusal::StaleEpoch { current: 1 }));
+    }
 }
 
 #[test]

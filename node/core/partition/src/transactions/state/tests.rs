@@ -33,7 +33,8 @@ fn transaction_is_rejected_as_overloaded_while_pending_writes_use_too_much_memor
 #[test]
 fn new_request_token_is_rejected_at_the_token_limit() {
     let mut leader = Leader::of(table(false, false));
-    let remembered = RememberedRequest { payload: 1, transaction: None, decided_ms: leader.now_ms };
+    let request = RememberedRequest { payload: 1, transaction: None, decided_ms: leader.now_ms };
+    let remembered = StoredRequest { request, home: None };
     let tokens = (0..REQUESTS_MAX).map(|number| format!("{number:06}"));
     leader.replica.state.parts.transactions.requests = tokens.map(|token| (token, remembered.clone())).collect();
     let with = |token: &str| put(Some(RequestToken { token: token.to_owned(), payload: 1 }));

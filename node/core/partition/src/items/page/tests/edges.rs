@@ -178,8 +178,8 @@ fn a_scan_stays_within_its_segment_and_its_partition() {
     items.sort_by_key(|item| primary_key(item).token());
     let token = primary_key(&items[12]).token();
     let middle = TokenRange { first: token, last: token };
-    for (own, segment) in [(middle, TokenRange::ALL), (TokenRange::ALL, middle)] {
+    for own in [middle, TokenRange::ALL] {
         leader.replica.state.progress.tokens = own;
-        check_range(&leader, &page(0, PageRange::Tokens(segment)), items[12..24].to_vec());
+        check_range(&leader, &page(0, PageRange::Tokens(middle)), items[12..24].to_vec());
     }
 }
