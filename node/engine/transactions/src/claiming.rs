@@ -62,7 +62,7 @@ impl Coordinator {
     ) -> Result<bool, Refusal> {
         // Look up the request token by sending a condition check that always fails. This works because the deciding
         // partition checks the token before it evaluates conditions.
-        let part = Part { location: first.location, positions: vec![0], items: vec![first.failing_check()] };
+        let part = Part::single(first.location, first.failing_check());
         match self.write_one(&part, &Some(request), deadline).await {
             Ok(transacted) => Ok(transacted == WriteOutcome::Repeated),
             Err(Refusal::Cancelled(_) | Refusal::NoSuchTable) => Ok(false),

@@ -3,25 +3,26 @@
 //!
 //! It runs as a separate task, so that it finishes the transaction even if the client disconnects.
 
+mod preparing;
 mod replies;
 
 use crate::{
     claiming::retryable_if_throttled,
     finishing::{ask, finish_all, forget},
     forget_queue::ForgetQueue,
-    parts::{Part, in_order, parts},
+    parts::{Part, in_order, routed_parts},
 };
-use futures::future::{join, join_all};
+use futures::future::join;
 use replies::{all_prepared, check_prepared, classify_refusal, unexpected};
-use stator_cluster::{Consistency, Deadline, PartitionClient, Tables};
+use stator_cluster::{Deadline, PartitionClient, Tables};
 use stator_commands::{
     Command, Refusal, Reply,
     capacity::Throttled,
     items::WriteReply,
     transactions::{
         CancellationReason, CancellationReasons, ClaimedTables, CommitRecord, Decide, Decision, DuplicateRequest,
-        ItemLocation, LocatedWrite, Prepare, PreparedParticipants, RequestToken, TransactOne, TransactionId,
-        TransactionWrite, Verdict,
+        ItemLocation, LocatedWrite, PreparedParticipants, RequestToken, TransactOne, TransactionId, TransactionWrite,
+        Verdict,
     },
 };
 use stator_environment::Environment;
@@ -110,7 +111,8 @@ impl Coordinator {
             .first()
             .ok_or_else(|| Refusal::Invalid("a transaction must have at least one item".to_owned()))?
             .location;
-        let parts = parts(&*self.partition_client, writes.into_iter().map(|write| (write.location, write.write)))?;
+        let mut parts =
+            routed_parts(&*self.partition_client, writes.into_iter().map(|write| (write.location, write.write)))?;
         let (mut is_claimed, mut is_retry) = (request.is_none(), false);
         if let [part] = &parts[..]
             && part.fits_one_message()
@@ -120,6 +122,11 @@ impl Coordinator {
             is_claimed = true;
             match self.write_one(part, &request, deadline).await {
                 Err(Refusal::TooLargeForOne) => {}
+                // A split has separated the items, and the command had no effect.
+                Err(Refusal::StaleEpoch { .. }) => {
+                    parts =
+                        Box::pin(part.regroup_writes((&*self.partition_client, &self.environment), deadline)).await?;
+                }
                 outcome => return outcome.map_err(|refusal| retryable_if_throttled(refusal, is_retry)),
             }
         }
@@ -153,10 +160,7 @@ impl Coordinator {
     ) -> Result<WriteOutcome, Refusal> {
         let one = TransactOne { writes: part.items.clone(), request: request.clone(), others: None };
         let command = Command::TransactOne(Box::new(one));
-        let done = self
-            .partition_client
-            .submit(part.location.table, part.location.token, command, Consistency::Strong, deadline)
-            .await;
+        let done = part.submit_once(&*self.partition_client, command, None, deadline).await;
         let done = done.map_err(|refusal| match refusal {
             Refusal::Throttled(throttled) => Refusal::Cancelled(part.throttled(&throttled)),
             other => other,
@@ -188,8 +192,8 @@ impl Coordinator {
     }
 
     /// Runs the transaction, replies once all participants have applied it, and then drops the commit record.
-    async fn run(self, transaction: Transaction, reply_to: oneshot::Sender<Result<WriteOutcome, Refusal>>) {
-        let outcome = self.execute(&transaction).await;
+    async fn run(self, mut transaction: Transaction, reply_to: oneshot::Sender<Result<WriteOutcome, Refusal>>) {
+        let outcome = self.execute(&mut transaction).await;
         let is_done = matches!(outcome, Ok(WriteOutcome::Written(_)));
         // Sending fails if the caller has stopped waiting.
         let _ = reply_to.send(outcome);
@@ -198,21 +202,23 @@ impl Coordinator {
         }
     }
 
-    async fn execute(&self, transaction: &Transaction) -> Result<WriteOutcome, Refusal> {
-        let others = &transaction.parts[1..];
+    async fn execute(&self, transaction: &mut Transaction) -> Result<WriteOutcome, Refusal> {
+        let tables = transaction.claimed_tables();
+        let others = transaction.parts.split_off(1);
         // Record the request token as used while the participants prepare, so that this write adds no latency.
         let unclaimed = transaction.request.as_ref().filter(|_| !transaction.is_claimed);
-        let tables = transaction.claimed_tables();
         let claim = self.claim(unclaimed, tables, transaction.deadline);
-        let (claimed, prepared) = join(claim, self.prepare(transaction, others)).await;
+        let (claimed, (others, prepared)) = join(claim, self.prepare(transaction, others)).await;
+        transaction.parts.extend(others);
         let is_retry = match claimed {
             Ok(was_claimed) => was_claimed || transaction.is_retry,
-            Err(refusal) => return self.conclude(transaction, others, Err(refusal.into())).await,
+            Err(refusal) => return self.conclude(transaction, &transaction.parts[1..], Err(refusal.into())).await,
         };
         let outcome = self.decide_and_finish(transaction, prepared).await;
         if !is_retry
+            && !transaction.is_claimed
             && matches!(outcome, Err(Refusal::NoSuchTable))
-            && let Some((request, tables)) = unclaimed.zip(tables)
+            && let Some((request, tables)) = transaction.request.as_ref().zip(tables)
         {
             // Box this future, because it is rarely needed and would enlarge the future of every transaction.
             Box::pin(self.reset_claim(request, tables, transaction.deadline)).await;
@@ -224,24 +230,26 @@ impl Coordinator {
     /// `prepared` has the replies of all participants except the home partition, which stores the decision.
     async fn decide_and_finish(
         &self,
-        transaction: &Transaction,
+        transaction: &mut Transaction,
         prepared: Vec<Result<Reply, Refusal>>,
     ) -> Result<WriteOutcome, Refusal> {
-        let (home, others) = transaction.parts.split_at(1);
+        let others = &transaction.parts[1..];
         let is_prepared = |outcome: &Result<Reply, Refusal>| {
             matches!(outcome, Ok(Reply::Prepared(_))) || stator_mutants::is(Mutant::CommitUnprepared)
         };
         if !others.is_empty() && prepared.iter().all(is_prepared) {
             match self.decide_with_writes(transaction, &prepared).await {
-                // The writes of the deciding (home) partition do not fit one log entry, so prepare that partition like
-                // the others and finish in several entries.
-                Err(Stop::Refused(Refusal::TooLargeForOne)) => {}
+                // The writes of the deciding (home) partition do not fit one log entry, or a split has separated them.
+                // So prepare them like the others, and decide with a separate command.
+                Err(Stop::Refused(Refusal::TooLargeForOne | Refusal::StaleEpoch { .. })) => {}
                 outcome => return self.conclude(transaction, others, outcome).await,
             }
         }
         // Prepare the deciding (home) partition even if another partition cancelled, because the reply needs a
         // cancellation reason for every item.
-        let mut outcomes = self.prepare(transaction, home).await;
+        let home = transaction.parts.remove(0);
+        let (home, mut outcomes) = self.prepare(transaction, vec![home]).await;
+        transaction.parts.splice(..0, home);
         outcomes.extend(prepared);
         let outcome = match check_prepared(transaction, outcomes) {
             Ok(prepared) => self.commit(transaction, prepared).await,
@@ -277,31 +285,6 @@ impl Coordinator {
         }
     }
 
-    async fn prepare(
-        &self,
-        transaction: &Transaction,
-        parts: &[Part<TransactionWrite>],
-    ) -> Vec<Result<Reply, Refusal>> {
-        let each = parts.iter().map(|part| {
-            let prepare = Prepare {
-                transaction: transaction.id,
-                home: transaction.home,
-                writes: part.items.clone(),
-                request: transaction.request.clone(),
-            };
-            let command = Command::Prepare(Box::new(prepare));
-            let ItemLocation { table, token } = part.location;
-            self.partition_client.submit_with_start_ts(
-                table,
-                token,
-                command,
-                transaction.id.start_ts,
-                transaction.deadline,
-            )
-        });
-        join_all(each).await
-    }
-
     /// Commits with one command that stores the decision and also writes the items of the deciding (home) partition.
     /// All other partitions must have prepared.
     async fn decide_with_writes(
@@ -325,10 +308,8 @@ impl Coordinator {
         let one =
             TransactOne { writes: home.items.clone(), request: transaction.request.clone(), others: Some(remote) };
         let command = Command::TransactOne(Box::new(one));
-        let ItemLocation { table, token } = home.location;
-        let decided = self
-            .partition_client
-            .submit_with_start_ts(table, token, command, transaction.id.start_ts, transaction.deadline)
+        let decided = home
+            .submit_once(&*self.partition_client, command, Some(transaction.id.start_ts), transaction.deadline)
             .await;
         let of_home = |reasons: CancellationReasons| {
             let none = others.iter().map(|part| (part.positions.clone(), vec![None; part.items.len()]));
@@ -350,6 +331,7 @@ impl Coordinator {
             // The outcome is unknown. An earlier attempt may have committed, but the partition may no longer have the
             // command id that it needs to recognize this attempt as a retry.
             Err(Refusal::TooOld) | Ok(_) => return Err(Stop::Unknown),
+            Err(refusal @ Refusal::StaleEpoch { .. }) => return Err(refusal.into()),
             Err(refusal) => return Err(classify_refusal(refusal)),
         };
         self.finish(transaction, &participants, done.timestamp).await?;
@@ -367,7 +349,8 @@ impl Coordinator {
             request: transaction.request.clone(),
         };
         let decide = Decide { transaction: transaction.id, verdict };
-        let at = (transaction.home, transaction.id.start_ts);
+        let home = Part::single(transaction.home, ());
+        let at = (&home, transaction.id.start_ts);
         let decided = ask(&*self.partition_client, &self.environment, at, decide, transaction.deadline).await;
         let timestamp = match decided {
             Ok(Decision::Committed(committed)) => committed.timestamp,
@@ -385,8 +368,8 @@ impl Coordinator {
         timestamp: Timestamp,
     ) -> Result<(), Stop> {
         if stator_mutants::is(Mutant::ForgetBeforeFinished) {
-            let forgotten = vec![transaction.id];
-            forget(&*self.partition_client, &self.environment, transaction.home, forgotten, transaction.deadline).await;
+            let forgotten = vec![(transaction.home, transaction.id)];
+            forget(&*self.partition_client, &self.environment, forgotten, transaction.deadline).await;
         }
         let end = (transaction.id, Some(timestamp));
         let finished =

@@ -1,31 +1,31 @@
 //! Finishes decided transactions. Every step is idempotent, so the coordinator or transaction recovery may repeat it.
 
-use crate::parts::parts;
+use crate::parts::{Part, needs_regrouping, send_to_all};
 use futures::future::join_all;
 use stator_cluster::{Deadline, PartitionClient};
 use stator_commands::{
     Ask, Command, Refusal,
-    transactions::{Finish, FinishResult, Forget, ItemLocation, TransactionId},
+    transactions::{FORGET_AT_ONCE_MAX, Finish, FinishResult, Forget, ItemLocation, TransactionId},
 };
 use stator_environment::Environment;
 use stator_item::Timestamp;
+use stator_mutants::Mutant;
 use std::time::Duration;
 
 /// Delay between two attempts to send a command to an overloaded partition.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Sends a transaction's command, and retries until the deadline while the partition is overloaded.
-pub(crate) async fn ask<A: Ask>(
+pub(crate) async fn ask<A: Ask, T>(
     client: &dyn PartitionClient,
     environment: &Environment,
-    (location, start_ts): (ItemLocation, Timestamp),
+    (part, start_ts): (&Part<T>, Timestamp),
     command: A,
     deadline: Deadline,
 ) -> Result<A::Answer, Refusal> {
     let command: Command = command.into();
     loop {
-        let outcome =
-            client.submit_with_start_ts(location.table, location.token, command.clone(), start_ts, deadline).await;
+        let outcome = part.submit(client, command.clone(), Some(start_ts), deadline).await;
         if outcome != Err(Refusal::Overloaded) {
             return A::parse_outcome(outcome);
         }
@@ -45,27 +45,28 @@ pub(crate) async fn finish_all(
     participants: &[ItemLocation],
     deadline: Deadline,
 ) -> Result<(), Refusal> {
-    let parts = parts(client, participants.iter().map(|location| (*location, ())));
-    // If the items' partitions are unknown, send one command per item location. Each command either reaches its
-    // partition or learns that the table was deleted.
-    let locations = match parts {
-        Ok(parts) => parts.into_iter().map(|part| part.location).collect(),
-        Err(_) => participants.to_vec(),
-    };
     let finish = Finish { transaction, committed };
-    let each = locations.into_iter().map(|location| finish_one(client, environment, location, finish, deadline));
-    join_all(each).await.into_iter().collect()
+    let locations = participants.iter().map(|location| (*location, ())).collect();
+    let send = |part: Part<(ItemLocation, ())>| async move {
+        match finish_one(client, environment, &part, finish, deadline).await {
+            Err(refusal) if needs_regrouping(&refusal) && stator_mutants::is(Mutant::FinishFirstSuccessorOnly) => {
+                finish_one(client, environment, &Part::single(part.location, ()), finish, deadline).await
+            }
+            outcome => outcome,
+        }
+    };
+    send_to_all((client, environment), locations, deadline, send).await
 }
 
 /// Makes one participant apply or drop its intents.
-pub(crate) async fn finish_one(
+pub(crate) async fn finish_one<T>(
     client: &dyn PartitionClient,
     environment: &Environment,
-    location: ItemLocation,
+    part: &Part<T>,
     finish: Finish,
     deadline: Deadline,
 ) -> Result<(), Refusal> {
-    let at = (location, finish.transaction.start_ts);
+    let at = (part, finish.transaction.start_ts);
     loop {
         match ask(client, environment, at, finish, deadline).await {
             Ok(FinishResult { has_more: true }) => {}
@@ -76,20 +77,27 @@ pub(crate) async fn finish_one(
     }
 }
 
-/// Drops the commit records of these transactions from the partition that decided them. All participants must have
-/// finished.
+/// Drops the commit records of these transactions, each from the partition that owns its location. All participants
+/// must have finished.
 pub(crate) async fn forget(
     client: &dyn PartitionClient,
     environment: &Environment,
-    home: ItemLocation,
-    transactions: Vec<TransactionId>,
+    finished: Vec<(ItemLocation, TransactionId)>,
     deadline: Deadline,
 ) {
-    let Some(start_ts) = transactions.iter().map(|transaction| transaction.start_ts).max() else { return };
-    if let Err(refusal) = ask(client, environment, (home, start_ts), Forget { transactions }, deadline).await {
+    let send = |part: Part<(ItemLocation, TransactionId)>| async move {
+        let mut batches = Vec::new();
+        for some in part.items.chunks(FORGET_AT_ONCE_MAX) {
+            let transactions: Vec<TransactionId> = some.iter().map(|(_, transaction)| *transaction).collect();
+            let start_ts = transactions.iter().map(|transaction| transaction.start_ts).fold(Timestamp::MIN, Ord::max);
+            batches.push(ask(client, environment, (&part, start_ts), Forget { transactions }, deadline));
+        }
+        join_all(batches).await.into_iter().collect::<Result<(), Refusal>>()
+    };
+    if let Err(refusal) = send_to_all((client, environment), finished, deadline, send).await {
         tracing::debug!(
             %refusal,
-            "could not drop the commit records of finished transactions; the partition's leader will do it later"
+            "could not drop the commit records of finished transactions; the partitions' leaders will do it later"
         );
     }
 }

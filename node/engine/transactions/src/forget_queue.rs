@@ -1,14 +1,9 @@
 //! Drops the commit records of finished transactions in batches. No client waits for this, and batching saves one
 //! replicated command per transaction.
 
-use crate::{
-    coordinator::Coordinator,
-    finishing::forget,
-    parts::{Part, parts},
-};
-use futures::future::join_all;
+use crate::{coordinator::Coordinator, finishing::forget};
 use parking_lot::Mutex;
-use stator_commands::transactions::{FORGET_AT_ONCE_MAX, ItemLocation, TransactionId};
+use stator_commands::transactions::{ItemLocation, TransactionId};
 use std::{mem, sync::Arc, time::Duration};
 
 /// How long finished transactions are collected before their commit records are dropped in one batch.
@@ -42,24 +37,6 @@ impl Coordinator {
     async fn forget_all(self) {
         self.environment.sleep(BATCH_DELAY).await;
         let finished = mem::take(&mut *self.forget_queue.0.lock());
-        let homes = match parts(&*self.partition_client, finished) {
-            Ok(homes) => homes,
-            Err(refusal) => {
-                tracing::debug!(
-                    %refusal,
-                    "could not drop the commit records of finished transactions; the partitions' leaders will do it \
-                     later"
-                );
-                return;
-            }
-        };
-        let (client, environment, deadline) =
-            (&*self.partition_client, &self.environment, self.deadline_in(ATTEMPT_TIMEOUT));
-        let each = homes.iter().flat_map(|Part { location, items, .. }| {
-            items
-                .chunks(FORGET_AT_ONCE_MAX)
-                .map(move |some| forget(client, environment, *location, some.to_vec(), deadline))
-        });
-        join_all(each).await;
+        forget(&*self.partition_client, &self.environment, finished, self.deadline_in(ATTEMPT_TIMEOUT)).await;
     }
 }

@@ -10,6 +10,7 @@
 
 use crate::{
     finishing::{ask, finish_all, finish_one, forget},
+    parts::Part,
     settings::Settings,
 };
 use parking_lot::Mutex;
@@ -141,12 +142,22 @@ impl Recovery {
         match unfinished {
             UnfinishedTransaction::Intent { transaction, home, location } => {
                 let committed = self.decision(transaction, home, deadline).await?.committed();
-                finish_one(client, environment, location, Finish { transaction, committed }, deadline).await
+                // If a split has separated the intents meanwhile, the leader of the other half finishes its own.
+                finish_one(
+                    client,
+                    environment,
+                    &Part::single(location, ()),
+                    Finish { transaction, committed },
+                    deadline,
+                )
+                .await
             }
             UnfinishedTransaction::Committed { transaction, committed } => {
                 let end = (transaction, Some(committed.timestamp));
                 finish_all(client, environment, end, &committed.participants, deadline).await?;
-                forget(client, environment, own_location, vec![transaction], deadline).await;
+                // Drop this partition's copy of the record, even if it is not the home: a split gives both successors a
+                // copy, and each drops its own.
+                forget(client, environment, vec![(own_location, transaction)], deadline).await;
                 Ok(())
             }
         }
@@ -164,7 +175,7 @@ impl Recovery {
         }
         let (client, environment) = (&*self.partition_client, self.node.environment());
         let decide = Decide { transaction, verdict: Verdict::Abort };
-        match ask(client, environment, (home, transaction.start_ts), decide, deadline).await {
+        match ask(client, environment, (&Part::single(home, ()), transaction.start_ts), decide, deadline).await {
             // The table of the partition that stores the decision has been deleted, so the transaction is aborted. A
             // table is removed only after all transactions that it committed have finished, and it cannot commit any
             // afterwards.

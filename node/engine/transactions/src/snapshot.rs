@@ -3,7 +3,7 @@
 
 use crate::{
     coordinator::Coordinator,
-    parts::{Part, in_order, parts},
+    parts::{Part, in_order, routed_parts},
 };
 use futures::future::join_all;
 use stator_cluster::{Consistency, Deadline};
@@ -11,7 +11,9 @@ use stator_commands::{
     Ask, Command, Refusal,
     admission::{AdmittedRead, CheckCapacity},
     items::{Get, GetReply},
-    transactions::{CancellationReason, LocatedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult},
+    transactions::{
+        CancellationReason, ItemLocation, LocatedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult,
+    },
 };
 use stator_mutants::Mutant;
 
@@ -29,6 +31,19 @@ enum Round {
     Versions,
 }
 
+/// The reason why an attempt to read a snapshot ends without items.
+enum Stop {
+    Refused(Refusal),
+    /// The partition of the group with this index has retired.
+    Retired(usize),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Stop {
+        Stop::Refused(refusal)
+    }
+}
+
 impl Coordinator {
     /// Reads the items as of one point in time. The transaction is cancelled if one of them is being written.
     pub async fn get(&self, gets: Vec<LocatedGet>, deadline: Deadline) -> Result<Vec<GetReply>, Refusal> {
@@ -43,17 +58,37 @@ impl Coordinator {
         reserve: Reserve<'_>,
         deadline: Deadline,
     ) -> Result<Vec<GetReply>, Refusal> {
-        let parts = parts(&*self.partition_client, gets.into_iter().map(|get| (get.location, get.get)))?;
+        let mut parts = routed_parts(&*self.partition_client, gets.into_iter().map(|get| (get.location, get.get)))?;
         let round = self.admit_reads(&parts, deadline).await?;
+        loop {
+            let retired = match self.read_snapshot(&parts, round, reserve, deadline).await {
+                Ok(results) => return Ok(results),
+                Err(Stop::Refused(refusal)) => return Err(refusal),
+                Err(Stop::Retired(at)) => parts.remove(at),
+            };
+            // Start again, so that both rounds of reads go to the same partitions.
+            let (routing, table) = ((&*self.partition_client, &self.environment), retired.location.table);
+            let location_of = move |get: &Get| ItemLocation { table, token: get.key.token() };
+            parts.extend(Box::pin(retired.regroup(routing, location_of, deadline)).await?);
+        }
+    }
+
+    async fn read_snapshot(
+        &self,
+        parts: &[Part<Get>],
+        round: Round,
+        reserve: Reserve<'_>,
+        deadline: Deadline,
+    ) -> Result<Vec<GetReply>, Stop> {
         let mut changed = Vec::new();
         for _ in 0..TRIES_MAX {
-            let first = self.read(&parts, round, reserve, deadline).await?;
+            let first = self.read(parts, round, reserve, deadline).await?;
             // If two successive reads of all items see the same versions, all items had these values between the reads.
             // A single partition needs no second read, because it reads its items atomically.
             let second = match parts.len() {
                 0 | 1 => None,
                 _ if stator_mutants::is(Mutant::SkipReadValidation) => None,
-                _ => Some(self.read(&parts, Round::Versions, reserve, deadline).await?),
+                _ => Some(self.read(parts, Round::Versions, reserve, deadline).await?),
             };
             changed = match second {
                 Some(second) => first.iter().zip(&second).map(|(one, other)| one.version != other.version).collect(),
@@ -62,10 +97,14 @@ impl Coordinator {
             if !changed.contains(&true) {
                 let results: Vec<GetReply> = first.into_iter().map(|result| result.reply).collect();
                 let bytes: u64 = results.iter().map(|reply| reply.read_bytes).sum();
-                return if bytes > TRANSACTION_BYTES_MAX { Err(Refusal::TransactionTooLarge) } else { Ok(results) };
+                return if bytes > TRANSACTION_BYTES_MAX {
+                    Err(Refusal::TransactionTooLarge.into())
+                } else {
+                    Ok(results)
+                };
             }
         }
-        Err(conflicts(&changed))
+        Err(conflicts(&changed).into())
     }
 
     /// If capacity limits are enforced, checks that every partition has read capacity left, before any partition is
@@ -102,27 +141,24 @@ impl Coordinator {
         round: Round,
         reserve: Reserve<'_>,
         deadline: Deadline,
-    ) -> Result<Vec<TransactGetResult>, Refusal> {
+    ) -> Result<Vec<TransactGetResult>, Stop> {
         let each = parts.iter().map(|part| async move {
             let get = TransactGet { gets: part.items.clone(), versions_only: round == Round::Versions };
             let command: Command = match round {
                 Round::AdmittedItems => AdmittedRead::TransactGet(get).into(),
                 Round::Items | Round::Versions => get.into(),
             };
-            let outcome = self.partition_client.submit(
-                part.location.table,
-                part.location.token,
-                command,
-                Consistency::Strong,
-                deadline,
-            );
+            let outcome = part.submit(&*self.partition_client, command, None, deadline);
             let results = TransactGet::parse_outcome(outcome.await)?;
             reserve(results.iter().flatten().filter_map(|one| one.reply.item.as_ref()).map(|item| item.len()).sum())?;
             Ok::<_, Refusal>(results)
         });
         let outcomes = join_all(each).await;
+        if let Some(at) = outcomes.iter().position(|outcome| matches!(outcome, Err(Refusal::Retired { .. }))) {
+            return Err(Stop::Retired(at));
+        }
         if let Some(cancelled) = throttled(parts, &outcomes) {
-            return Err(cancelled);
+            return Err(cancelled.into());
         }
         let mut results = Vec::with_capacity(parts.len());
         for (part, outcome) in parts.iter().zip(outcomes) {
@@ -131,7 +167,7 @@ impl Coordinator {
         let results = in_order(results);
         let conflicting: Vec<bool> = results.iter().map(Option::is_none).collect();
         if conflicting.contains(&true) {
-            Err(conflicts(&conflicting))
+            Err(conflicts(&conflicting).into())
         } else {
             Ok(results.into_iter().flatten().collect())
         }

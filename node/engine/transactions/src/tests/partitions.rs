@@ -4,7 +4,7 @@
 use super::without_message;
 use crate::{Coordinator, WriteOutcome};
 use parking_lot::Mutex;
-use stator_catalog::{Catalog, TokenRange};
+use stator_catalog::{Catalog, PartitionDescription, TokenRange};
 use stator_cluster::{ChangeError, Consistency, Deadline};
 use stator_commands::{
     Command, Refusal, Reply,
@@ -15,7 +15,7 @@ use stator_commands::{
     },
 };
 use stator_environment::Clock;
-use stator_item::{Key, KeyPart, TableId, Timestamp, Token};
+use stator_item::{Key, KeyPart, PartitionId, TableId, Timestamp, Token};
 use stator_testkit::{TestClock, environment};
 use stator_testkit_cluster::{FakeCluster, PartitionRequest, Partitions};
 use std::{
@@ -230,16 +230,19 @@ impl Partitions for FakePartitions {
         at(NOW_MS + state.start_ts_count)
     }
 
-    fn by_token(
-        &self,
-        _catalog: &Catalog,
-        table: TableId,
-        token: Token,
-    ) -> Option<std::sync::Arc<stator_catalog::PartitionDescription>> {
-        let tokens = [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)?;
-        let id = stator_item::PartitionId(2 * table.0 + u64::from(tokens == UPPER));
-        Some(stator_catalog::PartitionDescription { id, table, tokens, epoch: 1, members: Vec::new() }.into())
+    fn by_token(&self, _catalog: &Catalog, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        (!self.state.lock().is_unrouted).then(|| described(PartitionId(2 * table.0 + u64::from(UPPER.contains(token)))))
     }
+
+    fn by_id(&self, _catalog: &Catalog, id: PartitionId) -> Option<Arc<PartitionDescription>> {
+        Some(described(id))
+    }
+}
+
+/// Returns a partition by its id, which is twice its table's id, plus 1 for the upper half.
+fn described(id: PartitionId) -> Arc<PartitionDescription> {
+    let (table, tokens) = (TableId(id.0 / 2), if id.0.is_multiple_of(2) { LOWER } else { UPPER });
+    Arc::new(PartitionDescription { id, table, tokens, epoch: 1, members: Vec::new() })
 }
 
 /// Returns a command's name in the trace, and its default reply.

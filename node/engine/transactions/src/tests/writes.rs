@@ -184,7 +184,7 @@ async fn without_routing_information_new_transactions_fail_but_committed_ones_st
         FakePartitions::new().unrouted(None).write(&writes, request()).await,
         (Err(unavailable()), "reply".to_owned())
     );
-    let trace = "prepare b, prepare c > decide a > finish b, finish b, finish c > reply";
+    let trace = "prepare b, prepare c > decide a > finish b, finish b, finish c > reply > forget a";
     let partitions = FakePartitions::new().unrouted(Some("decide a"));
     assert_eq!(partitions.write(&writes, None).await, (written(&writes), trace.to_owned()));
     assert!(matches!(FakePartitions::new().write(&[], None).await.0, Err(Refusal::Invalid(_))));
