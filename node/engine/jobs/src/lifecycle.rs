@@ -13,7 +13,7 @@ use stator_cluster::Node;
 use stator_commands::{
     Close, Refusal,
     expiry::{DescribeExpiries, ExpiriesStatus},
-    global_indexes::{Backfill, DescribeFeeds, FeedStatus},
+    global_indexes::{Backfill, DescribeFeeds, FeedStatus, MoveFeed},
 };
 use stator_environment::{AgeClock, InFlight};
 use stator_item::TableId;
@@ -179,10 +179,27 @@ impl Lifecycle {
                 // The table is ACTIVE again, so all its partitions have already stopped writing to the index that is
                 // being deleted.
                 IndexStatus::Deleting => {
+                    self.release_retired_feeds(table, index_id).await?;
                     self.close(index_id).await?;
                     change_catalog(&self.node, Change::IndexDeleted { table, index: index_id }).await?;
                 }
                 _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the table's retired partitions give up their undelivered changes for a deleted index. They take no table
+    /// description, so they would otherwise wait for the index forever, and never be deleted.
+    async fn release_retired_feeds(&self, table: TableId, index: TableId) -> Result<(), Refusal> {
+        let (catalog, client) = (self.node.catalog(), self.node.partition_client());
+        let retired: Vec<_> = Resizes(&catalog).retired(table).map(|partition| partition.id).collect();
+        for partition in retired {
+            let deadline = self.node.deadline(REQUEST_TIMEOUT);
+            match client.ask_partition(partition, MoveFeed::release(index), deadline).await {
+                // A retired partition serves this command, so `Retired` means that it has been deleted.
+                Ok(()) | Err(Refusal::Retired { .. }) => {}
+                Err(refusal) => return Err(refusal),
             }
         }
         Ok(())

@@ -13,7 +13,9 @@ use prometheus_client::registry::Registry;
 use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, Resizes, TableDescription};
 use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions};
 use stator_commands::{
-    Command, EntryNumber, Refusal, Reply, codec,
+    Ask, Command, EntryNumber, Refusal, Reply,
+    caches::Load,
+    codec,
     items::{Delete, Get, PageRange, Put, UpdateItem},
     transactions::TransactionWrite,
 };
@@ -128,9 +130,7 @@ impl Accelerator {
 
     /// Serves a read from the cache. On a miss, reads from the partition and caches the reply.
     async fn read(self: &Arc<Self>, read: Read, deadline: Deadline) -> Result<Reply, Refusal> {
-        let direct = |read: Read| {
-            self.partition_client.submit(read.table, read.token, read.command, Consistency::Strong, deadline)
-        };
+        let direct = |read: Read| self.submit(&read, read.command.clone(), Consistency::Strong, deadline);
         let catalog = self.node.catalog();
         let Some(partition) = catalog.routing().partition(read.table, read.token) else { return direct(read).await };
         let (key, kind) = read.key(partition);
@@ -164,6 +164,21 @@ impl Accelerator {
         }
     }
 
+    /// Sends a command to the partition that `read` is addressed to.
+    fn submit(
+        &self,
+        read: &Read,
+        command: Command,
+        consistency: Consistency,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        let options = SubmitOptions { consistency, ..SubmitOptions::strong(deadline) };
+        match read.partition {
+            Some(partition) => self.partition_client.submit_to(partition, command, options),
+            None => self.partition_client.submit(read.table, read.token, command, consistency, deadline),
+        }
+    }
+
     /// Returns the cached reply to this read, if there is one and it may be served now.
     fn cached_reply(&self, key: &[u8], read: &Read) -> Option<Reply> {
         let entry = self.cache.get(key)?;
@@ -190,24 +205,20 @@ impl Accelerator {
         partition: &PartitionDescription,
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
-        let location = (read.table, read.token);
         // Subscribe to the partition's invalidations before the read, because otherwise the reply could not be cached.
         let watch = read.wait_policy().map_or_else(
             || self.ttl_watch(&read, key),
             |wait_policy| self.watches.get_or_start(partition, wait_policy),
         );
         let (read_at, reply) = if stator_mutants::is(Mutant::FillCacheFromFollower) {
-            let reply = self
-                .partition_client
-                .submit(location.0, location.1, read.unprojected(), Consistency::Eventual, deadline)
-                .await?;
+            let reply = self.submit(&read, read.unprojected(), Consistency::Eventual, deadline).await?;
             (EntryNumber(u64::MAX), reply)
         } else {
             // A `Load` read reports whether a transaction has a write intent on the item. Such an item must not be
             // cached. `ConsistencyLevel::Dax` depends on this, because it invalidates a transaction's items only when
             // they are prepared, and not again at the commit.
             let load = read.unprojected().load().ok_or_else(unexpected)?;
-            let loaded = self.partition_client.ask(location, load, Consistency::Strong, deadline).await?;
+            let loaded = Load::parse_outcome(self.submit(&read, load.into(), Consistency::Strong, deadline).await)?;
             (loaded.entry, loaded.reply)
         };
         if !self.cache_if_fresh(&read, key, &watch, read_at, &reply) {
@@ -289,6 +300,8 @@ fn written_keys(command: &Command) -> Vec<Key> {
 struct Read {
     table: TableId,
     token: Token,
+    /// For a page of a Scan, the partition to read. Other reads are routed by `token`.
+    partition: Option<PartitionId>,
     command: Command,
     level: ConsistencyLevel,
 }
@@ -407,7 +420,7 @@ impl PartitionClient for CachingClient {
         let accelerator = &self.accelerator;
         let (level, caches_reads) = self.cache_policy(table, consistency);
         if caches_reads && matches!(command, Command::Get(_) | Command::Page(_)) {
-            return Box::pin(accelerator.read(Read { table, token, command, level }, deadline));
+            return Box::pin(accelerator.read(Read { table, token, partition: None, command, level }, deadline));
         }
         let submit = |command| accelerator.partition_client.submit(table, token, command, consistency, deadline);
         self.forward((table, level), command, submit)
@@ -442,7 +455,14 @@ impl PartitionClient for CachingClient {
         let table = catalog.partition(partition).map(|known| known.table);
         let table = table.or_else(|| Resizes(&catalog).planned(partition).map(|planned| planned.table));
         let Some(table) = table else { return client.submit_to(partition, command, options) };
-        let (level, _) = self.cache_policy(table, Consistency::Strong);
+        let (level, caches_reads) = self.cache_policy(table, options.consistency);
+        if let Command::Page(page) = &command
+            && let PageRange::Tokens(tokens) = page.range
+            && caches_reads
+        {
+            let read = Read { table, token: tokens.first, partition: Some(partition), command, level };
+            return Box::pin(self.accelerator.read(read, options.deadline));
+        }
         self.forward((table, level), command, |command| client.submit_to(partition, command, options))
     }
 
@@ -482,7 +502,13 @@ mod tests {
             fetch_items: false,
             items_as: ItemsAs::Encoded,
         };
-        Read { table: TableId(table), token, command: Command::Page(page), level: ConsistencyLevel::Fresh }
+        Read {
+            table: TableId(table),
+            token,
+            partition: None,
+            command: Command::Page(page),
+            level: ConsistencyLevel::Fresh,
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod transactions;
 
 pub use authorization::Rights;
 pub use fan_out::counts_of;
+pub(crate) use fan_out::partitions;
 
 use bytes::Bytes;
 use http::{Request, Response, request};

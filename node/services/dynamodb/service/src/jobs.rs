@@ -3,7 +3,7 @@
 
 use crate::consumers::{
     expiry::{self, Expiry},
-    global_indexes::GlobalIndexes,
+    global_indexes::{GlobalIndexes, WaitingFeeds},
     streams::ShardMaintenance,
 };
 use prometheus_client::registry::Registry;
@@ -44,13 +44,16 @@ impl Default for JobSettings {
 /// Starts the jobs that update global indexes, maintain stream shards and delete expired items.
 pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, registry: &mut Registry) {
     let node = &jobs.node;
-    jobs.run_consumer(GlobalIndexes::new(node, registry));
+    let waiting = WaitingFeeds::default();
+    jobs.run_consumer(GlobalIndexes::new(node, waiting.clone(), registry));
     node.run("streams", ShardMaintenance::new(node, settings, registry).run());
     node.run("expiry", Expiry::new(node, settings, registry).run());
-    jobs.monitor(TableWork);
+    jobs.monitor(TableWork { waiting });
 }
 
-struct TableWork;
+struct TableWork {
+    waiting: WaitingFeeds,
+}
 
 impl WorkSource for TableWork {
     fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>) {
@@ -61,7 +64,7 @@ impl WorkSource for TableWork {
 
     fn in_partition(&self, scan: &mut Scan) {
         if let Some(table) = scan.catalog.table_by_id(scan.state.table()) {
-            indexes(scan, table);
+            indexes(scan, table, &self.waiting);
             expiry_backfill(scan, table);
         }
         scan.pending.extend(expired_items(scan));
@@ -128,14 +131,17 @@ fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<
     }
 }
 
-fn indexes(scan: &mut Scan, table: &TableDescription) {
+fn indexes(scan: &mut Scan, table: &TableDescription, waiting: &WaitingFeeds) {
     for index in table.global_indexes.iter().filter(|index| index.is_maintained()) {
         let Some(cursor) = cursors::index(scan.state, index.id) else { continue };
         let unit = u128::from(index.id.0);
         let name = |work: &str| format!("{work} of index {}/{}", table.name, index.name);
-        scan.pending.extend(scan.log(WorkKind::IndexFeed, unit, cursor.processed.0, || name("update")));
+        let is_waiting = waiting.contains(scan.state.partition(), index.id);
+        let update = scan.log(WorkKind::IndexFeed, unit, cursor.processed.0, || name("update"));
+        scan.pending.extend(update.map(|update| update.waiting_if(is_waiting)));
         if let Some(row_key) = cursor.copied_to {
-            scan.pending.push(scan.work(WorkKind::IndexBackfill, unit, name("backfill")).at(row_key));
+            scan.pending
+                .push(scan.work(WorkKind::IndexBackfill, unit, name("backfill")).at(row_key).waiting_if(is_waiting));
         }
     }
 }

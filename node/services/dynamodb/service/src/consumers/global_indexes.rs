@@ -2,7 +2,10 @@
 //! [`stator_commands::global_indexes::Session`] routes the changes to index partitions; this module adds tasks and
 //! I/O.
 
+mod waiting;
 mod writer;
+
+pub(crate) use waiting::WaitingFeeds;
 
 use prometheus_client::{
     metrics::{counter::Counter, histogram::Histogram},
@@ -25,18 +28,20 @@ pub(crate) struct GlobalIndexes {
     node: Arc<Node>,
     partition_client: Arc<dyn PartitionClient>,
     large_batches: Semaphore,
+    waiting: WaitingFeeds,
     deliveries: Counter,
     delivery_seconds: Histogram,
     key_violations: Counter,
 }
 
 impl GlobalIndexes {
-    pub fn new(node: &Arc<Node>, registry: &mut Registry) -> Arc<GlobalIndexes> {
+    pub fn new(node: &Arc<Node>, waiting: WaitingFeeds, registry: &mut Registry) -> Arc<GlobalIndexes> {
         let registry = registry.sub_registry_with_prefix("stator_indexes");
         Arc::new(GlobalIndexes {
             node: node.clone(),
             partition_client: node.partition_client(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            waiting,
             deliveries: registry.metric("deliveries", "Batches of changes acknowledged by index partitions"),
             delivery_seconds: registry.metric_of(
                 "delivery_seconds",

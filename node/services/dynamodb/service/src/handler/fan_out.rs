@@ -1,16 +1,19 @@
 //! Executes requests that need several partition commands: batches, pages of a Query, Scan or SELECT, vector searches
 //! and item counts.
+//!
+//! A command about one key is routed by its token, and follows splits and merges by itself. A command about a range of
+//! tokens is addressed to a partition's id. If that partition has retired, the range is divided among its successors.
 
 use bytes::Bytes;
 use futures::{
-    FutureExt, StreamExt,
+    StreamExt,
     future::join_all,
     stream::{self, FuturesUnordered},
 };
-use stator_catalog::{TableDescription, TokenRange};
-use stator_cluster::{Consistency, Deadline, PartitionClient};
+use stator_catalog::{PartitionDescription, TableDescription, TokenRange};
+use stator_cluster::{Consistency, Deadline, PartitionClient, SubmitOptions};
 use stator_commands::{
-    Ask, Refusal, Reply,
+    Ask, Command, Refusal, Reply,
     admission::CheckCapacity,
     items::{Count, IndexCount, Page},
 };
@@ -20,7 +23,10 @@ use stator_dynamodb_api::{
 };
 use stator_gateway::{PAGE_BYTES_MAX, ReplyMemory};
 use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Maximum number of commands that one batch runs concurrently.
 const BATCH_CONCURRENT_MAX: usize = 25;
@@ -28,6 +34,8 @@ const BATCH_CONCURRENT_MAX: usize = 25;
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of partitions whose items are counted concurrently.
 const COUNT_CONCURRENT_MAX: usize = 16;
+/// Maximum number of attempts to count all partitions of a table without meeting one that has retired.
+const COUNT_ROUNDS_MAX: usize = 3;
 /// Maximum number of partitions that one vector search queries concurrently.
 const SEARCH_CONCURRENT_MAX: usize = 16;
 /// Limit on the capacity check before a Query or Scan: only the nodes of this many of the partitions that it may read
@@ -94,19 +102,44 @@ pub(crate) async fn pages(
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     let table_id = paging.table_id(table);
-    let starts = partition_starts(client, table_id, paging.remaining_tokens());
+    let range = paging.remaining_tokens();
+    let starts = partitions(client, table_id, range).map(|partition| partition.tokens.first.max(range.first));
+    let starts = starts.take(ADMISSION_PARTITIONS_MAX);
     let mut admitted_by = admit_pages(client, table_id, starts, consistency(read), deadline).await?;
     while let Some(token) = paging.next_token() {
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
-        let tokens = client.partition_of(table_id, token).ok_or_else(ApiError::unavailable)?.tokens;
-        let mut page = paging.page(tokens);
+        let partition = client.partition_of(table_id, token).ok_or_else(ApiError::unavailable)?;
+        let mut page = paging.page(partition.tokens);
         if is_admitted(client, (table_id, token), &mut admitted_by) {
             page = page.into_admitted_page(paging.read_bytes());
         }
-        let outcome = client.submit(table_id, token, page, consistency(read), deadline).await;
-        paging.absorb(tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
+        match read_range(client, &partition, paging.remaining_tokens(), page, consistency(read), deadline).await {
+            Err(Refusal::Retired { .. }) if is_replaced(client, &partition) => {}
+            outcome => paging.absorb(partition.tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?),
+        }
     }
     Ok(())
+}
+
+/// Sends a command that reads the tokens in `range` that `partition` owns. Fails with `Retired` if the partition has
+/// retired, unless the range is a single token, which no split can divide.
+async fn read_range(
+    client: &dyn PartitionClient,
+    partition: &PartitionDescription,
+    range: TokenRange,
+    command: Command,
+    consistency: Consistency,
+    deadline: Deadline,
+) -> Result<Reply, Refusal> {
+    if range.first == range.last {
+        return client.submit(partition.table, range.first, command, consistency, deadline).await;
+    }
+    client.submit_to(partition.id, command, SubmitOptions { consistency, ..SubmitOptions::strong(deadline) }).await
+}
+
+/// Returns whether this node no longer routes commands to `partition`.
+fn is_replaced(client: &dyn PartitionClient, partition: &PartitionDescription) -> bool {
+    client.partition_of(partition.table, partition.tokens.first).is_none_or(|now| now.id != partition.id)
 }
 
 /// Reads the keys and key ranges of a SELECT until its page is complete.
@@ -176,16 +209,6 @@ async fn admit_pages(
     Ok(Some(nodes))
 }
 
-/// Splits a range of partition key hashes (tokens) at partition boundaries, and returns the first hash of each
-/// resulting range, up to [`ADMISSION_PARTITIONS_MAX`] hashes.
-fn partition_starts(client: &dyn PartitionClient, table_id: TableId, range: TokenRange) -> impl Iterator<Item = Token> {
-    let starts = std::iter::successors(Some(range.first), move |token| {
-        let last = client.partition_of(table_id, *token)?.tokens.last;
-        (last < range.last).then(|| Token(last.0 + 1))
-    });
-    starts.take(ADMISSION_PARTITIONS_MAX)
-}
-
 /// Runs a vector search concurrently on all index partitions that may have results.
 pub(crate) async fn search(
     client: &dyn PartitionClient,
@@ -194,31 +217,30 @@ pub(crate) async fn search(
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     let index_id = vector_search.index_id();
-    let mut waiting: Vec<(TokenRange, Option<Bytes>)> = match vector_search.token() {
-        Some(token) => client
-            .partition_of(index_id, token)
-            .map(|partition| partition.tokens)
-            .into_iter()
-            .map(|tokens| (tokens, None))
-            .collect(),
-        None => partitions(client, index_id).map(|tokens| (tokens, None)).collect(),
+    // Divides a range among its partitions. The search resumes after the row key `after` in all of them, because row
+    // keys are ordered by token.
+    let divide = |range: TokenRange, after: Option<Bytes>| {
+        let pieces = partitions(client, index_id, range)
+            .filter_map(|partition| Some((range.intersection(&partition.tokens)?, partition, after.clone())));
+        Some(pieces.collect::<Vec<_>>()).filter(|pieces| !pieces.is_empty()).ok_or_else(ApiError::unavailable)
     };
-    if waiting.is_empty() {
-        return Err(ApiError::unavailable());
-    }
+    let range = vector_search.token().map_or(TokenRange::ALL, |token| TokenRange { first: token, last: token });
+    let mut waiting = divide(range, None)?;
     let mut running = FuturesUnordered::new();
     loop {
         while running.len() < SEARCH_CONCURRENT_MAX
-            && let Some((tokens, after)) = waiting.pop()
+            && let Some((range, partition, after)) = waiting.pop()
         {
-            let token = vector_search.token().unwrap_or(tokens.first);
-            let scan =
-                client.submit(index_id, token, vector_search.page(tokens, after), Consistency::Eventual, deadline);
-            running.push(scan.map(move |outcome| (tokens, memory.admit(outcome, PAGE_BYTES_MAX))));
+            let page = vector_search.page(range, after.clone());
+            running.push(async move {
+                let outcome = read_range(client, &partition, range, page, Consistency::Eventual, deadline).await;
+                (range, partition, after, memory.admit(outcome, PAGE_BYTES_MAX))
+            });
         }
-        let Some((tokens, outcome)) = running.next().await else { return Ok(()) };
-        if let Some(last) = vector_search.absorb(outcome?)? {
-            waiting.push((tokens, Some(last)));
+        let Some((range, partition, after, outcome)) = running.next().await else { return Ok(()) };
+        match outcome {
+            Err(Refusal::Retired { .. }) if is_replaced(client, &partition) => waiting.extend(divide(range, after)?),
+            outcome => waiting.extend(vector_search.absorb(outcome?)?.map(|last| (range, partition, Some(last)))),
         }
     }
 }
@@ -245,25 +267,41 @@ pub(crate) async fn counts(client: &dyn PartitionClient, table: &TableDescriptio
 /// Counts the items and bytes of a table or global index. Partitions that do not answer are skipped, since DynamoDB's
 /// counts are also approximate.
 pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline: Deadline) -> Vec<IndexCount> {
-    let count = |tokens: TokenRange| client.ask((table_id, tokens.first), Count, Consistency::Eventual, deadline);
-    let mut running = stream::iter(partitions(client, table_id)).map(count).buffer_unordered(COUNT_CONCURRENT_MAX);
+    let count = |partition: Arc<PartitionDescription>| async move {
+        let options = SubmitOptions { consistency: Consistency::Eventual, ..SubmitOptions::strong(deadline) };
+        Count::parse_outcome(client.submit_to(partition.id, Count.into(), options).await)
+    };
     let mut sums = BTreeMap::new();
-    while let Some(outcome) = running.next().await {
-        for count in outcome.into_iter().flatten() {
-            let sum = sums.entry(count.index).or_insert(IndexCount { index: count.index, ..IndexCount::default() });
-            sum.items += count.items;
-            sum.bytes += count.bytes;
+    // Start again if a partition has retired, because the successor of a merge also has the items of its other source.
+    for _ in 0..COUNT_ROUNDS_MAX {
+        sums.clear();
+        let counts: Vec<_> = partitions(client, table_id, TokenRange::ALL).map(count).collect();
+        let (mut running, mut is_complete) = (stream::iter(counts).buffer_unordered(COUNT_CONCURRENT_MAX), true);
+        while let Some(outcome) = running.next().await {
+            is_complete &= !matches!(outcome, Err(Refusal::Retired { .. }));
+            for count in outcome.into_iter().flatten() {
+                let sum = sums.entry(count.index).or_insert(IndexCount { index: count.index, ..IndexCount::default() });
+                sum.items += count.items;
+                sum.bytes += count.bytes;
+            }
+        }
+        if is_complete {
+            break;
         }
     }
     sums.into_values().collect()
 }
 
-/// Returns the range of partition key hashes (tokens) of each partition of a table or global index.
-pub(crate) fn partitions(client: &dyn PartitionClient, table_id: TableId) -> impl Iterator<Item = TokenRange> {
-    let mut next = Some(TokenRange::ALL.first);
+/// Returns the partitions of a table or global index that own the tokens in `range`, in token order.
+pub(crate) fn partitions(
+    client: &dyn PartitionClient,
+    table_id: TableId,
+    range: TokenRange,
+) -> impl Iterator<Item = Arc<PartitionDescription>> {
+    let mut next = Some(range.first);
     std::iter::from_fn(move || {
-        let tokens = client.partition_of(table_id, next?)?.tokens;
-        next = tokens.last.0.checked_add(1).map(Token);
-        Some(tokens)
+        let partition = client.partition_of(table_id, next?)?;
+        next = (partition.tokens.last < range.last).then(|| Token(partition.tokens.last.0 + 1));
+        Some(partition)
     })
 }

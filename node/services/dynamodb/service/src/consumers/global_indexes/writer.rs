@@ -1,18 +1,22 @@
 //! Writes the changes of one partition to one global index while this node leads the partition.
 
 use super::GlobalIndexes;
+use crate::handler::partitions;
 use futures::future::join_all;
+use stator_catalog::TokenRange;
 use stator_changelog::SequenceNumber;
 use stator_cluster::{Consistency, Deadline};
 use stator_commands::{
     Refusal,
-    global_indexes::{Delivery, DescribeFeeds, Receiver, Session, SessionError},
+    global_indexes::{Backfill, Delivery, DescribeFeeds, FeedStatus, Receiver, Session, SessionError},
+    resize::Drain,
 };
 use stator_environment::Environment;
 use stator_item::{PartitionId, TableId};
 use stator_jobs::PartitionLeader;
 use stator_mutants::Mutant;
-use std::time::Duration;
+use stator_partition::cursors;
+use std::{pin::pin, time::Duration};
 
 /// Default size of a batch for the index, in bytes of change records. During a backfill, a batch also carries up to
 /// this many bytes of existing items.
@@ -33,6 +37,8 @@ const FLUSH_INTERVAL_MS: u64 = 100;
 /// Minimum time between two saves of the index's position in the change log, because each save is a Raft entry in the
 /// table's partition.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a partition reports its backlog while it waits for its predecessors.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An error that stops the task that writes one partition's changes to a global index.
 #[derive(Debug, thiserror::Error)]
@@ -62,11 +68,45 @@ pub(super) async fn write_index(
     leader: &mut PartitionLeader,
     index: TableId,
 ) -> Result<(), IndexWriteError> {
-    let feeds = leader.ask(DescribeFeeds).await?;
-    let Some(status) = feeds.into_iter().find(|status| status.index == index) else { return Ok(()) };
+    if !stator_mutants::is(Mutant::DeliverBeforePredecessor) {
+        wait_for_predecessors(indexes, leader, index).await?;
+    }
+    let Some(status) = feed_status(leader, index).await? else { return Ok(()) };
     let session = Session::new(leader.replica.tokens(), status);
     let saved_at = indexes.node.environment().clock.elapsed();
     IndexWriter { indexes, leader, index, session, saved_at, batch_bytes: BATCH_BYTES_MIN }.run().await
+}
+
+/// Waits until the index has all changes that the partition's predecessors made before a split or merge. Those would be
+/// rejected as stale after this partition's first delivery.
+async fn wait_for_predecessors(
+    indexes: &GlobalIndexes,
+    leader: &PartitionLeader,
+    index: TableId,
+) -> Result<(), Refusal> {
+    let environment = indexes.node.environment();
+    let mut drained = pin!(leader.wait_for_predecessors(&indexes.node, Drain::Index(index)));
+    let (_waiting, mut oldest_ms) = (indexes.waiting.enter(leader.replica.description().id, index), None);
+    loop {
+        if let Some(outcome) = environment.timeout(BACKLOG_INTERVAL, drained.as_mut()).await {
+            return outcome;
+        }
+        let cursor = leader.replica.applied(|state| cursors::index(state, index)).flatten();
+        let count = cursor.map_or(0, |cursor| leader.last_change().0.saturating_sub(cursor.processed.0));
+        oldest_ms = oldest_ms.or((count > 0).then(|| environment.clock.wall_ms()));
+        leader.record_backlog(count, oldest_ms);
+    }
+}
+
+/// Returns the partition's saved progress for the index, or `None` if the partition does not feed it.
+async fn feed_status(leader: &PartitionLeader, index: TableId) -> Result<Option<FeedStatus>, Refusal> {
+    if !leader.is_retired() {
+        return Ok(leader.ask(DescribeFeeds).await?.into_iter().find(|status| status.index == index));
+    }
+    // A retired partition refuses `DescribeFeeds`, so that nobody takes its backfill for that of its successors.
+    let cursor = leader.replica.applied(|state| cursors::index(state, index));
+    let cursor = cursor.ok_or_else(|| Refusal::Unavailable("the replica has no usable state".to_owned()))?;
+    Ok(cursor.map(|cursor| FeedStatus { index, cursor: cursor.processed, backfill: Backfill::Done }))
 }
 
 impl IndexWriter<'_> {
@@ -116,7 +156,9 @@ impl IndexWriter<'_> {
                 return Ok(true);
             }
             let environment = self.environment().clone();
-            let until_save = (self.saved_at + SAVE_INTERVAL).saturating_sub(self.elapsed());
+            // The successors of a retired partition wait until it has saved its last position.
+            let interval = if self.leader.is_retired() { Duration::ZERO } else { SAVE_INTERVAL };
+            let until_save = (self.saved_at + interval).saturating_sub(self.elapsed());
             tokio::select! {
                 () = self.leader.changed() => {}
                 () = environment.sleep(until_save), if self.session.is_ahead() => self.save().await?,
@@ -143,7 +185,7 @@ impl IndexWriter<'_> {
             self.leader.ask(command).await?;
             self.session.saved();
         }
-        self.deliver(deliveries).await?;
+        self.deliver(deliveries, &receivers).await?;
         self.record_backlog(None);
         // Round trips are slow on a busy node, so the index can only catch up with larger batches.
         let may_grow = more && rows <= BATCH_ROWS_MAX && self.elapsed().saturating_sub(started) <= BATCH_TIME_MAX;
@@ -164,7 +206,7 @@ impl IndexWriter<'_> {
     async fn save(&mut self) -> Result<(), IndexWriteError> {
         let receivers = self.receivers()?;
         let others = self.session.advance_idle_receivers(&receivers);
-        self.deliver(others).await?;
+        self.deliver(others, &receivers).await?;
         if let Some(command) = self.session.save(&receivers) {
             self.leader.ask(command).await?;
             self.session.saved();
@@ -173,9 +215,14 @@ impl IndexWriter<'_> {
         Ok(())
     }
 
-    async fn deliver(&mut self, deliveries: Vec<(PartitionId, Delivery)>) -> Result<(), IndexWriteError> {
+    async fn deliver(
+        &mut self,
+        deliveries: Vec<(PartitionId, Delivery)>,
+        receivers: &[Receiver],
+    ) -> Result<(), IndexWriteError> {
         let deadline = Deadline(self.elapsed() + DELIVERY_TIMEOUT);
-        let sent = deliveries.into_iter().map(|(receiver, delivery)| self.deliver_to(receiver, delivery, deadline));
+        let sent =
+            deliveries.into_iter().map(|(receiver, delivery)| self.deliver_to(receiver, delivery, receivers, deadline));
         for answer in join_all(sent).await {
             let (receiver, up_to) = answer?;
             self.indexes.deliveries.inc();
@@ -189,12 +236,18 @@ impl IndexWriter<'_> {
         &self,
         receiver: PartitionId,
         delivery: Delivery,
+        receivers: &[Receiver],
         deadline: Deadline,
     ) -> Result<(PartitionId, SequenceNumber), IndexWriteError> {
         let GlobalIndexes { node, partition_client, .. } = self.indexes;
-        let tokens = node.catalog().partition(receiver).ok_or(IndexWriteError::NoReceivers)?.tokens;
+        let tokens = receivers.iter().find(|one| one.partition == receiver).ok_or(IndexWriteError::NoReceivers)?.tokens;
         let up_to = delivery.up_to;
-        let outcome = partition_client.ask((self.index, tokens.first), delivery, Consistency::Strong, deadline).await;
+        let outcome = if stator_mutants::is(Mutant::DeliverToFirstSuccessor) {
+            partition_client.ask((self.index, tokens.first), delivery, Consistency::Strong, deadline).await
+        } else {
+            // If the index partition has split, this ends the session, and the next one delivers to both successors.
+            partition_client.ask_partition(receiver, delivery, deadline).await
+        };
         if outcome.is_err() && stator_mutants::is(Mutant::ApplyDeliveryAfterGap) {
             return Ok((receiver, up_to));
         }
@@ -205,8 +258,7 @@ impl IndexWriter<'_> {
     }
 
     fn receivers(&self) -> Result<Vec<Receiver>, IndexWriteError> {
-        let catalog = self.indexes.node.catalog();
-        let partitions = catalog.routing().partitions(self.index);
+        let partitions = partitions(&*self.indexes.partition_client, self.index, TokenRange::ALL);
         let receivers: Vec<Receiver> =
             partitions.map(|partition| Receiver { partition: partition.id, tokens: partition.tokens }).collect();
         if receivers.is_empty() { Err(IndexWriteError::NoReceivers) } else { Ok(receivers) }
