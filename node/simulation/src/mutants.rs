@@ -212,6 +212,9 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::StartChainDuringResize | Mutant::ResizeDuringBaseSnapshot => scenarios::CHAIN_START_DURING_SPLIT,
         Mutant::RetiredPartitionResolvesBarrier => scenarios::SPLIT_AT_BARRIER,
         Mutant::IgnoreForeignLogEnd => scenarios::END_MARKERS,
+        Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
+        Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
+        Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
         _ => return None,
     })
 }

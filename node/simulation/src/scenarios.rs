@@ -23,6 +23,8 @@ mod operators;
 mod outages;
 mod regressions;
 mod requests;
+mod resized_indexes;
+mod resized_requests;
 mod streams;
 pub(crate) mod sweep;
 mod transaction_retries;
@@ -465,4 +467,18 @@ scenarios! {
     MAINTENANCE_HOLD = "maintenance-hold", balancing::maintenance_hold;
     /// One key gets all reads until it has a partition of its own. The table then cools down and merges.
     HOT_KEY = "hot-key", balancing::hot_key;
+    /// A transaction's participant splits between its prepare and its finish.
+    SPLIT_BEFORE_FINISH = "split-before-finish", resized_requests::split_before_finish;
+    /// A transaction's commands or replies are lost until its partitions have split or merged.
+    RESIZE_DURING_TRANSACTION = "resize-during-transaction", resized_requests::resize_during_transaction;
+    /// Committed transactions are retried with their request tokens after a split and after a merge.
+    RETRY_AFTER_RESIZE = "retry-after-resize", resized_requests::retry_after_resize;
+    /// A Scan, a vector search and a read transaction reach a partition after it has split.
+    SPLIT_DURING_READS = "split-during-reads", resized_requests::split_during_reads;
+    /// After a split and after a merge, the successors can reach a global index before their predecessors can.
+    INDEX_SUCCESSOR_AHEAD = "index-successor-ahead", resized_indexes::successor_ahead;
+    /// An index partition splits while an empty delivery is on its way to it.
+    INDEX_SPLITS_DURING_DELIVERY = "index-splits-during-delivery", resized_indexes::index_splits_during_delivery;
+    /// A global index is deleted while a retired partition still has changes for it.
+    INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
 }
