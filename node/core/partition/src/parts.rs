@@ -115,17 +115,10 @@ pub trait Part: Default + Clone + PartialEq {
     fn split(&self, at: &Split) -> (Self, Self);
 
     /// Returns this subsystem's state for the successor of a merge, given the states of both sources.
-    fn merge(_left: &Self, _right: &Self, _at: &Merge) -> Self {
-        Self::default()
-    }
+    fn merge(left: &Self, right: &Self, at: &Merge) -> Self;
 
     /// Writes all rows of this subsystem's state, so that loading them restores it.
-    fn write_rows(&self, _at: &mut ApplyContext<'_>) {}
-
-    /// Returns the reason why the partition cannot be split or merged now.
-    fn check_retire(&self) -> Result<(), String> {
-        if *self == Self::default() { Ok(()) } else { Err("its table uses a feature that cannot split".to_owned()) }
-    }
+    fn write_rows(&self, at: &mut ApplyContext<'_>);
 
     /// Drops the state that passes to the successors of a split or merge. This is the last moment at which the
     /// subsystem may delete rows next to the items.
@@ -367,12 +360,6 @@ macro_rules! parts {
             /// Writes all rows of all subsystems.
             pub fn write_rows(&self, at: &mut ApplyContext<'_>) {
                 $(Part::write_rows(&self.$name, at);)+
-            }
-
-            /// Returns the reason why a subsystem does not allow a split or merge now.
-            pub fn check_retire(&self) -> Result<(), String> {
-                $(Part::check_retire(&self.$name)?;)+
-                Ok(())
             }
 
             /// Drops the state of all subsystems that passes to the successors of a split or merge.

@@ -81,14 +81,6 @@ pub fn admit(phase: &Phase, command: &Command) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses to retire the partition now, with the reason.
-pub fn check_retire(state: &PartitionState) -> Result<(), Refusal> {
-    if state.is_closed() || state.description().is_none() {
-        return Err(Refusal::Invalid("its table is being created or deleted".to_owned()));
-    }
-    state.parts.check_retire().map_err(Refusal::Invalid)
-}
-
 /// Reads a stored partition's progress and whether it is retired, without loading its whole state.
 pub fn stored_progress(partition: PartitionId, rows: &dyn ReadRows) -> Result<Option<(Progress, bool)>, ReadError> {
     let (mut progress, mut is_retired) = (None, false);
@@ -109,10 +101,8 @@ impl Write for Resize {
         let Some(phase) = next_phase(&state.resize, self) else {
             return Ok((None, ctx.timestamp, Ok(Reply::Phase(state.resize.phase.clone()))));
         };
-        if !matches!(self, Resize::Cancel(_))
-            && let Err(refusal) = check_retire(state)
-        {
-            return Ok(ctx.refused(refusal));
+        if !matches!(self, Resize::Cancel(_)) && (state.is_closed() || state.description().is_none()) {
+            return Ok(ctx.refused(Refusal::Invalid("its table is being created or deleted".to_owned())));
         }
         let effects = Effects { state: Some(StateChange::Resize(Box::new(self.clone()))), ..Effects::default() };
         Ok((Some(effects), ctx.timestamp, Ok(Reply::Phase(phase))))

@@ -32,7 +32,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 /// Maximum number of commands that the leader task takes from its command queue at once.
 const BATCH_COMMANDS_MAX: usize = 256;
@@ -45,6 +45,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Leader {
     shared: Arc<Shared>,
     group: Group,
+    /// See [`ReplicaDeps::flushes`](crate::ReplicaDeps::flushes).
+    flushes: Arc<Notify>,
     /// Set while this replica evaluates commands as the leader, so that the state machine notifies the leader task of
     /// each applied log entry.
     leads: Arc<AtomicBool>,
@@ -97,6 +99,7 @@ impl Leader {
     pub fn new(
         shared: Arc<Shared>,
         group: Group,
+        flushes: Arc<Notify>,
         leads: Arc<AtomicBool>,
         mailbox: mpsc::Receiver<QueuedCommand>,
     ) -> Leader {
@@ -104,6 +107,7 @@ impl Leader {
         Leader {
             shared,
             group,
+            flushes,
             leads,
             mailbox,
             leadership,
@@ -152,7 +156,7 @@ impl Leader {
                     if count == 0 { Event::Closed } else { Event::Commands },
                 () = self.shared.environment.sleep(until_flush.unwrap_or_default()), if until_flush.is_some() =>
                     Event::BatchDue,
-                () = self.shared.flushes.notified(), if until_flush.is_some() => Event::BatchDue,
+                () = self.flushes.notified(), if until_flush.is_some() => Event::BatchDue,
                 () = self.shared.environment.sleep(until_cleanup), if self.next_cleanup.is_some() => Event::Cleanup,
             };
             match event {
@@ -357,7 +361,7 @@ impl Leader {
         let proposal = self.group.propose(payload);
         let proposed = self.shared.environment.clock.elapsed();
         self.proposals.push(Box::pin(async move { (proposed, proposal.await.map(|_| ())) }));
-        self.shared.flushes.notify_waiters();
+        self.flushes.notify_waiters();
     }
 
     fn on_proposal(&mut self, outcome: Result<(), ProposeError>) {

@@ -126,7 +126,7 @@ impl Replica {
         let group = deps.groups.open(partition, replica, Arc::new(machine)).await?;
         shared.watchers.inherit(&deps.environment, group.cache_lease_remaining());
         let (sender, mailbox) = mpsc::channel(deps.settings.mailbox_commands_max + TRANSACTION_END_SLOTS);
-        let leader = Leader::new(shared.clone(), group.clone(), leads, mailbox);
+        let leader = Leader::new(shared.clone(), group.clone(), deps.flushes.clone(), leads, mailbox);
         deps.environment.tasks.spawn("leader", Box::pin(leader.run()));
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));

@@ -11,7 +11,7 @@ use crate::{
 use stator_catalog::{PartitionDescription, ResizePlan, learners, voters};
 use stator_commands::{Command, Refusal, resize::Phase};
 use stator_consensus::{ConsensusError, Group, first_applied};
-use stator_environment::{DiskError, Family, Rows, WriteBatch};
+use stator_environment::{DiskError, Family, Priority, Rows, WriteBatch};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
 use stator_partition::{
@@ -94,7 +94,7 @@ pub(crate) async fn give_up_leases(shared: &Shared, group: &Group, plan: Partiti
         let state = shared.state.read();
         match resize::phase(&state) {
             Phase::Retired(_) => return Ok(()),
-            phase if phase.is_prepared_for(plan) => resize::check_retire(&state)?,
+            phase if phase.is_prepared_for(plan) => {}
             _ => return Err(Refusal::Unavailable("the split or merge is not prepared".to_owned())),
         }
         shared.retirement.is_retiring.store(true, Ordering::SeqCst);
@@ -143,6 +143,7 @@ impl Replica {
                 (Some(correction), _) => return self.ask(correction).await,
                 (None, unfinished) => recount = unfinished,
             }
+            shared.environment.throttle(RECOUNT_STEP_BYTES, Priority::Normal).await;
         }
     }
 }

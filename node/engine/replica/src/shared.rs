@@ -33,7 +33,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 /// Notifies the leader task that an entry was applied on this replica.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,6 @@ pub(crate) struct Shared {
     pub metrics: Arc<Metrics>,
     pub metering: Metering,
     pub region_clocks: Arc<RegionClocks>,
-    pub flushes: Arc<Notify>,
     description: PartitionDescription,
     pub state: RwLock<PartitionState>,
     pub progress: watch::Sender<Progress>,
@@ -152,7 +151,6 @@ impl Shared {
             metrics: deps.metrics.clone(),
             metering: Metering::new(deps.meters.clone(), description.id, description.table),
             region_clocks: deps.region_clocks.clone(),
-            flushes: deps.flushes.clone(),
             description,
             state: RwLock::new(fresh),
             progress: watch::Sender::new(Progress::default()),

@@ -206,10 +206,6 @@ impl Part for Archive {
         }
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     /// A retired partition keeps each cursor until [`MoveChain::End`] drops it.
     fn is_drained(&self, consumer: Drain, _progress: &Progress) -> bool {
         match consumer {

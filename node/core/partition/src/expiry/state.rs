@@ -140,10 +140,6 @@ impl Part for Expiries {
         self.0.as_ref().map(|_| EXPIRIES)
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     fn split(&self, at: &Split) -> (Expiries, Expiries) {
         (
             self.successor(at.token, |backfill| backfill.split(at.token).0),

@@ -170,10 +170,6 @@ impl Part for Feeds {
         }
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     /// After a partition split, each new partition continues the index backfill for its own items. The parent partition
     /// delivers the changes that were made before the split.
     fn split(&self, at: &Split) -> (Feeds, Feeds) {

@@ -112,10 +112,6 @@ impl Part for SourcePositions {
         self.by_first.clear();
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     /// Both halves of a split index partition keep all change log positions, because the positions refer to the table's
     /// partitions, which this split does not affect.
     fn split(&self, _at: &Split) -> (SourcePositions, SourcePositions) {

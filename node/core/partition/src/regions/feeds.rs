@@ -432,10 +432,6 @@ impl Part for Regions {
         self.region().map(|_| TOMBSTONES)
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     fn split(&self, at: &Split) -> (Regions, Regions) {
         (self.continued_after(at.progress.last_change), self.continued_after(at.progress.last_change))
     }

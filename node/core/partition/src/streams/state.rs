@@ -188,10 +188,6 @@ impl Part for Streams {
         starting.min().map(|starting| SequenceNumber(starting.0.saturating_sub(1)))
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     fn split(&self, at: &Split) -> (Streams, Streams) {
         let half = |partition| self.children(partition, at.progress.last_change.next(), at.now_ms);
         (half(at.partitions.0), half(at.partitions.1))

@@ -422,12 +422,6 @@ impl Part for Transactions {
         Ok(())
     }
 
-    /// Never refuses. In a merge, the intents of the second source may wait for a decision in the first, which has
-    /// already retired.
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     fn split(&self, at: &Split) -> (Transactions, Transactions) {
         (resize::half(self, at, |token| token < at.token), resize::half(self, at, |token| token >= at.token))
     }

@@ -171,10 +171,6 @@ impl Part for Triggers {
         })
     }
 
-    fn check_retire(&self) -> Result<(), String> {
-        Ok(())
-    }
-
     fn split(&self, at: &Split) -> (Triggers, Triggers) {
         let half = Triggers::inherited(&[self], at.progress.last_change);
         (half.clone(), half)

@@ -22,7 +22,13 @@ async fn leader_evaluates_commands_only_after_applying_an_entry_of_its_own_term(
     let host = Setup::default().single_voter().await;
     let (node, (_mailbox, commands)) = (Node::standalone(2), mpsc::channel(1));
     let machine = machine_with_table(&node);
-    let mut leader = Leader::new(machine.shared.clone(), host.replica.group().clone(), machine.leads.clone(), commands);
+    let mut leader = Leader::new(
+        machine.shared.clone(),
+        host.replica.group().clone(),
+        Arc::default(),
+        machine.leads.clone(),
+        commands,
+    );
     let leadership = watch::Sender::new(Leadership::default());
     leader.leadership = leadership.subscribe();
     for (leads, term, applied_term, evaluated, accepts) in [
