@@ -19,6 +19,8 @@ pub struct Summary<'s> {
     pub description: Option<&'s TableDescription>,
     /// Whether a split or merge has retired the partition. The item rows in its range then belong to its successors.
     pub is_retired: bool,
+    /// Whether a restore is ingesting the partition's rows.
+    pub is_being_built: bool,
     /// Whether the partition is a successor of a split or merge.
     pub has_predecessors: bool,
     /// The recorded counts of the table and of each local index, or `None` if they are estimates.

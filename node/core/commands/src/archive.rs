@@ -1,11 +1,11 @@
 //! Commands for backups: retain and read the changes of a backup chain, fix a point in time, and load a partition
 //! during a restore or an import.
 
-use crate::command::impl_ask;
+use crate::{command::impl_ask, items::IndexCount};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    TokenRange,
+    TableDescription, TokenRange,
     archive::{ChainId, PointInTime},
 };
 use stator_changelog::SequenceNumber;
@@ -28,10 +28,24 @@ pub struct Fill {
 
 /// Marks a restore or import as complete, so that later [`Fill`] commands are ignored. Otherwise a late `Fill` from a
 /// node that does not know it was replaced could overwrite clients' writes.
+///
+/// Sent to a partition without a table description, it starts a build, which [`FinishBuild`] ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seal;
 
+/// Makes the rows visible that a restore has ingested into the partition's only replica. The global indexes then
+/// backfill them. A repetition has no effect. Needs `SCALE_OUT_FORMAT`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct FinishBuild {
+    /// The partition's first table description.
+    #[serde(with = "stator_format::versioned")]
+    pub table: Box<TableDescription>,
+    /// The exact counts of the ingested items, and of the entries of each local index that has any.
+    pub counts: Vec<IndexCount>,
+}
+
 impl_ask!(Fill, Done);
+impl_ask!(FinishBuild, Done);
 impl_ask!(Seal, Done);
 
 /// An item as the archive stores it, independent of any table id.

@@ -3,8 +3,8 @@
 use crate::{
     admission::{AdmittedRead, CheckCapacity},
     archive::{
-        ArchiveBarrier, DescribeArchive, DescribeArchiveLog, Fill, MoveChain, ReadBaseSnapshot, ReadChanges,
-        RetainChains, Seal,
+        ArchiveBarrier, DescribeArchive, DescribeArchiveLog, Fill, FinishBuild, MoveChain, ReadBaseSnapshot,
+        ReadChanges, RetainChains, Seal,
     },
     caches::Load,
     control::{AdvanceLowWaterMark, Close, GetLatestStartTs, TrimGaps},
@@ -254,6 +254,8 @@ macro_rules! with_commands {
             write CorrectCounts(CorrectCounts as CorrectCounts),
             /// Reads the progress of the backup chains and the end of the change log.
             read DescribeArchiveLog(DescribeArchiveLog as DescribeArchiveLog),
+            /// Makes the rows that a restore has ingested visible.
+            write FinishBuild(FinishBuild as FinishBuild),
         }
     };
 }

@@ -326,6 +326,12 @@ mutants! {
     DeliverBeforePredecessor = "deliver-before-predecessor",
     /// Injected bug: after an index partition has split, its deliveries go to the left successor only.
     DeliverToFirstSuccessor = "deliver-to-first-successor",
+    /// Injected bug: a partition that a restore has built keeps its Raft log, so its other replicas get no snapshot.
+    BuildWithoutLogPurge = "build-without-log-purge",
+    /// Injected bug: a partition that a restore has built does not send its items to the global indexes.
+    BuildWithoutBackfill = "build-without-backfill",
+    /// Injected bug: a restored table becomes ACTIVE while a partition has only the replica that built it.
+    FinishRestoreWithOneVoter = "finish-restore-with-one-voter",
 }
 
 impl Mutant {

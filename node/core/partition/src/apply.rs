@@ -199,7 +199,9 @@ fn change_state(
         StateChange::Describe(table) => {
             let row = stator_format::encode(&*table, 512);
             writes.put(FamilyKind::State, keys::state_key(state.partition, tag::DESCRIPTION, &[]), row);
-            let is_first = state.description.is_none();
+            // A partition that a restore has built has items before its first description.
+            let has_items = !state.counts.is_empty() && !stator_mutants::is(Mutant::BuildWithoutBackfill);
+            let is_first = state.description.is_none() && !has_items;
             change_parts(state, timestamp, writes, |parts, at| parts.apply_description(&table, is_first, at));
             state.description = Some(Arc::new(*table));
         }

@@ -14,6 +14,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use fill::is_being_built;
 pub use state::{Archive, ArchiveChange};
 
 use crate::{

@@ -57,6 +57,7 @@ fn summary(state: &PartitionState) -> Summary<'_> {
         tokens: state.tokens(),
         description: state.description.as_deref().filter(|_| !state.is_closed()),
         is_retired: !resize::successors(state).is_empty(),
+        is_being_built: crate::archive::is_being_built(state),
         has_predecessors: !resize::predecessors(state).is_empty(),
         counts: (!resize::has_estimated_counts(state)).then(|| state.counts()),
         expiry_index: state.parts.expiries.expiry_index().map(|index| (index.attribute.as_str(), &index.backfill)),

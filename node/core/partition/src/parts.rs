@@ -57,7 +57,7 @@ pub trait Part: Default + Clone + PartialEq {
     fn apply(&mut self, change: Self::Change, at: &mut ApplyContext<'_>);
 
     /// Adapts the state to a table description that is being applied. `is_first` is true for the partition's first
-    /// description, when no items can exist yet.
+    /// description, unless a restore has already ingested items.
     fn apply_description(&mut self, _table: &TableDescription, _is_first: bool, _at: &mut ApplyContext<'_>) {}
 
     /// Clears this subsystem's state because the table and its rows are being deleted.

@@ -262,6 +262,9 @@ impl PartitionState {
         if self.resize.phase.is_retired() {
             return Vec::new();
         }
+        if crate::archive::is_being_built(self) {
+            return stator_rows::items::every_items_bounds(self.progress.table, self.progress.tokens);
+        }
         let local = self.local_indexes().iter().map(|index| index.number);
         items_bounds(self.progress.table, self.progress.tokens, local, self.parts.item_indexes())
     }

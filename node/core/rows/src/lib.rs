@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod access;
+pub mod bulk;
 pub mod changes;
 pub mod expiry;
 pub mod global_index;

@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod backlogs;
+mod bulk_load;
 mod check;
 mod claims;
 mod effects_memory;
@@ -34,6 +35,7 @@ mod waiting_read;
 mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
+pub use bulk_load::BulkLoad;
 pub use check::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
 pub use claims::{Claim, Claims, ItemRange, StoredReplica};
 pub use effects_memory::EffectsMemory;

@@ -2,6 +2,7 @@
 
 use crate::{
     backlogs::Backlogs,
+    bulk_load::{BulkLoad, IngestionLock},
     claims::{Claim, Claims},
     effects_memory::EffectsMemory,
     expiry_pass::ExpiryPass,
@@ -93,6 +94,7 @@ pub struct Replica {
     pub backlogs: Backlogs,
     /// Delays planned leadership transfers while Lambda invocations for this partition's events are running.
     pub transfer_gate: LeadershipTransferGate,
+    ingestion: IngestionLock,
 }
 
 impl Replica {
@@ -137,6 +139,7 @@ impl Replica {
             mailbox,
             backlogs: Backlogs::default(),
             transfer_gate: LeadershipTransferGate::default(),
+            ingestion: IngestionLock::default(),
         })
     }
 
@@ -352,6 +355,11 @@ impl Replica {
         Some(pass)
     }
 
+    /// Starts a set of files with rows of a partition that a restore is building. Blocks on disk I/O.
+    pub fn bulk_load(&self) -> Result<BulkLoad, Refusal> {
+        BulkLoad::new(self.shared.clone(), self.ingestion.clone())
+    }
+
     /// Computes a digest of the replica's state. Reads all rows, so it blocks for as long as a snapshot would.
     pub fn digest(&self) -> Result<Digest, DiskError> {
         let machine = PartitionStateMachine { shared: self.shared.clone(), leads: Arc::default() };
@@ -364,6 +372,8 @@ impl Replica {
         drop(self.mailbox.lock().take());
         self.shared.feed_status.send_modify(|status| status.closed = true);
         self.group.close().await;
+        // The caller may delete the rows next.
+        self.ingestion.wait(&self.shared.environment).await;
     }
 }
 

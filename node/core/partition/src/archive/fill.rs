@@ -3,15 +3,16 @@
 use super::{ArchiveChange, changed};
 use crate::{
     command::Write,
-    effects::Effects,
+    effects::{CountChange, Effects, StateChange},
     evaluate::{EvalContext, EvalReader, Outcome},
     items::write::{self, Images, Target, WriteError},
+    state::PartitionState,
 };
 use stator_catalog::TableDescription;
 use stator_commands::{
     Refusal, Reply,
-    archive::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal},
-    items::WriteOptions,
+    archive::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, FinishBuild, Seal},
+    items::{IndexCount, WriteOptions},
 };
 use stator_mutants::{Mutant, is};
 use stator_rows::{
@@ -26,6 +27,33 @@ const EFFECTS_BYTES_MAX: usize = 8 << 20;
 impl Write for Seal {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         Ok(changed(ctx, reader, ArchiveChange::Seal))
+    }
+}
+
+/// Returns whether a restore is ingesting the partition's rows, which it does between [`Seal`] and [`FinishBuild`]. The
+/// partition has no table description meanwhile, so no command reads or writes those rows.
+pub fn is_being_built(state: &PartitionState) -> bool {
+    state.parts.archive.is_sealed && state.description().is_none()
+}
+
+impl Write for FinishBuild {
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        if reader.is_closed() {
+            return Ok(ctx.refused(Refusal::NoSuchTable));
+        }
+        // Only the end of the build describes the partition, so this is a repetition, which must not count again.
+        if reader.description().is_some() {
+            return Ok(ctx.done(Ok(None)));
+        }
+        let change = |&IndexCount { index, items, bytes }| {
+            Some(CountChange { index, items: items.try_into().ok()?, bytes: bytes.try_into().ok()? })
+        };
+        let is_expected = is_being_built(reader.state()) && self.table.id == reader.state().table();
+        let Some(counts) = self.counts.iter().map(change).collect::<Option<_>>().filter(|_| is_expected) else {
+            return Ok(ctx.refused(Refusal::Invalid("the partition is not being built for this table".to_owned())));
+        };
+        let effects = Effects { counts, state: Some(StateChange::Describe(self.table.clone())), ..Effects::default() };
+        Ok((Some(effects), ctx.timestamp, Ok(Reply::Done)))
     }
 }
 

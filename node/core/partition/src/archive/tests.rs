@@ -1,5 +1,6 @@
 //! Tests of change log retention for backup chains, backup barriers, and the bulk load of a restore or import.
 
+mod builds;
 mod chains;
 mod items;
 

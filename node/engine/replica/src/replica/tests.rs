@@ -1,5 +1,6 @@
 //! Tests of replicas in real Raft groups, through their public interface.
 
+mod bulk_loads;
 mod caches;
 mod capacity;
 mod cleanup;
