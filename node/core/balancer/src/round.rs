@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_catalog::{
     AcceleratorView, Catalog, Member, PartitionDescription, TableStatus,
-    loading::is_loading,
+    loading::{is_building, is_loading},
     placement::{target, target_replica_count},
     resize::Resizes,
 };
@@ -165,7 +165,7 @@ pub(crate) struct Group<'a> {
     pub stats: &'a PartitionStats,
     /// The leader, or the node that will lead once its replica has arrived.
     pub leader: Option<NodeId>,
-    /// Whether a membership change, split or merge is pending, or this round has proposed a move.
+    /// Whether a membership change, split, merge or restore's build is pending, or this round has proposed a move.
     pub is_changing: bool,
     /// Whether the group has the right number of replicas, and all are on live nodes that may keep them.
     pub is_complete: bool,
@@ -233,7 +233,7 @@ impl<'a> Round<'a> {
             description,
             stats,
             leader: stats.next_leader.filter(is_member).or(current_leader),
-            is_changing: plan.is_some() || is_resizing,
+            is_changing: plan.is_some() || is_resizing || is_building(catalog, id),
             is_complete: members.len() == target_replica_count(id, self.usable_count) && members.iter().all(is_intact),
             is_deleting: table.is_some_and(|table| {
                 let index = table.global_index_by_id(description.table);

@@ -122,6 +122,8 @@ pub(crate) struct PerTable {
     pub accelerations: BTreeMap<TableId, Acceleration>,
     /// Tables that a restore or an import is still loading with items.
     pub loading: BTreeSet<TableId>,
+    /// The loading tables whose partitions are built from files.
+    pub builds: BTreeMap<TableId, Arc<crate::loading::Builds>>,
 }
 
 /// The links with other regions, and the tables that are replicated to them.

@@ -313,6 +313,9 @@ impl Change {
             Change::GlobalTable(change) if matches!(**change, crate::GlobalTableChange::AntiEntropy { .. }) => 5,
             Change::Hold { .. } => crate::SCALE_OUT_FORMAT,
             Change::Accelerator(_) => 2,
+            Change::Archive(change) if matches!(**change, ArchiveChange::Restore(RestoreChange::Build { .. })) => {
+                crate::SCALE_OUT_FORMAT
+            }
             Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
             Change::Archive(_) | Change::ReversePlan { .. } => 4,
             Change::ResetIdentity(_) => 5,

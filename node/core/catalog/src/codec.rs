@@ -126,6 +126,7 @@ records! {
     },
     29 ResizeRecord "catalog's splits and merges" { placement.resizes: crate::resize::ResizeState },
     30 Hold "catalog's maintenance hold" { membership.hold_until_ms: Option<u64> },
+    33 Builds "catalog's partition builds" { per_table.builds: BTreeMap<TableId, Arc<crate::loading::Builds>> },
 }
 
 /// The snapshot encoding of the DAX service's empty state: version 1 and four empty collections.

@@ -1,5 +1,10 @@
 //! Tables that stay CREATING until a restore or an import has written their items.
 
+mod builds;
+
+pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, unfinished_partitions};
+pub(crate) use builds::{end_all_builds, start_builds};
+
 use crate::{
     AcceleratorView, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,
     placement::partitions_of_new_table, step,
@@ -59,11 +64,13 @@ pub fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<Tab
 
 /// Marks the table as fully loaded, so that it can become ACTIVE like any new table.
 pub fn finish(catalog: &mut Catalog, table: TableId) -> Outcome {
+    catalog.per_table.builds.remove(&table);
     step::done_if(catalog.per_table.loading.remove(&table))
 }
 
 /// Deletes a table that is still being loaded, including the items written so far.
 pub fn abandon(catalog: &mut Catalog, table: TableId) -> Outcome {
+    catalog.per_table.builds.remove(&table);
     match catalog.tables.get(&table).filter(|_| catalog.per_table.loading.remove(&table)) {
         Some(table) => step::begin_deletion(catalog, TableDescription::clone(table)),
         None => Outcome::Unchanged,

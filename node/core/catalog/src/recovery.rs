@@ -139,6 +139,7 @@ impl Recover {
         for (id, survivor) in self.groups {
             recover_group(catalog, &mut placer, id, survivor.map(|survivor| survivor.member));
         }
+        crate::loading::end_all_builds(catalog);
         Ok(Outcome::Done)
     }
 }

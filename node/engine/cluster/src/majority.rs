@@ -1,7 +1,9 @@
 //! Finds the Raft groups that have no majority among the nodes that respond to this node's heartbeats.
 
 use crate::node::Node;
-use stator_catalog::{Catalog, Member, PartitionDescription, cluster::format_nodes, placement::has_majority, voters};
+use stator_catalog::{
+    Catalog, Member, PartitionDescription, cluster::format_nodes, loading, placement::has_majority, voters,
+};
 use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, fmt};
 
@@ -14,9 +16,11 @@ pub struct NoMajority {
 }
 
 impl NoMajority {
-    /// Checks all Raft groups. Returns `None` if more than half of the voters of each group are alive.
+    /// Checks all Raft groups. Returns `None` if more than half of the voters of each group are alive. Skips the
+    /// single voters of a running restore, which serve no client and are replaced without an operator.
     pub fn seen_by(node: &Node) -> Option<NoMajority> {
-        NoMajority::of(node, |_| true)
+        let catalog = node.catalog();
+        NoMajority::of(node, |group| group.members.len() > 1 || loading::builds(&catalog, group.table).is_none())
     }
 
     /// Checks the Raft groups selected by the predicate. Returns `None` if each of them has a live majority.

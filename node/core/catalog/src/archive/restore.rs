@@ -5,7 +5,7 @@ use crate::{
     CapacityUpdate, Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableClass, TableDescription, TableSpec,
     Throughput,
     global_table::settings,
-    loading::{self, NewTable},
+    loading::{self, BuildChange, NewTable},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,8 @@ impl RestoreSource {
 /// The checkpoint of a restore. An interrupted restore resumes from here.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreProgress {
-    /// The key up to which all items have been written. Keys have a single order across all partitions.
+    /// The key up to which all items have been written. Keys have a single order across all partitions. Empty while
+    /// the partitions are [built](crate::loading::builds) from files.
     pub after: Bytes,
     /// The number of items written so far.
     pub items: u64,
@@ -100,6 +101,13 @@ pub enum RestoreChange {
         /// The error message for the operator.
         reason: String,
     },
+    /// Advances a restore that builds its partitions from files.
+    Build {
+        /// The target table.
+        table: TableId,
+        /// The step.
+        change: BuildChange,
+    },
 }
 
 /// Returns the specification of a table restored from `source`, with the settings that DynamoDB carries over. Source:
@@ -118,7 +126,9 @@ impl RestoreChange {
         match self {
             RestoreChange::Start { table, restore } => {
                 check(catalog, &restore.source, restore.at_ms, &table.spec.name)?;
+                let avoid = table.avoid.clone();
                 let table = loading::start(catalog, *table, at)?;
+                loading::start_builds(catalog, table.id, &avoid);
                 let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
                 restores.retain(|_, former| former.table_name != table.name);
                 restores.insert(table.id, restore.into());
@@ -138,10 +148,8 @@ impl RestoreChange {
                 Arc::make_mut(restore).progress = progress;
                 Ok(Outcome::Done)
             }
-            RestoreChange::Finish { table } => {
-                Arc::make_mut(&mut catalog.archive).restores.remove(&table);
-                Ok(loading::finish(catalog, table))
-            }
+            RestoreChange::Finish { table } => Ok(finish_restore(catalog, table)),
+            RestoreChange::Build { table, change } => Ok(change.apply(catalog, table)),
             RestoreChange::Fail { table, reason } => {
                 let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
                 let failed = restores.iter().filter(|(_, restore)| restore.failure.is_some());
@@ -155,6 +163,11 @@ impl RestoreChange {
             }
         }
     }
+}
+
+pub(crate) fn finish_restore(catalog: &mut Catalog, table: TableId) -> Outcome {
+    Arc::make_mut(&mut catalog.archive).restores.remove(&table);
+    loading::finish(catalog, table)
 }
 
 fn check(catalog: &Catalog, source: &RestoreSource, at_ms: u64, target: &str) -> Result<(), CatalogRefusal> {

@@ -1,6 +1,7 @@
 //! Tests the lifecycles of backups, backup chains, restores and backup schedules.
 
 mod backups;
+mod builds;
 mod chains;
 mod restores;
 mod safeguards;

@@ -28,7 +28,7 @@ pub(super) fn plan_members(catalog: &mut Catalog, proposal: &MembershipProposal)
     if catalog.placement.plans.contains_key(&id) || Resizes(catalog).plan_of(id).is_some() {
         return Err(CatalogRefusal::PlanExists(id));
     }
-    if !is_valid_proposal(catalog, partition, proposal) {
+    if !is_valid_proposal(catalog, partition, proposal) || crate::loading::is_building(catalog, id) {
         return Err(CatalogRefusal::BadPlan(id));
     }
     let mut members = proposal.keep.clone();

@@ -52,6 +52,7 @@ fn check_no_orphaned_table_state(catalog: &Catalog) {
         .accelerations
         .keys()
         .chain(catalog.per_table.on_demand_switches.keys())
+        .chain(catalog.per_table.builds.keys())
         .chain(&catalog.per_table.loading);
     for id in owners
         .chain(catalog.replication.global_tables.keys())

@@ -1,0 +1,125 @@
+//! Tests of restores that build their partitions on single voters.
+
+use super::*;
+use crate::{
+    MembershipProposal, PartitionDescription, Recover, Role, SCALE_OUT_FORMAT,
+    loading::{Build, BuildChange, NewTable, builds, is_building, is_loading},
+};
+use stator_item::{NodeId, PartitionId};
+
+/// Starts a restore into six partitions, in a cluster of `nodes` nodes of which `avoid` do not respond.
+fn restoring(nodes: u64, format: u32, avoid: &[u64]) -> Fixture {
+    let mut fixture = Fixture { catalog: cluster(nodes), table: TableId(0), now_ms: DAY_MS };
+    fixture.catalog.format = format;
+    let mut start = Change::from(restores::start_change(restores::manifest(), "copy", 0));
+    let avoid = avoid.iter().copied().map(NodeId).collect();
+    *start.new_table().unwrap() = NewTable { partitions: Some(6), avoid, ..spec("copy").into() };
+    let Ok(Outcome::Table(table)) = fixture.step(start) else { panic!("the restore should start") };
+    Fixture { table: table.id, ..fixture }
+}
+
+impl Fixture {
+    fn partitions(&self) -> Vec<Arc<PartitionDescription>> {
+        self.catalog.routing().partitions(self.table).cloned().collect()
+    }
+
+    fn build(&mut self, change: BuildChange) -> bool {
+        let change = Change::from(ArchiveChange::Restore(RestoreChange::Build { table: self.table, change }));
+        assert_eq!(change.format(), SCALE_OUT_FORMAT);
+        self.step(change) == Ok(Outcome::Done)
+    }
+
+    fn report(&mut self, partition: PartitionId, items: u64, is_complete: bool) -> bool {
+        let build = Build { is_complete, items, bytes: 10 * items };
+        self.build(BuildChange::Report { partition, build, bytes_expected: 1_000 })
+    }
+
+    fn restored_items(&self) -> u64 {
+        self.catalog.archive.restores[&self.table].progress.items
+    }
+
+    /// Gives the partition two more voters.
+    fn replicate(&mut self, partition: &PartitionDescription) -> Result<Outcome, CatalogRefusal> {
+        let others = (1..=3).map(NodeId).filter(|node| *node != partition.members[0].node).take(2);
+        let (keep, add) = (partition.members.clone(), others.map(|node| (node, Role::Voter)).collect());
+        let proposal = MembershipProposal { partition: partition.id, epoch: 1, keep, add };
+        let Outcome::Planned(plan) = self.step(Change::PlanMembers(proposal))? else { panic!("expected a plan") };
+        self.step(Change::MembersChanged { partition: partition.id, epoch: 2, members: plan.members })
+    }
+}
+
+#[test]
+fn restore_spreads_single_voters_over_the_responsive_nodes() {
+    for (nodes, avoid, expected) in [(1, &[][..], [1; 6]), (2, &[2][..], [1; 6]), (4, &[2][..], [1, 1, 3, 3, 4, 4])] {
+        let fixture = restoring(nodes, SCALE_OUT_FORMAT, avoid);
+        let partitions = fixture.partitions();
+        assert!(partitions.iter().all(|partition| is_building(&fixture.catalog, partition.id)));
+        let mut builders: Vec<_> = partitions.iter().flat_map(|one| &one.members).map(|one| one.node.0).collect();
+        builders.sort_unstable();
+        assert_eq!(builders, expected);
+    }
+}
+
+#[test]
+fn restore_has_no_builds_in_an_older_format_or_with_fewer_than_three_responsive_nodes() {
+    for fixture in [restoring(3, SCALE_OUT_FORMAT - 1, &[]), restoring(3, SCALE_OUT_FORMAT, &[2])] {
+        assert_eq!(builds(&fixture.catalog, fixture.table), None);
+        assert!(fixture.partitions().iter().all(|partition| partition.members.len() == 3));
+    }
+}
+
+#[test]
+fn restore_finishes_only_after_every_partition_was_built_and_then_replicated() {
+    let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+    for partition in fixture.partitions() {
+        assert!(fixture.report(partition.id, 2, false) && !fixture.report(partition.id, 1, false));
+        assert_eq!(fixture.replicate(&partition), Err(CatalogRefusal::BadPlan(partition.id)));
+        assert!(fixture.report(partition.id, 3, true) && !fixture.report(partition.id, 4, false));
+        assert!(!fixture.build(BuildChange::Finish));
+        fixture.replicate(&partition).unwrap();
+    }
+    assert_eq!(fixture.restored_items(), 18);
+    assert!(fixture.build(BuildChange::Finish) && !is_loading(&fixture.catalog, fixture.table));
+    assert_eq!(builds(&fixture.catalog, fixture.table), None);
+}
+
+#[test]
+fn replaced_partition_is_built_again_under_a_new_id_and_ignores_its_former_builder() {
+    let mut fixture = restoring(4, SCALE_OUT_FORMAT, &[]);
+    let former = fixture.partitions().remove(0);
+    let replace = BuildChange::Replace { partition: former.id, avoid: vec![former.members[0].node] };
+    assert!(fixture.report(former.id, 3, true) && fixture.build(replace.clone()));
+    let new = fixture.partitions().remove(0);
+    assert!(new.id > former.id && new.tokens == former.tokens && new.members[0].node != former.members[0].node);
+    assert!(is_building(&fixture.catalog, new.id) && fixture.restored_items() == 0);
+    assert!(!fixture.report(former.id, 3, true) && !fixture.build(replace));
+}
+
+#[test]
+fn restore_keeps_only_finished_partitions_when_a_dead_node_or_a_recovery_ends_its_builds() {
+    for is_recovery in [false, true] {
+        let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+        let before = fixture.partitions();
+        assert!(fixture.report(before[0].id, 3, true) && fixture.report(before[1].id, 3, true));
+        fixture.replicate(&before[0]).unwrap();
+        if is_recovery {
+            let groups = [(before[2].id, None)].into();
+            fixture.step(Change::Recover(Box::new(Recover { lost: [].into(), groups, known_revision: 0 }))).unwrap();
+        } else {
+            assert!(!fixture.build(BuildChange::Replace { partition: before[0].id, avoid: vec![NodeId(2)] }));
+            assert!(fixture.build(BuildChange::Replace { partition: before[1].id, avoid: vec![NodeId(2)] }));
+        }
+        let after = fixture.partitions();
+        assert_eq!(after[0].id, before[0].id);
+        assert!(after[1..].iter().all(|partition| partition.id > before[5].id && partition.members.len() == 3));
+        assert_eq!((builds(&fixture.catalog, fixture.table), fixture.restored_items()), (None, 0));
+        assert!(!fixture.build(BuildChange::Finish), "a late Finish must not complete the empty partitions");
+    }
+}
+
+#[test]
+fn failed_restore_has_no_builds() {
+    let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+    fixture.step(ArchiveChange::Restore(RestoreChange::Fail { table: fixture.table, reason: "gone".into() })).unwrap();
+    assert_eq!(builds(&fixture.catalog, fixture.table), None);
+}
