@@ -7,6 +7,7 @@ use stator_backup_state::BackupCatalog;
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{BackupState, ChainId, ChainState, RestoreSource},
+    loading::builds,
 };
 use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
 use stator_commands::archive::BaseSnapshotProgress;
@@ -71,11 +72,13 @@ fn restores(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
             RestoreSource::Chain(source, chain) => is_copying(catalog, source, chain),
             RestoreSource::Backup(_) | RestoreSource::Manifest { .. } => false,
         };
+        // The replica moves and index backfills that follow the builds are monitored by themselves.
+        let is_built = builds(catalog, *table).is_some_and(|builds| builds.values().all(|build| build.is_complete));
         let name = format!("restore of table {}", restore.table_name);
         pending.push(
             PendingWork::new(WorkId::new(WorkKind::Restore, table.0.into()), name)
                 .at(restore.progress.items)
-                .waiting_if(is_waiting),
+                .waiting_if(is_waiting || is_built),
         );
     }
 }

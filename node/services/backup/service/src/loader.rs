@@ -9,7 +9,7 @@ use stator_commands::{
     Refusal,
     archive::{DescribeArchive, FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal},
 };
-use stator_item::{Key, Token};
+use stator_item::{Key, TableId, Token};
 use stator_mutants::{Mutant, first_only, is};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -86,13 +86,17 @@ impl Loader {
     /// item count.
     pub async fn seal(&self) -> Result<u64, ArchiveError> {
         self.archive.ask_all(self.table.id, &Seal).await?;
-        let poll = || async move {
-            let statuses = self.archive.ask_all(self.table.id, &DescribeArchive).await?;
-            let are_indexes_caught_up = first_only(&statuses, Mutant::SealAfterFirstPartition)
-                .iter()
-                .all(|status| status.are_indexes_caught_up);
-            Ok(are_indexes_caught_up.then(|| statuses.iter().map(|status| status.items).sum()))
-        };
-        self.archive.wait_for("the table's indexes are still being built", poll).await
+        items_once_indexed(&self.archive, self.table.id).await
     }
+}
+
+/// Waits until the global indexes of a sealed table have all its items, and returns the table's item count.
+pub(crate) async fn items_once_indexed(archive: &Archive, table: TableId) -> Result<u64, ArchiveError> {
+    let poll = || async move {
+        let statuses = archive.ask_all(table, &DescribeArchive).await?;
+        let are_indexes_caught_up =
+            first_only(&statuses, Mutant::SealAfterFirstPartition).iter().all(|status| status.are_indexes_caught_up);
+        Ok(are_indexes_caught_up.then(|| statuses.iter().map(|status| status.items).sum()))
+    };
+    archive.wait_for("the table's indexes are still being built", poll).await
 }

@@ -14,9 +14,20 @@ use stator_catalog::{
     loading::NewTable,
 };
 use stator_cluster::ChangeError;
-use stator_commands::archive::{DescribeArchive, DescribeArchiveLog};
-use stator_item::TableId;
+use stator_commands::{
+    archive::{DescribeArchive, DescribeArchiveLog},
+    items::Count,
+};
+use stator_item::{IndexNumber, TableId};
 use std::sync::Arc;
+
+/// A restored table gets a partition for each this many bytes, so that none must split as soon as it is ACTIVE.
+const PARTITION_BYTES: u64 = 512 << 20;
+
+/// Returns the least number of partitions for a restore of a table of `bytes` bytes that had `partitions` partitions.
+pub(crate) fn restored_partitions(partitions: usize, bytes: u64) -> usize {
+    partitions.max(bytes.div_ceil(PARTITION_BYTES) as usize)
+}
 
 /// The new table, in status CREATING, and its restore, which may already have ended.
 type StartedRestore = (Arc<TableDescription>, Restore);
@@ -94,6 +105,7 @@ impl Archive {
             0 => self.partitions_in_manifest(backup).await?,
             partitions => partitions,
         };
+        let partitions = restored_partitions(partitions, backup.point_in_time.map_or(0, |point| point.bytes));
         self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, (spec, partitions)).await
     }
 
@@ -123,17 +135,21 @@ impl Archive {
     ) -> Result<StartedRestore, ArchiveError> {
         self.check_not_leased()?;
         self.check().await?;
+        // If a partition does not answer, the table's number of partitions is a good enough measure of its size.
+        let counts = self.ask_all(source.id, &Count).await.unwrap_or_default().into_iter().flatten();
+        let bytes = counts.filter(|count| count.index == IndexNumber::ITEMS).map(|count| count.bytes).sum();
+        let partitions = restored_partitions(self.partitions_of(source.id), bytes);
         let is_latest = at_ms.is_none();
         let at_ms = match at_ms {
             Some(at_ms) => at_ms,
             None => self.barrier_now(source.id).await?.at_ms,
         };
-        let mut started = self.restore_at(source, at_ms, spec.clone()).await;
+        let mut started = self.restore_at(source, at_ms, (spec.clone(), partitions)).await;
         // The chosen backup chain may just have ended. Refresh the catalog and retry, because the next chain covers
         // that time.
         if is_outside(&started) {
             self.tables.newest(self.deadline()).await;
-            started = self.restore_at(source, at_ms, spec).await;
+            started = self.restore_at(source, at_ms, (spec, partitions)).await;
         }
         if is_latest && is_outside(&started) {
             Err(ArchiveError::NotYet("the table's next backup chain is still starting"))
@@ -146,12 +162,11 @@ impl Archive {
         &self,
         source: &TableDescription,
         at_ms: u64,
-        spec: TableSpec,
+        new: (TableSpec, usize),
     ) -> Result<StartedRestore, ArchiveError> {
         let chain = self.tables.catalog().archive.chain_at(source.id, at_ms).map(|chain| chain.id);
         let chain = chain.ok_or_else(|| refused(ArchiveRefusal::OutsideOfWindow))?;
-        let partitions = self.partitions_of(source.id);
-        self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, (spec, partitions)).await
+        self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, new).await
     }
 
     /// Starts a restore from `source` into a new table with at least `partitions` partitions.

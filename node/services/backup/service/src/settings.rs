@@ -36,6 +36,8 @@ pub struct Settings {
     pub clock_jump_wait_max: Duration,
     /// A restore, export or import fails if it makes no progress for this long.
     pub stall_timeout: Duration,
+    /// How long a restore waits for unresponsive nodes before it builds their partitions elsewhere.
+    pub builder_timeout: Duration,
 }
 
 impl Default for Settings {
@@ -55,6 +57,7 @@ impl Default for Settings {
             deletion_delay: Duration::from_secs(3_600),
             clock_jump_wait_max: Duration::from_secs(24 * 3_600),
             stall_timeout: Duration::from_secs(3_600),
+            builder_timeout: Duration::from_secs(30),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Server side of restores and test restores.
 
 use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
-use crate::{ClockSkews, RestoreTarget};
+use crate::{ClockSkews, RestoreTarget, requests::restored_partitions};
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog, text};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
@@ -91,7 +91,9 @@ impl Backups {
         if matches!(restore_point, RestoreTarget::At(_)) && !request.ignore_clock_skew {
             store.check_time(&found.manifest.folder(), at_ms).await.map_err(archive_error_status)?;
         }
-        let new = (restored_spec(&found.manifest.table, target), found.manifest.parts.len());
+        let bytes = found.manifest.parts.iter().flat_map(|part| &part.base_files).map(|file| file.bytes);
+        let partitions = restored_partitions(found.manifest.parts.len(), bytes.fold(0, u64::saturating_add));
+        let new = (restored_spec(&found.manifest.table, target), partitions);
         let source = RestoreSource::Manifest { location: Some(location), key: found.key };
         let (created, restore) =
             self.archive.restore((source, table), at_ms, new).await.map_err(archive_error_status)?;

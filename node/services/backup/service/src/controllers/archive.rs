@@ -60,5 +60,6 @@ pub(crate) fn start(jobs: &Jobs, archive: &Arc<Archive>, registry: &mut Registry
     jobs.run_controller(chains::Chains(shared.clone()));
     jobs.run_controller(backups::Backups(shared.clone()));
     jobs.run_controller(backups::Schedules(shared.clone()));
+    jobs.run_consumer(restores::Builder::new(restores::Restores(shared.clone())));
     jobs.run_controller(restores::Restores(shared));
 }

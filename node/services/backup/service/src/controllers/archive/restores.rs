@@ -2,6 +2,14 @@
 //!
 //! Guarantees: the table becomes ACTIVE only if every file matched its hash, the table's item count matches the files,
 //! and its global indexes have caught up. Otherwise the table is deleted and the catalog records the reason.
+//!
+//! Normally each partition is built from files by its only voter ([`builder`], [`builds`]). The catalog leader writes
+//! the items through the Raft log instead if the cluster's format is older, or if too few nodes respond.
+
+mod builder;
+mod builds;
+
+pub(super) use builder::Builder;
 
 use super::Shared;
 use crate::{ArchiveError, ItemReader, Loader, RestorePoint};
@@ -11,8 +19,10 @@ use stator_archive::{Folder, Row};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
+    loading,
 };
 use stator_commands::Refusal;
+use stator_environment::Priority;
 use stator_item::{Key, TableId};
 use stator_jobs::Job;
 use stator_mutants::{Mutant, is};
@@ -61,6 +71,7 @@ impl Restores {
             let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key)).unwrap_or_default();
             let (items, bytes) =
                 (rows.len() as u64, rows.iter().map(|row| row.key.len() + row.item.len()).sum::<usize>());
+            environment.throttle(bytes, Priority::Normal).await;
             loader.write(rows.into_iter().map(|row| keyed(&loader.table, row)).collect::<Result<_, _>>()?).await?;
             Ok((last, items, bytes as u64))
         };
@@ -93,8 +104,11 @@ impl Restores {
         catalog: &Catalog,
     ) -> Result<(), ArchiveError> {
         let archive = &self.0.archive;
-        let loader =
-            Loader::start(archive.clone(), catalog.table_by_id(table).ok_or(Refusal::NoSuchTable)?.clone()).await?;
+        let description = catalog.table_by_id(table).ok_or(Refusal::NoSuchTable)?;
+        if loading::builds(catalog, table).is_some() {
+            return self.finish_builds(description, restore).await;
+        }
+        let loader = Loader::start(archive.clone(), description.clone()).await?;
         let mut progress = RestoreProgress { bytes_expected: point.base_snapshot_bytes(), ..restore.progress.clone() };
         let first = point.part_of(&progress.after);
         for part in first..point.manifest.parts.len() {
@@ -102,17 +116,48 @@ impl Restores {
             self.load(point.items(part, after, &archive.settings), &loader, &mut progress).await?;
         }
         let items = loader.seal().await?;
-        if items != progress.items {
-            return Err(ArchiveError::Lost(format!(
-                "the restored table has {items} items, but the backup files contain {}",
-                progress.items
-            )));
-        }
+        check_count(items, progress.items)?;
         self.change(RestoreChange::Finish { table }).await?;
-        self.0.metrics.restores_completed.inc();
-        tracing::info!(table = restore.table_name, from = restore.source_table_name, items, "table restored");
+        self.record_success(restore, items);
         Ok(())
     }
+
+    fn record_success(&self, restore: &Restore, items: u64) {
+        self.0.metrics.restores_completed.inc();
+        tracing::info!(table = restore.table_name, from = restore.source_table_name, items, "table restored");
+    }
+
+    async fn abort(&self, table: TableId, restore: &Restore, error: &ArchiveError) {
+        if self.change(RestoreChange::Fail { table, reason: error.to_string() }).await.is_ok() {
+            self.0.metrics.restores_failed.inc();
+            tracing::error!(table = restore.table_name, %error, "restore failed; deleting the target table");
+        }
+    }
+
+    /// Returns `outcome`, after marking the restore's backup chain as broken if `outcome` reports damaged files.
+    async fn break_if_damaged<T>(
+        &self,
+        restore: &Restore,
+        catalog: &Catalog,
+        outcome: Result<T, ArchiveError>,
+    ) -> Result<T, ArchiveError> {
+        let chain = match restore.source {
+            RestoreSource::Chain(table, chain) => Some((table, chain)),
+            RestoreSource::Backup(id) => catalog.archive.backup(id).map(|backup| (backup.table.id, backup.chain)),
+            RestoreSource::Manifest { .. } => None,
+        };
+        match chain {
+            Some(chain) => self.0.archive.break_if_damaged(chain, outcome).await,
+            None => outcome,
+        }
+    }
+}
+
+fn check_count(in_table: u64, in_files: u64) -> Result<(), ArchiveError> {
+    if in_table == in_files {
+        return Ok(());
+    }
+    Err(ArchiveError::Lost(format!("the restored table has {in_table} items, but the backup files contain {in_files}")))
 }
 
 fn keyed(table: &TableDescription, row: Row) -> Result<(Key, Bytes), ArchiveError> {
@@ -144,22 +189,18 @@ impl Job for Restores {
             Err(error) if !is(Mutant::BreakChainForDeletedBackup) => return Err(error),
             Err(error) => Err(error),
         };
-        let chain = match restore.source {
-            RestoreSource::Chain(table, chain) => Some((table, chain)),
-            RestoreSource::Backup(id) => catalog.archive.backup(id).map(|backup| (backup.table.id, backup.chain)),
-            RestoreSource::Manifest { .. } => None,
-        };
-        match chain {
-            Some(chain) => self.0.archive.break_if_damaged(chain, outcome).await,
-            None => outcome,
-        }
+        self.break_if_damaged(restore, &catalog, outcome).await
     }
 
     /// Returns the number of restored items, which is used to detect a stalled restore. While the restore waits for the
-    /// source table's base snapshot, returns the current time instead, so that the wait does not count as a stall.
+    /// source table's base snapshot, or for the global indexes of built partitions, returns the current time instead,
+    /// so that the wait does not count as a stall.
     fn progress(&self, catalog: &Catalog, table: &TableId) -> u64 {
         let Some(restore) = catalog.archive.restore(*table) else { return 0 };
+        let is_built = loading::builds(catalog, *table).is_some()
+            && loading::unfinished_partitions(catalog, *table).next().is_none();
         match restore.source {
+            _ if is_built => self.0.age.now_ms(),
             RestoreSource::Chain(table, chain)
                 if catalog.archive.chain(table, chain).is_some_and(|chain| !chain.has_base_snapshot()) =>
             {
@@ -174,10 +215,8 @@ impl Job for Restores {
         let catalog = self.0.node.newest_catalog(self.0.node.deadline(CATALOG_TIMEOUT)).await;
         let Some(restore) = catalog.archive.restore(table) else { return };
         self.0.record_failure(&table, &error);
-        let should_abort = error.is_permanent() || stalled >= self.0.archive.settings.stall_timeout;
-        if should_abort && self.change(RestoreChange::Fail { table, reason: error.to_string() }).await.is_ok() {
-            self.0.metrics.restores_failed.inc();
-            tracing::error!(table = restore.table_name, %error, "restore failed; deleting the target table");
+        if error.is_permanent() || stalled >= self.0.archive.settings.stall_timeout {
+            self.abort(table, restore, &error).await;
         }
     }
 }

@@ -135,6 +135,8 @@ impl Input {
         let mut next = self.next::<S>(worker).await;
         while let Some(batch) = next? {
             worker.check()?;
+            let bytes = batch.puts.iter().flat_map(|(_, put)| put).map(|put| put.item.len()).sum();
+            worker.shared.node.environment().throttle(bytes, stator_environment::Priority::Normal).await;
             let refused;
             (refused, next) = join(sink.write(worker, &batch, progress), self.next::<S>(worker)).await;
             count(worker, &batch, refused?, progress);

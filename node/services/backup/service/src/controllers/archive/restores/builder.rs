@@ -1,0 +1,263 @@
+//! Builds the partitions of a restored table on their only voters: reads the archive, writes sorted files and ingests
+//! them.
+//!
+//! The rows depend only on the archive, and nothing reads them before `FinishBuild`. So after a crash at any step the
+//! build simply starts again, over whatever rows the earlier attempt has ingested.
+
+use super::{IDLE_WAIT_TIMEOUT, Restores};
+use crate::{ArchiveError, RestorePoint, Settings};
+use bytes::Bytes;
+use futures::future::join;
+use parking_lot::Mutex;
+use stator_archive::Row;
+use stator_catalog::{
+    Catalog, TableDescription,
+    archive::Restore,
+    loading::{self, Build, BuildChange},
+};
+use stator_commands::{
+    Refusal,
+    archive::{FinishBuild, Seal},
+    items::IndexCount,
+};
+use stator_environment::Priority;
+use stator_item::{IndexNumber, PartitionId, TableId};
+use stator_jobs::{Consumer, Job, PartitionLeader};
+use stator_mutants::{Mutant, is};
+use stator_replica::{BulkLoad, Replica};
+use stator_rows::bulk::BulkRows;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::sync::mpsc;
+
+/// Maximum number of batches that are read ahead. They equal one archive file, so that fetching and verifying the next
+/// file overlaps with writing.
+const READ_AHEAD_BATCHES_MAX: usize = 8;
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Lets a node build one partition of a table at a time, which bounds its memory. The builds share their restore point.
+type TableLock = tokio::sync::Mutex<Option<RestorePoint>>;
+
+pub(in super::super) struct Builder {
+    restores: Restores,
+    locks: Mutex<BTreeMap<TableId, Weak<TableLock>>>,
+    /// The partitions whose logs are purged, so that retries during an outage of the archive do not flush again.
+    purged: Mutex<BTreeSet<PartitionId>>,
+}
+
+impl Builder {
+    pub fn new(restores: Restores) -> Arc<Builder> {
+        Arc::new(Builder { restores, locks: Mutex::default(), purged: Mutex::default() })
+    }
+
+    fn lock_of(&self, table: TableId) -> Arc<TableLock> {
+        let mut locks = self.locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&table).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(table, Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Completes the replica's build, unless an earlier attempt has, and reports it to the catalog.
+    async fn build(&self, replica: &Arc<Replica>, catalog: &Catalog) -> Result<(), ArchiveError> {
+        let table = catalog.table_by_id(replica.table_id()).ok_or(Refusal::NoSuchTable)?;
+        let restore = catalog.archive.restore(table.id).ok_or(Refusal::NoSuchTable)?;
+        // This entry also decides the `FinishBuild` of an earlier attempt: it is applied first, or never.
+        replica.ask(Seal).await?;
+        let finished = replica.applied(|state| state.description().map(|_| state.counts())).flatten();
+        let (build, bytes_expected) = match finished {
+            Some(counts) => {
+                let count = counts.into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
+                (Build { is_complete: true, items: count.items, bytes: count.bytes }, restore.progress.bytes_expected)
+            }
+            None => self.ingest_and_finish(replica, (table, restore), catalog).await?,
+        };
+        self.report(replica, build, bytes_expected).await
+    }
+
+    async fn ingest_and_finish(
+        &self,
+        replica: &Arc<Replica>,
+        (table, restore): (&Arc<TableDescription>, &Restore),
+        catalog: &Catalog,
+    ) -> Result<(Build, u64), ArchiveError> {
+        self.purge_log_start(replica, catalog).await?;
+        let lock = self.lock_of(table.id);
+        let mut shared_point = lock.lock().await;
+        let point = match shared_point.take() {
+            Some(point) => point,
+            None => self.restores.point(restore, catalog).await?,
+        };
+        let ingested = self.ingest(replica, table, &point).await;
+        let (build, counts) = self.restores.break_if_damaged(restore, catalog, ingested).await?;
+        let bytes_expected = shared_point.insert(point).base_snapshot_bytes();
+        drop(shared_point);
+        replica.ask(FinishBuild { table: Box::new(TableDescription::clone(table)), counts }).await?;
+        Ok((Build { is_complete: true, ..build }, bytes_expected))
+    }
+
+    /// Purges the start of the log, because a replica that replayed it would get the counts without the rows. This also
+    /// flushes the replica's state, which must be durable before any ingested row is.
+    async fn purge_log_start(&self, replica: &Replica, catalog: &Catalog) -> Result<(), Refusal> {
+        let partition = replica.description().id;
+        if self.purged.lock().contains(&partition) || is(Mutant::BuildWithoutLogPurge) {
+            return Ok(());
+        }
+        replica.purge_log_start(PURGE_TIMEOUT).await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        let mut purged = self.purged.lock();
+        purged.retain(|other| loading::is_building(catalog, *other));
+        purged.insert(partition);
+        Ok(())
+    }
+
+    /// Ingests all rows of the replica's tokens, and returns their totals.
+    async fn ingest(
+        &self,
+        replica: &Arc<Replica>,
+        table: &Arc<TableDescription>,
+        point: &RestorePoint,
+    ) -> Result<(Build, Vec<IndexCount>), ArchiveError> {
+        let (node, archive) = (&self.restores.0.node, &self.restores.0.archive);
+        let (environment, settings) = (node.environment(), &archive.settings);
+        let mut items = point.items_in(replica.tokens(), Bytes::new(), settings);
+        let (sender, mut batches) = mpsc::channel(READ_AHEAD_BATCHES_MAX);
+        let read = async move {
+            while let Some(batch) = items.next().await? {
+                if sender.send(batch).await.is_err() {
+                    break;
+                }
+            }
+            Ok::<_, ArchiveError>(())
+        };
+        let write = async move {
+            let (own, table, limits) = (replica.clone(), table.clone(), settings.clone());
+            let mut writer = archive.store.blocking(move || FileWriter::new(own, table, &limits)).await??;
+            let mut saved_at = environment.clock.elapsed();
+            while let Some(batch) = batches.recv().await {
+                node.requests().idle(environment, IDLE_WAIT_TIMEOUT).await;
+                let bytes;
+                (writer, bytes) =
+                    archive.store.blocking(move || writer.write(batch).map(|bytes| (writer, bytes))).await??;
+                environment.throttle(bytes, Priority::Normal).await;
+                if environment.clock.elapsed() >= saved_at + settings.checkpoint_interval {
+                    // The report is only for display, so losing it must not discard the files.
+                    drop(self.report(replica, writer.progress, point.base_snapshot_bytes()).await);
+                    saved_at = environment.clock.elapsed();
+                }
+            }
+            Ok::<_, ArchiveError>(writer)
+        };
+        // Wait for both halves even after an error, so that no ingestion of this attempt outlasts the next attempt.
+        let (read, written) = join(read, write).await;
+        // A failed read also ends the batches, so the writer's success alone does not mean that it has all items.
+        let writer = read.and(written)?;
+        archive.store.blocking(move || writer.finish()).await?
+    }
+
+    async fn report(&self, replica: &Replica, build: Build, bytes_expected: u64) -> Result<(), ArchiveError> {
+        let report = BuildChange::Report { partition: replica.description().id, build, bytes_expected };
+        self.restores.change_builds(replica.table_id(), report).await.map(drop)
+    }
+}
+
+impl Consumer for Builder {
+    const NAME: &'static str = "restore";
+    type Unit = ();
+    type Error = ArchiveError;
+
+    fn unit_id((): ()) -> u128 {
+        0
+    }
+
+    /// Returns the tables of the restores that the controller is running, if they have partitions left to build.
+    fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<()>> {
+        let is_incomplete = |table: &TableId| {
+            loading::builds(catalog, *table).is_some_and(|builds| builds.values().any(|build| !build.is_complete))
+        };
+        let running = self.restores.due(catalog).into_iter().take(Restores::CONCURRENCY);
+        running.filter(is_incomplete).map(|table| (table, vec![()])).collect()
+    }
+
+    async fn serve(self: &Arc<Builder>, leader: &mut PartitionLeader, (): ()) -> Result<(), ArchiveError> {
+        let (replica, catalog) = (leader.replica.clone(), self.restores.0.node.catalog());
+        if !loading::is_building(&catalog, replica.description().id) {
+            leader.leadership_lost().await;
+            return Ok(());
+        }
+        let outcome = self.build(&replica, &catalog).await;
+        if let Err(error) = &outcome {
+            // Only a permanent error ends the restore here. The controller detects a restore that has stalled.
+            self.restores.failed(&replica.table_id(), error.clone(), Duration::ZERO).await;
+        }
+        outcome
+    }
+}
+
+/// Writes the rows of one partition to sorted files. All calls block on the disk.
+struct FileWriter {
+    replica: Arc<Replica>,
+    rows: BulkRows,
+    items: BulkLoad,
+    /// The size of the rows in `items`, and the size at which they are ingested, in bytes.
+    items_bytes: usize,
+    items_bytes_max: usize,
+    buffered_bytes_max: usize,
+    progress: Build,
+}
+
+impl FileWriter {
+    fn new(
+        replica: Arc<Replica>,
+        table: Arc<TableDescription>,
+        settings: &Settings,
+    ) -> Result<FileWriter, ArchiveError> {
+        let (rows, items) = (BulkRows::new(table, replica.tokens()), replica.bulk_load()?);
+        // By default, ingest items every 64 MiB, and buffer 16 MiB of local index entries.
+        let (items_bytes_max, buffered_bytes_max) = (8 * settings.file_bytes as usize, settings.fold_bytes_max / 4);
+        let progress = Build::default();
+        Ok(FileWriter { replica, rows, items, items_bytes: 0, items_bytes_max, buffered_bytes_max, progress })
+    }
+
+    /// Adds the next items, and returns the approximate size of all their rows in bytes.
+    fn write(&mut self, batch: Vec<Row>) -> Result<usize, ArchiveError> {
+        let (buffered_before, mut bytes) = (self.rows.buffered_bytes(), 0);
+        for Row { key, item } in batch {
+            self.progress.items += 1;
+            self.progress.bytes += (key.len() + item.len()) as u64;
+            let invalid = |error| ArchiveError::Lost(format!("the backup files contain an invalid item: {error}"));
+            let (row_key, value) = self.rows.add(item).map_err(invalid)?;
+            self.items.put(&row_key, &value)?;
+            bytes += row_key.len() + value.len();
+        }
+        self.items_bytes += bytes;
+        if self.items_bytes >= self.items_bytes_max {
+            std::mem::replace(&mut self.items, self.replica.bulk_load()?).ingest()?;
+            self.items_bytes = 0;
+        }
+        bytes += self.rows.buffered_bytes() - buffered_before;
+        if self.rows.buffered_bytes() >= self.buffered_bytes_max {
+            self.ingest_buffered()?;
+        }
+        Ok(bytes)
+    }
+
+    fn ingest_buffered(&mut self) -> Result<(), Refusal> {
+        for run in self.rows.take_buffered() {
+            let mut load = self.replica.bulk_load()?;
+            run.iter().try_for_each(|(key, value)| load.put(key, value))?;
+            load.ingest()?;
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<(Build, Vec<IndexCount>), ArchiveError> {
+        self.rows.finish();
+        self.ingest_buffered()?;
+        self.items.ingest()?;
+        let counts = self.rows.counts().iter().map(|(&index, &(items, bytes))| IndexCount { index, items, bytes });
+        Ok((self.progress, counts.collect()))
+    }
+}
