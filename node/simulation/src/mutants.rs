@@ -215,6 +215,9 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
         Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
         Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
+        Mutant::BuildWithoutLogPurge | Mutant::BuildWithoutBackfill | Mutant::FinishRestoreWithOneVoter => {
+            scenarios::INTERRUPTED_BUILD
+        }
         _ => return None,
     })
 }

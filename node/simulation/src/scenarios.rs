@@ -481,4 +481,13 @@ scenarios! {
     INDEX_SPLITS_DURING_DELIVERY = "index-splits-during-delivery", resized_indexes::index_splits_during_delivery;
     /// A global index is deleted while a retired partition still has changes for it.
     INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
+    /// The node that builds a restored partition loses power and restarts, at a later step in each round.
+    BUILDER_CRASHES = "builder-crashes", archive::builds::builder_crashes;
+    /// The node that builds a restored partition stays down until the table is ACTIVE, and finally for good.
+    BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
+    /// A read of the archive fails after a part of a restored partition was ingested.
+    INTERRUPTED_BUILD = "interrupted-build", archive::builds::interrupted_build;
+    /// The node that builds a restored partition is paused. Meanwhile the table becomes ACTIVE, clients write to it,
+    /// and the backup is deleted. Then the node resumes the build.
+    PAUSED_BUILDER = "paused-builder", archive::paused_builder;
 }

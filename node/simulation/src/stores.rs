@@ -103,6 +103,7 @@ impl ArchiveSetup {
             interval: rng.between(Duration::from_millis(200), Duration::from_secs(4)),
             deletion_delay: rng.between(Duration::from_millis(100), Duration::from_secs(4)),
             chain_age_min: Duration::ZERO,
+            builder_timeout: Duration::from_secs(3),
             ..Settings::default()
         };
         if rng.chance(800) {

@@ -1,5 +1,6 @@
 //! Scenarios for backups and restores: object store failures, nodes that crash or pause, and backup chains that end.
 
+pub(super) mod builds;
 mod chains;
 pub(super) mod files;
 mod fixture;
@@ -19,7 +20,10 @@ use super::{
     context::{ScenarioContext, TABLE_NODES},
 };
 use crate::{network::RequestPhase, stores::StoreFault};
-use fixture::{ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_fixture};
+use fixture::{
+    ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_fixture, with_fixture_in_format,
+};
+use stator_catalog::SCALE_OUT_FORMAT;
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::Service;
 use stator_item::NodeId;
@@ -132,15 +136,31 @@ pub(super) fn crash_during_restore(seed: u64) -> ScenarioResult {
 
 /// The node that restores a backup is paused while it reads the manifest, or the last file before it writes its first
 /// items. Its successor finishes the restore, and clients write to the table and delete the backup. Then the paused
-/// node resumes.
+/// node resumes. The cluster's format is one in which the catalog leader writes the items through the Raft log.
 pub(super) fn paused_restore(seed: u64) -> ScenarioResult {
-    with_fixture(seed, small_settings(), async |fixture| {
+    pause_restores(seed, SCALE_OUT_FORMAT - 1)
+}
+
+/// Like [`paused_restore`], but the paused node is building a partition from files.
+pub(super) fn paused_builder(seed: u64) -> ScenarioResult {
+    pause_restores(seed, SCALE_OUT_FORMAT)
+}
+
+fn pause_restores(seed: u64, format: u32) -> ScenarioResult {
+    with_fixture_in_format(seed, (Default::default(), format), small_settings(), async |fixture| {
         fixture.enable_pitr().await?;
         for name in ["/copy-", "/backup-"] {
             let (arn, _) = fixture.backup(BackupCall::Create).await?;
-            let (backup, old) = (fixture.wait_available(&arn).await?, fixture.controller().await?);
-            let is_hit = fixture.stall(old, name);
+            let (backup, mut old) = (fixture.wait_available(&arn).await?, fixture.controller().await?);
+            // Hold the restore back until the node to pause is known.
+            fixture.stores.inject_faults(move |call| call.key.contains(name).then_some(StoreFault::Unavailable));
             let table = fixture.start_restore(&backup).await?;
+            if format >= SCALE_OUT_FORMAT {
+                let catalog = fixture.catalog();
+                let first = catalog.table(&table).and_then(|table| catalog.routing().partitions(table.id).next());
+                old = first.ok_or("the restored table has no partition")?.members[0].node;
+            }
+            let is_hit = fixture.stall(old, name);
             fixture.wait_until("a read", |_| is_hit.load(Ordering::Relaxed)).await?;
             fixture.pause_node(old);
             for item in fixture.read(&table).await? {

@@ -6,7 +6,6 @@ use crate::{
     client::{PendingResponse, ask_node, await_response, create_table, start_request},
     cluster::Cluster,
     run::runtime,
-    stores::Stores,
 };
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
@@ -67,21 +66,21 @@ pub fn run_scenario_on(
     settings: AllSettings,
     scenario: impl AsyncFnOnce(&mut ScenarioContext) -> ScenarioResult,
 ) -> ScenarioResult {
-    run_scenario_with_stores(nodes, seed, settings, |_| (), scenario)
+    run_prepared_scenario(nodes, seed, settings, |_| (), scenario)
 }
 
-/// Like [`run_scenario_on`], but calls `prepare` on the object stores before any node starts.
-pub fn run_scenario_with_stores(
+/// Like [`run_scenario_on`], but calls `prepare` on the cluster before any node starts.
+pub fn run_prepared_scenario(
     nodes: &[NodeId],
     seed: u64,
     settings: AllSettings,
-    prepare: impl FnOnce(&Stores),
+    prepare: impl FnOnce(&Cluster),
     scenario: impl AsyncFnOnce(&mut ScenarioContext) -> ScenarioResult,
 ) -> ScenarioResult {
     let run = async {
         // Use a reliable network, so that only the scenario decides which messages are lost or delayed.
         let cluster = Cluster::reliable(seed, settings);
-        prepare(&cluster.stores);
+        prepare(&cluster);
         let mut ctx = ScenarioContext::build(cluster.clone(), nodes).await;
         let mut result = scenario(&mut ctx).await;
         cluster.shut_down();

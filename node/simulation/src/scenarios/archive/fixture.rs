@@ -3,10 +3,11 @@
 use crate::{
     archive::{broken_chains, leftovers},
     clock::true_wall_ms,
+    cluster::Cluster,
     scenarios::{
         ScenarioResult,
         api_client::check_eq,
-        context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, run_scenario_with_stores},
+        context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, run_prepared_scenario},
     },
     stores::{ArchiveSetup, Stores},
     wire,
@@ -15,6 +16,7 @@ use serde_json::Value as Json;
 use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
 use stator_catalog::{Catalog, archive::Chain};
+use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
 use stator_workloads::{
     Answer, Consistency, Failure, Item, Operation, Outcome, PageSource,
@@ -47,7 +49,13 @@ pub struct ArchiveFixture<'a> {
 /// Returns backup settings with short intervals and with files that hold only three or four items.
 pub fn small_settings() -> Settings {
     let (interval, deletion_delay) = (Duration::from_secs(1), Duration::from_secs(2));
-    Settings { interval, deletion_delay, file_bytes: 128, ..Settings::default() }
+    Settings {
+        interval,
+        deletion_delay,
+        file_bytes: 128,
+        builder_timeout: Duration::from_secs(4),
+        ..Settings::default()
+    }
 }
 
 /// How long a job may make no progress before it fails, under [`short_stall_settings`].
@@ -73,9 +81,22 @@ pub fn with_custom_fixture(
     settings: Settings,
     scenario: impl AsyncFnOnce(&mut ArchiveFixture<'_>) -> StepResult,
 ) -> ScenarioResult {
+    with_fixture_in_format(seed, (all, CLUSTER_FORMAT), settings, scenario)
+}
+
+/// Like [`with_custom_fixture`], in a cluster of the given format.
+pub fn with_fixture_in_format(
+    seed: u64,
+    (all, format): (AllSettings, u32),
+    settings: Settings,
+    scenario: impl AsyncFnOnce(&mut ArchiveFixture<'_>) -> StepResult,
+) -> ScenarioResult {
     let setup = ArchiveSetup { settings, is_encrypted: seed.is_multiple_of(2) };
-    let prepare = |stores: &Stores| *stores.setup.lock() = setup;
-    run_scenario_with_stores(&TABLE_NODES, seed, all, prepare, async |ctx| {
+    let prepare = |cluster: &Cluster| {
+        *cluster.stores.setup.lock() = setup;
+        cluster.set_format(format);
+    };
+    run_prepared_scenario(&TABLE_NODES, seed, all, prepare, async |ctx| {
         let stores = ctx.cluster.stores.clone();
         let mut fixture = ArchiveFixture { ctx, stores, items: Items::new(), avoided: None, write_count: 0 };
         let steps = async {
