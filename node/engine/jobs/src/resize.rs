@@ -11,7 +11,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_catalog::{
-    Billing, Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, TableDescription, Throughput,
+    Billing, Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, TableDescription,
     partitions_needed, placement::requested_throughput,
 };
 use stator_cluster::{
