@@ -110,13 +110,20 @@ impl Balancer {
         }
         self.update_partitions(catalog, is_measurement);
         if is_measurement {
-            self.finish_measurement(catalog);
+            self.finish_measurement();
         }
         // Between measurements, balance only when the catalog has changed, which it does when a plan ends.
         let is_due = is_measurement || self.view.is_converging && is_new_catalog;
         let may_balance = catalog.format() >= SCALE_OUT_FORMAT && self.hold_until_ms.is_none();
         let mode = if is_due && may_balance { self.settings.mode } else { Mode::Off };
-        let moves = moves(catalog, &self.view, &self.settings, mode);
+        let round = Round::new(catalog, &self.view, &self.settings);
+        let reclassified = if is_measurement { reclassified(&round) } else { Vec::new() };
+        let moves = moves(round, mode);
+        for (id, is_hot, is_cold) in reclassified {
+            let (stats, now) = (self.view.partitions.entry(id).or_default(), self.view.now);
+            stats.hot_since = is_hot.then(|| stats.hot_since.unwrap_or(now));
+            stats.cold_since = is_cold.then(|| stats.cold_since.unwrap_or(now));
+        }
         let has_plans = catalog.plans().len() > 0 || Resizes(catalog).plans().next().is_some();
         if is_due {
             let is_balancing = |step: &Move| !matches!(step, Move::Leader { reason: Reason::Count, .. });
@@ -172,52 +179,38 @@ impl Balancer {
                 add_measurement(stats, reported);
             }
         }
-        let mut inherited = Vec::new();
+        let mut known = catalog.partitions().peekable();
         view.partitions.retain(|id, stats| {
-            let Some(partition) = catalog.partition(*id) else { return false };
+            while known.next_if(|partition| partition.id < *id).is_some() {}
+            let Some(partition) = known.next_if(|partition| partition.id == *id) else { return false };
             if let Some(next) = stats.next_leader {
                 let is_member = target(catalog, partition).iter().any(|member| member.node == next);
                 stats.next_leader = Some(next).filter(|_| is_member && view.leaders.get(id) != Some(&next));
             }
-            let successors = Resizes(catalog).successors(*id);
-            if !successors.is_empty() {
-                let (Load { reads, writes }, count) = (std::mem::take(stats).load, successors.len() as f64);
-                inherited.extend(successors.iter().map(|next| (*next, reads / count, writes / count)));
-            }
             true
         });
         // Successors inherit their predecessor's load until it is measured, or their nodes would seem to be idle.
-        for (id, reads, writes) in inherited {
-            let stats = view.partitions.entry(id).or_default();
-            if stats.measurements == 0 {
-                stats.load = Load { reads: stats.load.reads + reads, writes: stats.load.writes + writes };
+        for id in Resizes(catalog).all_retired() {
+            let Some(Load { reads, writes }) = view.partitions.remove(&id).map(|stats| stats.load) else { continue };
+            let successors = Resizes(catalog).successors(id);
+            for successor in successors {
+                let (stats, share) = (view.partitions.entry(*successor).or_default(), 1.0 / successors.len() as f64);
+                if stats.measurements == 0 {
+                    stats.load.reads += share * reads;
+                    stats.load.writes += share * writes;
+                }
             }
         }
     }
 
-    /// Decides whether load counts, and starts or stops each partition's time of being hot or cold.
-    fn finish_measurement(&mut self, catalog: &Catalog) {
-        let now = self.view.now;
-        self.next_measurement = now + self.settings.interval;
+    /// Schedules the next measurement, and decides whether load counts.
+    fn finish_measurement(&mut self) {
+        self.next_measurement = self.view.now + self.settings.interval;
         self.measurements = self.measurements.saturating_add(1);
         let busiest = self.view.resources.values().filter_map(|resources| resources.cpu_percent).max().unwrap_or(0);
         self.view.is_busy = self.settings.mode > Mode::Off
             && self.measurements > AVERAGED_MEASUREMENTS
             && busiest >= self.settings.busy_cpu_percent;
-        let round = Round::new(catalog, &self.view, &self.settings);
-        let limits = LoadLimits::of(&round);
-        let changed: Vec<(PartitionId, bool, bool)> = (round.groups.iter())
-            .map(|group| (group, limits.is_hot(&round, group), limits.are_cold(&round, &[*group])))
-            .filter(|(group, hot, cold)| {
-                (*hot, *cold) != (group.stats.hot_since.is_some(), group.stats.cold_since.is_some())
-            })
-            .map(|(group, hot, cold)| (group.id(), hot, cold))
-            .collect();
-        for (id, is_hot, is_cold) in changed {
-            let stats = self.view.partitions.entry(id).or_default();
-            stats.hot_since = is_hot.then(|| stats.hot_since.unwrap_or(now));
-            stats.cold_since = is_cold.then(|| stats.cold_since.unwrap_or(now));
-        }
     }
 
     /// Records whether a move of the last round could be started. A successful move starts a cooldown, and a failed
@@ -266,6 +259,18 @@ impl Balancer {
         self.drains.estimate(catalog, &mut status, self.view.now);
         status
     }
+}
+
+/// Returns the partitions that have started or stopped being hot or cold, each with whether it is hot and whether it is
+/// cold now.
+fn reclassified(round: &Round<'_>) -> Vec<(PartitionId, bool, bool)> {
+    let limits = LoadLimits::of(round);
+    let changed = round.groups.iter().filter_map(|group| {
+        let (is_hot, is_cold) = (limits.is_hot(round, group), limits.are_cold(round, &[*group]));
+        let before = (group.stats.hot_since.is_some(), group.stats.cold_since.is_some());
+        ((is_hot, is_cold) != before).then_some((group.id(), is_hot, is_cold))
+    });
+    changed.collect()
 }
 
 /// Adds a measurement to the partition's exponential moving average. The first few are averaged with equal weights.

@@ -46,7 +46,11 @@ pub(crate) fn follow_replicas(round: &mut Round<'_>) {
 pub(crate) fn balance_load(round: &mut Round<'_>) {
     let Some(band) = round.target_band(Measure::Load) else { return };
     let level = |round: &Round<'_>, node: NodeId| round.nodes[node].level(Measure::Load);
-    for from in round.nodes.ranked(Measure::Load).into_iter().rev() {
+    let ranked = round.nodes.ranked(Measure::Load);
+    if ranked.iter().all(|node| (band.low..=band.high).contains(&level(round, *node))) {
+        return;
+    }
+    for from in ranked.into_iter().rev() {
         let may_transfer = |group: &Group<'_>| {
             group.leader == Some(from)
                 && round.is_available(group)
@@ -57,10 +61,12 @@ pub(crate) fn balance_load(round: &mut Round<'_>) {
             round.nodes[from].groups.iter().copied().filter(|at| may_transfer(&round.groups[*at])).collect();
         led.sort_by_cached_key(|at| Reverse(round.groups[*at].stats.load.of_leadership() as u64));
         for at in led {
+            if round.nodes[from].transfers >= TRANSFERS_MAX {
+                break;
+            }
             let group = round.groups[at];
             let lowest = eligible(round, &group).min_by(|a, b| level(round, *a).total_cmp(&level(round, *b)));
             if let Some(to) = lowest
-                && round.nodes[from].transfers < TRANSFERS_MAX
                 && (level(round, from) > band.high || level(round, to) < band.low)
                 && group.stats.load.of_leadership() <= round.nodes.half_difference(Measure::Load, from, to)
             {
@@ -74,7 +80,7 @@ pub(crate) fn balance_load(round: &mut Round<'_>) {
 /// counts, only idle partitions take part.
 pub(crate) fn balance_count(round: &mut Round<'_>) {
     let (now, is_busy) = (round.view.now, round.view.is_busy);
-    let takes_part = |group: &Group<'_>| !group.is_exempt && (!is_busy || group.stats.load.is_idle());
+    let takes_part = |group: &Group<'_>| !group.is_exempt() && (!is_busy || group.stats.load.is_idle());
     let mut counts: BTreeMap<NodeId, usize> = round.nodes.healthy().map(|node| (node, 0)).collect();
     for leader in round.groups.iter().filter(|group| takes_part(group)).filter_map(|group| group.leader) {
         counts.entry(leader).and_modify(|count| *count += 1);

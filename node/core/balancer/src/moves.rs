@@ -1,7 +1,7 @@
 //! The balancer's proposals, and the order of the rules that make them.
 
-use crate::{Mode, Settings, leaders, repair, replicas, resize, round::Round, view::ClusterView};
-use stator_catalog::{Catalog, MembershipProposal};
+use crate::{Mode, leaders, repair, replicas, resize, round::Round};
+use stator_catalog::MembershipProposal;
 use stator_item::{NodeId, PartitionId, Token};
 
 /// One action that brings the cluster closer to the desired placement.
@@ -82,8 +82,7 @@ pub enum Reason {
 }
 
 /// Returns the moves to start now, most urgent first. `mode` selects the optional rules of this round.
-pub(crate) fn moves(catalog: &Catalog, view: &ClusterView, settings: &Settings, mode: Mode) -> Vec<Move> {
-    let mut round = Round::new(catalog, view, settings);
+pub(crate) fn moves(mut round: Round<'_>, mode: Mode) -> Vec<Move> {
     repair::reverse_stalled(&mut round);
     repair::repair(&mut round);
     leaders::follow_replicas(&mut round);

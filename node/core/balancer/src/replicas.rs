@@ -4,7 +4,7 @@ use crate::{
     Exchange, Move, Reason,
     round::{Band, Group, MEASURES, Measure, Round},
 };
-use stator_catalog::{MembershipProposal, Role};
+use stator_catalog::{Member, MembershipProposal, Role};
 use stator_item::{NodeId, PartitionId};
 use std::cmp::{Ordering, Reverse};
 
@@ -69,13 +69,19 @@ pub(crate) fn separate_zones(round: &mut Round<'_>) {
     }
     for at in 0..round.groups.len() {
         let group = round.groups[at];
+        let zone_of = |member: &Member| round.nodes[member.node].zone;
+        let members = &group.description.members;
+        if (1..members.len()).all(|last| members[..last].iter().all(|other| zone_of(other) != zone_of(&members[last])))
+        {
+            continue;
+        }
         let in_zone = |zone: usize| group.nodes().filter(|node| round.nodes[*node].zone == zone).count();
         let crowding = |node: &NodeId| in_zone(round.nodes[*node].zone);
         let Some(from) = group.nodes().max_by_key(|node| (crowding(node), group.leader != Some(*node))) else {
             continue;
         };
         let shared = crowding(&from);
-        if shared < 2 || zones.iter().all(|zone| in_zone(*zone) + 1 >= shared) || !can_leave(round, &group, from) {
+        if zones.iter().all(|zone| in_zone(*zone) + 1 >= shared) || !can_leave(round, &group, from) {
             continue;
         }
         let is_better =
@@ -156,16 +162,18 @@ impl Goal {
         // Each pass moves at most one replica from each node, so that the nodes share the receivers' slots.
         let mut sources: Vec<(NodeId, Option<Vec<Candidate>>)> =
             round.nodes.ranked(self.measure).into_iter().rev().map(|node| (node, None)).collect();
+        let mut ranked = round.nodes.ranked(self.measure);
         while !sources.is_empty() {
             sources.retain_mut(|(from, candidates)| {
-                let mut targets = round.nodes.ranked(self.measure);
-                targets.retain(|to| is_useful(round, *from, *to));
-                let found = targets.into_iter().find_map(|to| {
+                let found = ranked.iter().copied().filter(|to| is_useful(round, *from, *to)).find_map(|to| {
                     let candidates = candidates.get_or_insert_with(|| self.candidates(round, *from));
                     Some((self.choose(round, candidates, *from, to)?, to))
                 });
                 let reason = [Reason::Load, Reason::Size, Reason::Count][self.measure as usize];
-                found.map(|(at, to)| exchange(round, at, (*from, to), reason)).is_some()
+                let Some((at, to)) = found else { return false };
+                exchange(round, at, (*from, to), reason);
+                ranked = round.nodes.ranked(self.measure);
+                true
             });
         }
     }

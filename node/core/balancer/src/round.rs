@@ -11,9 +11,10 @@ use stator_catalog::{
     placement::{target, target_replica_count},
     resize::Resizes,
 };
-use stator_item::{NodeId, PartitionId};
+use stator_item::{NodeId, PartitionId, TableId};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet, btree_map},
+    iter::Peekable,
     ops::{Index, IndexMut},
 };
 
@@ -126,6 +127,10 @@ impl Nodes {
         }
     }
 
+    fn contains(&self, id: NodeId) -> bool {
+        id.0 < self.0.len() as u64
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &Node)> {
         (0..).map(NodeId).zip(&self.0)
     }
@@ -170,13 +175,19 @@ pub(crate) struct Group<'a> {
     /// Whether the group has the right number of replicas, and all are on live nodes that may keep them.
     pub is_complete: bool,
     pub is_deleting: bool,
-    /// Whether the group is only repaired: it is retired, or its table is being loaded.
-    pub is_exempt: bool,
+    pub is_retired: bool,
+    /// Whether a restore or an import is loading the table.
+    pub is_loading: bool,
 }
 
 impl Group<'_> {
     pub fn id(&self) -> PartitionId {
         self.description.id
+    }
+
+    /// Returns whether the group is only repaired, and not balanced or resized.
+    pub fn is_exempt(&self) -> bool {
+        self.is_retired || self.is_loading
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -189,6 +200,10 @@ impl Group<'_> {
 
     /// Returns the amount of each [`Measure`] that the group's replica on `node` accounts for.
     pub fn amounts_on(&self, node: NodeId) -> [f64; 3] {
+        if self.is_retired {
+            // It will soon be deleted, so no other replica should make room for it.
+            return [0.0; 3];
+        }
         let load = self.stats.load;
         [if self.leader == Some(node) { load.of_leader() } else { load.of_replica() }, self.stats.bytes as f64, 1.0]
     }
@@ -205,6 +220,30 @@ pub(crate) struct Round<'a> {
     pub moves: Vec<Move>,
 }
 
+/// The state of a table or global index that affects its partitions.
+#[derive(Clone, Copy, Default)]
+struct TableState {
+    is_deleting: bool,
+    is_loading: bool,
+}
+
+impl TableState {
+    fn of(catalog: &Catalog, id: TableId) -> TableState {
+        let Some(table) = catalog.owning_table(id) else { return TableState::default() };
+        let is_index_deleted = table.global_index_by_id(id).is_some_and(|index| !index.is_maintained());
+        TableState {
+            is_deleting: table.status == TableStatus::Deleting || is_index_deleted,
+            is_loading: is_loading(catalog, table.id),
+        }
+    }
+}
+
+/// Advances an iterator over a map to the key `id`, and returns its value.
+fn seek<'a, T>(entries: &mut Peekable<btree_map::Iter<'a, PartitionId, T>>, id: PartitionId) -> Option<&'a T> {
+    while entries.next_if(|(key, _)| **key < id).is_some() {}
+    entries.next_if(|(key, _)| **key == id).map(|(_, value)| value)
+}
+
 /// The statistics of a partition that no leader has reported yet.
 static UNKNOWN: std::sync::LazyLock<PartitionStats> = std::sync::LazyLock::new(PartitionStats::default);
 
@@ -214,33 +253,41 @@ impl<'a> Round<'a> {
         let usable_count = nodes.iter().filter(|(_, node)| node.is_usable).count();
         let groups = Vec::with_capacity(catalog.partitions().len());
         let mut round = Round { catalog, view, settings, nodes, groups, usable_count, moves: Vec::new() };
-        catalog.partitions().for_each(|partition| round.add_group(partition));
+        // Walk the maps in step, because a lookup for each of 100,000 partitions would take most of the round.
+        let (mut stats, mut leaders) = (view.partitions.iter().peekable(), view.leaders.iter().peekable());
+        let retired: BTreeSet<PartitionId> = Resizes(catalog).all_retired().collect();
+        let mut tables = BTreeMap::new();
+        for partition in catalog.partitions() {
+            let table = *tables.entry(partition.table).or_insert_with(|| TableState::of(catalog, partition.table));
+            let group = Group {
+                description: partition,
+                stats: seek(&mut stats, partition.id).unwrap_or(&UNKNOWN),
+                leader: seek(&mut leaders, partition.id).copied().filter(|node| round.nodes.contains(*node)),
+                is_changing: table.is_loading && is_building(catalog, partition.id),
+                is_complete: false,
+                is_deleting: table.is_deleting,
+                is_retired: retired.contains(&partition.id),
+                is_loading: table.is_loading,
+            };
+            round.add_group(group);
+        }
         round
     }
 
-    fn add_group(&mut self, description: &'a PartitionDescription) {
+    /// Completes the group with its pending changes, and adds its replicas to their nodes.
+    fn add_group(&mut self, mut group: Group<'a>) {
+        let Group { description, stats, leader: current_leader, .. } = group;
         let (catalog, id) = (self.catalog, description.id);
         let (plan, is_resizing) = (catalog.plan(id), Resizes(catalog).plan_of(id).is_some());
         let members = if plan.is_some() { target(catalog, description) } else { &description.members };
-        let stats = self.view.partitions.get(&id).unwrap_or(&UNKNOWN);
-        let current_leader = self.view.leaders.get(&id).copied().filter(|node| catalog.node(*node).is_some());
         let is_member = |node: &NodeId| members.iter().any(|member| member.node == *node);
         let is_intact = |member: &Member| {
             self.nodes[member.node].is_usable && self.nodes[member.node].is_alive && !catalog.is_lost(member.replica)
         };
-        let table = catalog.owning_table(description.table);
-        let group = Group {
-            description,
-            stats,
-            leader: stats.next_leader.filter(is_member).or(current_leader),
-            is_changing: plan.is_some() || is_resizing || is_building(catalog, id),
-            is_complete: members.len() == target_replica_count(id, self.usable_count) && members.iter().all(is_intact),
-            is_deleting: table.is_some_and(|table| {
-                let index = table.global_index_by_id(description.table);
-                table.status == TableStatus::Deleting || index.is_some_and(|index| !index.is_maintained())
-            }),
-            is_exempt: Resizes(catalog).is_retired(id) || table.is_some_and(|table| is_loading(catalog, table.id)),
-        };
+        group.leader = stats.next_leader.filter(is_member).or(current_leader);
+        group.is_changing |= plan.is_some() || is_resizing;
+        group.is_complete =
+            members.len() == target_replica_count(id, self.usable_count) && members.iter().all(is_intact);
         for member in members {
             let node = &mut self.nodes[member.node];
             node.groups.push(self.groups.len());
@@ -271,7 +318,7 @@ impl<'a> Round<'a> {
 
     /// Returns whether the optional rules may change the group.
     pub fn is_available(&self, group: &Group<'_>) -> bool {
-        let is_blocked = group.is_changing || group.is_deleting || group.is_exempt;
+        let is_blocked = group.is_changing || group.is_deleting || group.is_exempt();
         !is_blocked && group.is_complete && group.leader.is_some() && group.stats.cooldown.retry <= self.view.now
     }
 

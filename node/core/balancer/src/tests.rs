@@ -5,7 +5,7 @@ mod model;
 mod repair;
 mod rules;
 
-use crate::{Mode, Move, Settings, view::ClusterView};
+use crate::{Mode, Move, Settings, round::Round, view::ClusterView};
 use stator_catalog::{
     testing::{self, cluster, create, done, node, refused, spec},
     *,
@@ -22,7 +22,7 @@ fn view(alive: impl IntoIterator<Item = u64>) -> ClusterView {
 
 /// Returns the moves of the rules that always run.
 fn moves(catalog: &Catalog, view: &ClusterView) -> Vec<Move> {
-    crate::moves::moves(catalog, view, &Settings::default(), Mode::Off)
+    crate::moves::moves(Round::new(catalog, view, &Settings::default()), Mode::Off)
 }
 
 /// Formats a partition's members as node ids with `v` for voter or `l` for learner, such as `1v 2l`.

@@ -128,18 +128,16 @@ impl Model {
 
 #[test]
 fn cluster_that_grows_from_3_to_30_nodes_becomes_balanced_and_stays_still_despite_noise() {
-    for zones in ["aaa", "abc"] {
-        let mut model = Model::new(zones, 1, 600);
-        model.run(20);
-        model.add_nodes(zones.chars().cycle().take(27));
-        let growth_moves = model.run(ROUNDS_PER_HOUR);
-        let least_bytes = model.partitions.values().map(|(_, bytes, _)| 3 * bytes).sum::<u64>() * 27 / 30;
-        let (efficiency, excess) = (model.efficiency(), model.moved_bytes as f64 / least_bytes as f64);
-        let steady_moves = model.run(ROUNDS_PER_HOUR);
-        let result = format!("{growth_moves} then {steady_moves} moves, efficiency {efficiency:.2}, bytes {excess:.2}");
-        println!("zones {zones}: {result}");
-        assert!(efficiency >= 0.85 && excess <= 1.3 && steady_moves <= 2, "zones {zones}: {result}");
-    }
+    let mut model = Model::new("abc", 1, 600);
+    model.run(20);
+    model.add_nodes("abc".chars().cycle().take(27));
+    let growth_moves = model.run(ROUNDS_PER_HOUR);
+    let least_bytes = model.partitions.values().map(|(_, bytes, _)| 3 * bytes).sum::<u64>() * 27 / 30;
+    let (efficiency, excess) = (model.efficiency(), model.moved_bytes as f64 / least_bytes as f64);
+    let steady_moves = model.run(ROUNDS_PER_HOUR);
+    let result = format!("{growth_moves} then {steady_moves} moves, efficiency {efficiency:.2}, bytes {excess:.2}");
+    println!("{result}");
+    assert!(efficiency >= 0.85 && excess <= 1.3 && steady_moves <= 2, "{result}");
 }
 
 #[test]

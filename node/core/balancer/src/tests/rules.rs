@@ -88,12 +88,12 @@ impl Given {
             Move::Members(proposal) => format!("repair {}", proposal.partition),
             Move::Reverse { partition } => format!("reverse {partition}"),
         };
-        let moves = crate::moves::moves(&self.catalog, &self.view, &self.settings, self.settings.mode);
+        let moves = crate::moves::moves(Round::new(&self.catalog, &self.view, &self.settings), self.settings.mode);
         moves.into_iter().map(describe).collect()
     }
 
     fn is_hot(&self, partition: usize) -> bool {
-        let round = crate::round::Round::new(&self.catalog, &self.view, &self.settings);
+        let round = Round::new(&self.catalog, &self.view, &self.settings);
         crate::resize::LoadLimits::of(&round).is_hot(&round, &round.groups[partition])
     }
 }
@@ -125,7 +125,7 @@ fn replicas_that_share_a_zone_are_separated_and_balancing_keeps_them_apart() {
     assert_eq!(given("abcb", "124").moves(), ["move 1 4>3 Zone"]);
     assert_eq!(given("abab", "123").moves(), NONE, "two zones cannot do better");
     let moves = given("abcc", "123 123 123 123").with_mib(&[100; 4]).moves();
-    assert_eq!(moves, ["move 1 3>4 Size", "move 2 3>4 Size"]);
+    assert_eq!(moves, ["move 1 3>4 Size"]);
 }
 
 #[test]
@@ -200,10 +200,15 @@ fn node_with_more_cores_gets_more_load() {
 #[test]
 fn replica_move_takes_the_largest_partition_within_half_the_difference() {
     let cluster = || given("abcc", "123 123 123").with_mib(&[600, 400, 100]);
-    assert_eq!(cluster().moves(), ["move 2 3>4 Size", "move 3 3>4 Size"]);
+    assert_eq!(cluster().moves(), ["move 2 3>4 Size"]);
     let mut cooling = cluster();
     cooling.stats(2).cooldown.replica = Some((NodeId(3), cooling.view.now + HOUR));
     assert_eq!(cooling.moves(), ["move 3 3>4 Size"]);
+}
+
+#[test]
+fn nodes_below_the_mean_are_evened_out_when_zones_pin_the_others() {
+    assert_eq!(given("abcc", "123 123 123 124").with_mib(&[100; 4]).moves(), ["move 1 3>4 Size"]);
 }
 
 #[test]
