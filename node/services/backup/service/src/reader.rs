@@ -31,11 +31,6 @@ impl RestorePoint {
         self.manifest.parts.iter().flat_map(|part| &part.base_files).map(|file| file.bytes).sum()
     }
 
-    /// Returns the size of the base snapshot and the log segments in bytes. The table's items are not larger.
-    pub fn bytes_max(&self) -> u64 {
-        self.manifest.files().map(|(_, file)| file.bytes).fold(0, u64::saturating_add)
-    }
-
     /// Returns the index of the part that contains the keys immediately after `after`.
     pub fn part_of(&self, after: &[u8]) -> usize {
         self.manifest.parts.iter().rposition(|part| part.token.to_be_bytes()[..] <= *after).unwrap_or(0)

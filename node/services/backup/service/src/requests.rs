@@ -3,7 +3,7 @@
 
 use crate::{
     Archive, ArchiveError,
-    resizes::{ask_retired, ask_routed},
+    resizes::{ask_retired, ask_routed, partition_count},
 };
 use stator_archive::Folder;
 use stator_catalog::{
@@ -120,7 +120,7 @@ impl Archive {
         let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
         match self.store.manifest(&key).await {
             Err(error) if error.is_permanent() => Ok(0),
-            manifest => Ok(manifest?.parts.len()),
+            manifest => manifest.map(|manifest| partition_count(&manifest)),
         }
     }
 

@@ -126,6 +126,16 @@ pub(crate) fn has_other_end(stored: &[LogEnd], end: &LogEnd) -> bool {
     stored.iter().any(|other| other.partition == end.partition && other != end)
 }
 
+/// Returns the number of partitions that the table had after the last split or merge in the manifest.
+pub(crate) fn partition_count(manifest: &Manifest) -> usize {
+    let mut first_tokens = BTreeSet::<u64>::new();
+    for (range, _) in manifest.logs() {
+        first_tokens.retain(|token| !range.tokens().contains(token));
+        first_tokens.insert(range.first_token);
+    }
+    first_tokens.len()
+}
+
 impl Store {
     /// Lists the markers that end the logs of a backup chain's retired partitions.
     pub async fn log_ends(&self, folder: &Folder) -> Result<Vec<LogEnd>, ArchiveError> {

@@ -140,6 +140,16 @@ async fn parts_together_have_each_item_once_at_any_time_across_splits_and_merges
 }
 
 #[tokio::test]
+async fn partition_count_follows_splits_and_merges() {
+    let store = new_store();
+    let manifest = store_chain(&store, 0).await;
+    for (period, layout) in (1u64..).zip(LAYOUTS) {
+        let point = store.at(manifest.clone(), period * PERIOD_MS).await.unwrap();
+        assert_eq!(crate::resizes::partition_count(&point.manifest), layout.len());
+    }
+}
+
+#[tokio::test]
 async fn token_range_is_read_across_parts_and_resumes_after_any_key() {
     let store = new_store();
     let point = store.at(store_chain(&store, 0).await, END_MS - 7).await.unwrap();
