@@ -91,8 +91,6 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 135),
         Mutant::SkipDeduplication | Mutant::NewIdForEachAttempt | Mutant::AppliedIndexBeforeRows => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
-        Mutant::PurgeTooEarly => swarm(&[], 12, 34),
-        Mutant::TruncateSnapshot => swarm(&[], 12, 59),
         Mutant::AdvanceCursorEarly
         | Mutant::TrimUnread
         | Mutant::ApplyDeliveryAfterGap
@@ -169,6 +167,8 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::EvaluateBeforeOwnTerm => scenarios::NEW_LEADER,
         Mutant::RemoveWithoutDraining | Mutant::KeepRemovedVoters => scenarios::RAPID_NODE_REMOVAL,
         Mutant::PurgeDuringSnapshot => scenarios::SNAPSHOT_UNDER_WRITES,
+        Mutant::PurgeTooEarly => scenarios::KILL_AFTER_PURGE,
+        Mutant::TruncateSnapshot => scenarios::SNAPSHOT_OF_MANY_CHUNKS,
         Mutant::NoVoteWhileInstalling => scenarios::VOTER_WITHOUT_STATE,
         Mutant::ReadBeforeCaughtUp => scenarios::RETURNING_READER,
         Mutant::ReadDroppedRows | Mutant::ReopenRemoved => scenarios::DROPPED_REPLICA,

@@ -457,6 +457,10 @@ scenarios! {
     LOST_PREDECESSOR = "lost-predecessor", entries::lost_predecessor;
     /// A replica needs a snapshot, but its disk is too full to write or to ingest the files until later.
     FULL_SNAPSHOT_RECEIVER = "full-snapshot-receiver", catching_up::full_snapshot_receiver;
+    /// A replica catches up with a snapshot whose items fill several chunks.
+    SNAPSHOT_OF_MANY_CHUNKS = "snapshot-of-many-chunks", catching_up::snapshot_of_many_chunks;
+    /// A follower is killed just after it has purged its Raft log, and loses all rows that it has not flushed.
+    KILL_AFTER_PURGE = "kill-after-purge", catching_up::kill_after_purge;
     /// A fourth node joins, and gets its share of the replicas without an operator.
     NEW_NODE = "new-node", balancing::new_node;
     /// A node stays down until its replicas are rebuilt on other nodes, and then returns.

@@ -9,9 +9,10 @@ use crate::{client::NODE_TIMEOUT, clock::true_wall_ms};
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_dynamodb_api::Operation;
+use stator_environment::{Direction, Family, KeyRange};
 use stator_item::NodeId;
 use stator_storage::memory::FileStep;
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 use tokio::time::sleep;
 
 const PK: &str = "key 0";
@@ -100,6 +101,63 @@ pub(super) fn full_snapshot_receiver(seed: u64) -> ScenarioResult {
         sleep(Duration::from_secs(2)).await;
         let read = ctx.ask(behind, Operation::GetItem, eventual_get(), NODE_TIMEOUT).await.and_then(number_in);
         result.record(check_eq("value on the rebuilt replica", read, Some(ctx.last())));
+        result
+    })
+}
+
+pub(super) fn snapshot_of_many_chunks(seed: u64) -> ScenarioResult {
+    const ITEMS: usize = 40;
+    let mut settings = slow_snapshots();
+    settings.consensus.background_bytes_per_second = 1 << 20;
+    run_scenario(seed, settings, async |ctx| {
+        let mut result = ScenarioResult::default();
+        let leader = ctx.wait_stable(PK).await.leader;
+        for number in 0..ITEMS {
+            let pk = ctx.pk(number, true);
+            assert_eq!(ctx.check_writable(leader, &pk, ELECTED_WITHIN).await, None);
+        }
+        let (behind, _) = fall_behind(ctx).await;
+        sleep(2 * ELECTED_WITHIN).await;
+        result.record(check_eq("items on the rebuilt replica", stored_items(ctx, behind), ITEMS));
+        result
+    })
+}
+
+/// Counts the test table's rows on the node's disk. Their keys begin with the table's id.
+fn stored_items(ctx: &ScenarioContext, node: NodeId) -> usize {
+    let prefix = |table: u64| table.to_be_bytes().to_vec().into();
+    let range = KeyRange { start: prefix(ctx.table.0), end: Some(prefix(ctx.table.0 + 1)) };
+    let view = ctx.cluster.rows(node).expect("the node has a disk").view().expect("the disk works");
+    let mut count = 0;
+    let scanned = view.scan(Family::Items, &range, Direction::Forward, &mut |_, _| {
+        count += 1;
+        ControlFlow::Continue(())
+    });
+    scanned.expect("the disk works");
+    count
+}
+
+pub(super) fn kill_after_purge(seed: u64) -> ScenarioResult {
+    run_scenario(seed, slow_snapshots(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        // Repeat, because a background flush may happen to precede the kill.
+        for _ in 0..4 {
+            let leader = ctx.wait_stable(PK).await.leader;
+            let follower = ctx.others(leader)[0];
+            ctx.cluster.rows(follower).expect("the node has a disk").flush().expect("the flush succeeds");
+            assert_eq!(ctx.check_writable(leader, PK, ELECTED_WITHIN).await, None);
+            // This is longer than the interval between purges.
+            sleep(Duration::from_millis(800)).await;
+            ctx.cluster.disk(follower, |disk| disk.rows.crash(|_| 0));
+            ctx.cluster.kill(follower);
+            let started = ctx.cluster.start(follower).await;
+            sleep(Duration::from_secs(2)).await;
+            let is_up = started.is_ok() && ctx.cluster.is_up(follower);
+            result.record((!is_up).then(|| format!("node {follower} cannot recover its rows from its Raft log")));
+            if !is_up {
+                break;
+            }
+        }
         result
     })
 }
