@@ -30,7 +30,7 @@ use stator_commands::{
     archive::{ArchiveBarrier, MoveChain, RetainChains},
     regions::CLOCK_SKEW_MS_MAX,
 };
-use stator_item::{IndexNumber, Timestamp};
+use stator_item::Timestamp;
 use stator_mutants::{Mutant, is};
 use stator_rows::ReadError;
 
@@ -56,7 +56,7 @@ impl Write for ArchiveBarrier {
             return Ok(ctx.refused(Refusal::NoSuchTable));
         }
         let state = reader.state();
-        let count = state.counts.get(&IndexNumber::ITEMS).copied().unwrap_or_default();
+        let count = state.counts().first().copied().unwrap_or_default();
         let at_ms = self.at_ms.max(reader.last_timestamp().wall_ms);
         let reply = Ok(Reply::Barrier(PointInTime { at_ms, items: count.items, bytes: count.bytes }));
         if self.at_ms <= state.parts.archive.barrier_ms {

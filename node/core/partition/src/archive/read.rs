@@ -131,7 +131,7 @@ impl Read for DescribeArchiveLog {
         let status = ArchiveStatus {
             chains: state.parts.archive.chains.clone(),
             stored_ms: None,
-            items: state.counts.get(&IndexNumber::ITEMS).map_or(0, |count| count.items),
+            items: state.counts().first().map_or(0, |count| count.items),
             are_indexes_caught_up: !crate::parts::Part::has_pending_work(&state.parts.feeds, state.last_change()),
         };
         let successors = resize::successors(state).iter().map(|one| (one.id, one.tokens)).collect();

@@ -293,3 +293,12 @@ fn partition_is_drained_for_a_chain_only_after_its_cursor_is_dropped() {
     send_write(&mut leader, MoveChain::End { chain: SECOND });
     assert_eq!(drained(&leader), [true; 3]);
 }
+
+#[test]
+fn barrier_and_status_report_an_estimated_count_below_zero_as_zero() {
+    let mut leader = with_chains(&[1]);
+    leader.replica.state.counts.values_mut().for_each(|count| (count.items, count.bytes) = (u64::MAX, u64::MAX));
+    assert_eq!(ask(&leader, DescribeArchive).items, 0);
+    let point = send_write(&mut leader, ArchiveBarrier { at_ms: 0 });
+    assert_eq!((point.items, point.bytes), (0, 0));
+}

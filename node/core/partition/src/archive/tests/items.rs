@@ -40,7 +40,7 @@ fn backup_snapshot_has_each_item_of_the_partition_once_for_any_page_size() {
     let leader = middle_of_three(&table(true, true), |leader| {
         (2_000..2_020).for_each(|ms| write_at(leader, ms, &format!("put a={ms} r=1 n=1")));
     });
-    let row_keys = own_rows(&leader.replica, IndexNumber::ITEMS);
+    let row_keys = own_rows(&leader.replica, stator_item::IndexNumber::ITEMS);
     let read = |after: &[u8], bytes_max| ask(&leader, ReadBaseSnapshot { after: after.to_vec().into(), bytes_max });
     let whole = read(&[], u64::MAX);
     let keys: Vec<Bytes> = whole.rows.iter().map(|row| row.key.clone()).collect();
