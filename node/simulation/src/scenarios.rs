@@ -369,6 +369,10 @@ scenarios! {
     END_MARKERS = "end-markers", archive::resizes::other_histories;
     /// An incremental export reads two backup chains whose partitions split and merge.
     EXPORT_ACROSS_RESIZES = "export-across-resizes", archive::files::exports::incremental_across_resizes;
+    /// A restore starts while the uploads of one partition fail.
+    PARTITION_BEHIND = "partition-behind", archive::partition_behind;
+    /// An export resumes in the middle of a partition.
+    RESUMED_EXPORT = "resumed-export", archive::files::resumed_export;
     /// The leader that runs a trigger loses power shortly after a function call, on a table with little load. No record
     /// may be delivered twice.
     IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;

@@ -75,6 +75,23 @@ pub(super) fn failing_store(seed: u64) -> ScenarioResult {
     })
 }
 
+/// A restore starts while only the uploads of the table's last partition fail.
+pub(super) fn partition_behind(seed: u64) -> ScenarioResult {
+    with_fixture(seed, small_settings(), async |fixture| {
+        fixture.enable_pitr().await?;
+        let last = fixture.catalog().routing().partitions(fixture.ctx.table).map(|partition| partition.id).next_back();
+        let log = format!("/{}/log-", last.ok_or("the table has no partitions")?.0);
+        fixture
+            .stores
+            .inject_faults(move |call| (call.is_write && call.key.contains(&log)).then_some(StoreFault::Unavailable));
+        fixture.write(KEYS).await?;
+        let name = fixture.start_restore(&RestoreSource::Latest).await?;
+        sleep(RESUME_WAIT).await;
+        fixture.stores.heal();
+        fixture.check_contents(&name, &[&fixture.items]).await
+    })
+}
+
 /// A leader is paused with backup uploads in flight: first of the base snapshot, then of change segments. Its successor
 /// uploads the same data and more. Then the old uploads complete, and the old leader resumes while it is isolated.
 pub(super) fn deposed_uploader(seed: u64) -> ScenarioResult {

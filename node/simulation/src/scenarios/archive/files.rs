@@ -135,6 +135,22 @@ fn csv_in(bucket: &str) -> Json {
     json!({"InputFormat": "CSV", "S3BucketSource": {"S3Bucket": bucket, "S3KeyPrefix": "in/"}})
 }
 
+/// Two uploads of an export fail, so that it resumes in the middle of a partition.
+pub(crate) fn resumed_export(seed: u64) -> ScenarioResult {
+    let settings = stator_backup_service::Settings { export_file_bytes: 64, ..small_settings() };
+    with_fixture(seed, settings, async |fixture| {
+        fixture.stores.buckets.get_or_create(BUCKET);
+        fixture.enable_pitr().await?;
+        let mut uploads = 0;
+        fixture.stores.inject_faults(move |call| {
+            let is_upload = call.is_write && call.key.ends_with(".json.gz");
+            uploads += u32::from(is_upload);
+            (is_upload && matches!(uploads, 2 | 4)).then_some(StoreFault::Unavailable)
+        });
+        fixture.check_export(fixture.start_export(BUCKET, json!({})).await, &fixture.items).await
+    })
+}
+
 pub(crate) fn crash_during_export(seed: u64) -> ScenarioResult {
     with_fixture(seed, small_settings(), async |fixture| {
         fixture.stores.buckets.get_or_create(BUCKET);
