@@ -88,14 +88,12 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         | Mutant::StrongAsEventual
         | Mutant::ReplyBeforeApplied
         | Mutant::KeepStaleIndexEntry => INDEXED,
-        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 135),
         Mutant::SkipDeduplication | Mutant::NewIdForEachAttempt | Mutant::AppliedIndexBeforeRows => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::AdvanceCursorEarly
         | Mutant::TrimUnread
         | Mutant::ApplyDeliveryAfterGap
         | Mutant::SkipRangeInBackfill => DELIVERED,
-        Mutant::ApplyDeliveryTwice => swarm(&["global-index"], 30, 10),
         Mutant::SkipRequestTokenClaim => swarm(&["bank"], 15, 1),
         Mutant::ThrottleTooLate | Mutant::GrantAndKeepCapacity => THROTTLED,
         Mutant::SkipChangeRecord | Mutant::ChangeRecordOutsideBatch | Mutant::ChildBeforeParentClosed => {
@@ -112,9 +110,6 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         | Mutant::FillCacheFromFollower => swarm(&["cached"], 15, 1),
         Mutant::CacheIgnoresIntent => accelerated(&["transact-append"], 15, 37),
         Mutant::KeepStaleQueryPages => accelerated(&["set"], 15, 1),
-        // Catching this mutant needs a request to be retried after its response was lost, which happens in about one
-        // seed in fifty.
-        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 162),
         Mutant::ReadIgnoresIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteIgnoresIntent
         | Mutant::TransactGetIgnoresIntent
@@ -214,6 +209,9 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::IgnoreClockSkew => scenarios::ARCHIVE_CLOCKS_AHEAD,
         Mutant::RestoreAfterFirstPartition => scenarios::PARTITION_BEHIND,
         Mutant::ResumeExportAtPartition => scenarios::RESUMED_EXPORT,
+        Mutant::ReadBeforeOwnTerm => scenarios::NEW_LEADER_READ,
+        Mutant::ApplyDeliveryTwice => scenarios::LATE_DELIVERY,
+        Mutant::ForgetRequestTokens => scenarios::RETRY_AFTER_RESIZE,
         Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
         Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
         Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,

@@ -489,6 +489,10 @@ scenarios! {
     INDEX_SPLITS_DURING_DELIVERY = "index-splits-during-delivery", resized_indexes::index_splits_during_delivery;
     /// A global index is deleted while a retired partition still has changes for it.
     INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
+    /// The first attempt of a delivery to a global index arrives after a later delivery.
+    LATE_DELIVERY = "late-delivery", resized_indexes::late_delivery;
+    /// A new leader gets reads while its heartbeats are acknowledged, but its first log entry is not.
+    NEW_LEADER_READ = "new-leader-read", outages::new_leader_read;
     /// The node that builds a restored partition loses power and restarts, at a later step in each round.
     BUILDER_CRASHES = "builder-crashes", archive::builds::builder_crashes;
     /// The node that builds a restored partition stays down until the table is ACTIVE, and finally for good.

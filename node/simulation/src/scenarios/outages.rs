@@ -3,13 +3,13 @@
 use super::{
     ScenarioResult,
     context::{
-        ELECTED_WITHIN, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, is_condition_refused, never_quiescent,
-        run_scenario,
+        ELECTED_WITHIN, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, is_condition_refused,
+        never_quiescent, run_scenario,
     },
 };
 use crate::client::NODE_TIMEOUT;
 use stator_item::NodeId;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 const PK: &str = "key 0";
 
@@ -79,6 +79,33 @@ pub(super) fn new_leader(seed: u64) -> ScenarioResult {
                     is_refused.then(|| format!("{pk} exists, but the new leader failed the condition: {answer:?}")),
                 );
             }
+            if !ctx.restart(leadership.leader, &mut result).await {
+                return result;
+            }
+        }
+        result
+    })
+}
+
+/// A leader crashes right after acknowledging a write. Its successor gets a lease from heartbeats while its first log
+/// entry is delayed, so it has not applied that write yet. It must not serve a strongly consistent read.
+pub(super) fn new_leader_read(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for _ in 0..4 {
+            let leadership = ctx.wait_stable(PK).await;
+            let is_acknowledged = ctx.put_next(leadership.leader, PK, WRITE_TIMEOUT).await;
+            ctx.cluster.kill(leadership.leader);
+            ctx.cluster.network.delay_appends(Arc::new(|_| Some(Duration::from_millis(800))));
+            if is_acknowledged && let Some(next) = ctx.successor(PK, leadership, ELECTED_WITHIN).await {
+                let mut stale = None;
+                for _ in 0..12 {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    stale = stale.or(ctx.read(next.leader, PK, READ_TIMEOUT).await.filter(|read| *read < ctx.last()));
+                }
+                result.record(stale.map(|read| format!("the new leader returned {read} instead of {}", ctx.last())));
+            }
+            ctx.cluster.network.heal_all();
             if !ctx.restart(leadership.leader, &mut result).await {
                 return result;
             }

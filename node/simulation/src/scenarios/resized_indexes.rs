@@ -1,10 +1,12 @@
-//! Scenarios in which a table or its global index is resized while changes are on their way to the index.
+//! Scenarios in which a table or its global index is resized, or a message is delayed, while changes are on their way
+//! to the index.
 
 use super::{
     ScenarioResult,
     api_client::{attributes, check_eq, create_test_table, keys, number, poll_until, request_ok, with},
     context::{ELECTED_WITHIN, LONG_TIMEOUT, ScenarioContext, key, never_quiescent, run_scenario},
 };
+use crate::network::NetworkConditions;
 use serde_json::json;
 use stator_catalog::{Catalog, Resizes};
 use stator_dynamodb_api::Operation;
@@ -141,6 +143,33 @@ pub(super) fn index_deleted_after_split(seed: u64) -> ScenarioResult {
         let is_deleted = |catalog: &Catalog| Resizes(catalog).retired(table).next().is_none();
         ctx.wait_for_catalog("the deletion of the retired partition", is_deleted).await;
         result.record(None);
+        result
+    })
+}
+
+/// The first attempt of a delivery is held back until its retry and a later change of the same item have arrived. It
+/// must not restore the item's old entry.
+pub(super) fn late_delivery(seed: u64) -> ScenarioResult {
+    run_with_index(seed, async |ctx, index| {
+        let (mut result, source, receiver) = (ScenarioResult::default(), NodeId(1), NodeId(4));
+        let (catalog, network) = (ctx.cluster.newest_catalog().expect("a node is up"), ctx.cluster.network.clone());
+        let of_index = catalog.routing().partition(index, Token::MIN).expect("the index has a partition").id;
+        let put = |n: u32| json!({"TableName": TABLE, "Item": with(key("any"), json!({"n": number(n)}))});
+        ctx.make_leader(ctx.partition_of("any"), source).await;
+        ctx.make_leader(of_index, receiver).await;
+        network.set_conditions(NetworkConditions {
+            late_per_mille: 1_000,
+            loss_per_mille: 0,
+            ..NetworkConditions::default()
+        });
+        network.cut(source, receiver);
+        ctx.ask(source, Operation::PutItem, put(1), LONG_TIMEOUT).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        network.heal(source, receiver);
+        request_ok(ctx, Operation::PutItem, put(2)).await;
+        tokio::time::sleep(ELECTED_WITHIN).await;
+        network.heal_all();
+        result.record(check_entries(ctx, 1).await);
         result
     })
 }
