@@ -138,8 +138,8 @@ fn snapshot_of_any_size_is_downloaded_in_bounded_pieces() {
     for (bytes, expected) in [(1, 1), (full, 1), (full + 1, 2), (2 * PIECE_BYTES_MAX, 3)] {
         let (catalog, snapshot) = with_bytes(bytes);
         let (mut download, mut count) = (Download::start(&snapshot.piece(0).unwrap()).unwrap(), 1);
-        while let Some((wanted, offset)) = download.missing() {
-            assert_eq!(wanted, digest(&catalog));
+        while let Some((expected, offset)) = download.missing() {
+            assert_eq!(expected, digest(&catalog));
             download.add(&snapshot.piece(offset).unwrap()).unwrap();
             count += 1;
         }

@@ -116,7 +116,7 @@ impl Resizer {
             let (node, retired, age) = (self.node.clone(), partition.clone(), now - *since);
             let delete = async move {
                 if let Err(refusal) = resize::delete_retired(&node, &retired, age < MEMBER_TIMEOUT).await {
-                    tracing::debug!(partition = %retired.id, %refusal, "could not delete a retired partition; will retry");
+                    tracing::debug!(partition = %retired.id, %refusal, "cannot delete the partition; will retry");
                 }
             };
             let tasks = &*self.node.environment().tasks;

@@ -98,7 +98,7 @@ fn resize_is_refused_until_a_new_backup_chain_has_its_manifest() {
 }
 
 #[test]
-fn merge_needs_neighbours_of_one_table() {
+fn merge_needs_adjacent_partitions_of_one_table() {
     let (mut catalog, table) = table_of(3);
     let other = active(&mut catalog, spec("other"));
     let (ids, foreign) = (routed(&catalog, table), routed(&catalog, other)[0]);

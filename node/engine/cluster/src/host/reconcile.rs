@@ -242,7 +242,7 @@ impl Host {
     /// Returns whether a replica without state may be opened.
     fn may_create(&self, partition: &PartitionDescription, catalog: &Catalog) -> bool {
         let resizes = Resizes(catalog);
-        // A retired partition claims nothing. But an ancestor that has not applied `Retire` would still write its state.
+        // A retired partition claims nothing. But an ancestor that has yet to retire would overwrite its state.
         let is_retired = resizes.is_retired(partition.id);
         let overlapping = self.deps.claims.overlapping(ItemRange::of(partition));
         let is_claimed = overlapping.into_iter().any(|other| !is_retired || other < partition.id)
@@ -283,9 +283,9 @@ impl Host {
         });
         self.replicas.write().insert(partition.id, replica.clone());
         self.replica_changes.send_replace(self.client.copy.revision());
-        let is_founder =
+        let is_initial_member =
             partition.epoch == 1 && partition.members.iter().any(|initial| initial.replica == member.replica);
-        if is_founder && !is_new_and_retired {
+        if is_initial_member && !is_new_and_retired {
             self.bootstrap_group(partition.clone(), replica.clone());
         }
         Ok(replica)

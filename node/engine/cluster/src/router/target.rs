@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub(crate) enum Target {
     /// Whichever partition owns the token.
     Token(TableId, Token),
-    /// This partition or, with `follow`, its descendant that owns that token. The table is known after the first lookup.
+    /// This partition or, with `follow`, its descendant that owns that token. The first lookup sets the table.
     Partition { id: PartitionId, table: Option<TableId>, follow: Option<Token> },
 }
 

@@ -96,8 +96,8 @@ impl RestorePoint {
                 let tokens = tokens.clone();
                 let add = move |records| {
                     let changes = decode_changes(records)?;
-                    let wanted = changes.iter().filter(|change| tokens.contains(&token_of(&change.key)));
-                    wanted.for_each(|change| fold.add(change, mode));
+                    let requested = changes.iter().filter(|change| tokens.contains(&token_of(&change.key)));
+                    requested.for_each(|change| fold.add(change, mode));
                     Ok(fold)
                 };
                 let label = self.manifest.folder().segment(range.partition, segment.span());
