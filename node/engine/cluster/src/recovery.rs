@@ -13,14 +13,14 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery, Resizes,
+    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery, Resizes, SCALE_OUT_FORMAT,
     cluster::format_nodes,
     placement::{configurations, has_majority},
     recovery::Survivor,
 };
 use stator_consensus::LogPosition;
 use stator_environment::DiskError;
-use stator_item::{NodeId, PartitionId, ReplicaId};
+use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -45,6 +45,12 @@ pub enum RecoveryError {
     LostNodesMismatch(BTreeSet<NodeId>),
     #[error("node {0} runs an older release: start this release on all surviving nodes")]
     OldRelease(NodeId),
+    #[error(
+        "node {node} has items in partition {partition}, which no surviving replica of the catalog knows, so a \
+         recovery would delete them: start another node that had the catalog, or copy the tables to a new cluster \
+         while this one still serves them"
+    )]
+    CatalogBehind { node: NodeId, partition: PartitionId },
     #[error("recovery failed on node {node}: {reason}. Try again")]
     Failed { node: NodeId, reason: String },
     #[error("{0}. Try again")]
@@ -113,6 +119,7 @@ impl Plan {
         let inventories = inventories(node, &catalog).await?;
         let catalog = newest_catalog(&inventories)?;
         let alive: BTreeSet<NodeId> = inventories.keys().copied().collect();
+        check_knows_successors(node, &catalog, &alive).await?;
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
@@ -194,6 +201,30 @@ async fn inventories(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, 
         };
     }
     Ok(inventories)
+}
+
+pub(crate) fn claims(host: &Host) -> Answer {
+    let claims = &host.deps.claims;
+    let partitions = claims.partitions(|_| true).into_iter();
+    Answer::Claims(partitions.filter_map(|id| Some((id, claims.of(id).range()?.table))).collect())
+}
+
+/// Fails if the surviving catalog has missed a split or merge. Nodes would remove the successors as unknown, although
+/// they hold all items of their range.
+async fn check_knows_successors(node: &Node, catalog: &Catalog, alive: &BTreeSet<NodeId>) -> Result<(), RecoveryError> {
+    let is_unknown = |(id, table): &(PartitionId, TableId)| {
+        *id > Resizes(catalog).last_partition_id() && catalog.routing().partitions(*table).next().is_some()
+    };
+    for &other in alive.iter().filter(|_| catalog.format() >= SCALE_OUT_FORMAT) {
+        let claims = match node.ask(other, &Message::Claims, STEP_TIMEOUT).await {
+            Some(Answer::Claims(claims)) => claims,
+            answer => return Err(failed(other, answer)),
+        };
+        if let Some((partition, _)) = claims.into_iter().find(is_unknown) {
+            return Err(RecoveryError::CatalogBehind { node: other, partition });
+        }
+    }
+    Ok(())
 }
 
 fn newest_catalog(inventories: &BTreeMap<NodeId, Inventory>) -> Result<Catalog, RecoveryError> {

@@ -43,6 +43,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::GetReadyToResize { source, plan } => resize::get_ready(host, source, plan).await,
         Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition),
+        Message::Claims => recovery::claims(host),
         Message::Heartbeat => heartbeat::answer(host),
         Message::Inventory => {
             recovery::inventory(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Inventory)

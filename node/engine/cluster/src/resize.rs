@@ -124,8 +124,9 @@ pub async fn delete_retired(
 ) -> Result<bool, Refusal> {
     let is_drained = match ask(node, partition.id, DescribeResize).await?.phase {
         Phase::Retired(_) => ask(node, partition.id, Drain::All).await?,
-        // `stator recover` restarted the partition from a replica that had missed the retirement.
-        Phase::Prepared(plan) => return ask(node, partition.id, Resize::Retire(plan.id())).await.map(|_| false),
+        // `stator recover` restarted the partition from a replica that had missed the retirement. Its leader
+        // retires it soon.
+        Phase::Prepared(_) => false,
         Phase::Idle => true,
     };
     if !is_drained {

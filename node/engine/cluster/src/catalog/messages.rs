@@ -72,6 +72,8 @@ pub(crate) enum Message {
     BalancerStatus,
     /// Requests the index of the last entry that the receiver's replica has applied. Since cluster format 8.
     AppliedIndex { partition: PartitionId },
+    /// Requests the partitions that own item rows on the receiver, for `stator recover`. Since cluster format 8.
+    Claims,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -129,6 +131,8 @@ pub(crate) enum Answer {
     BalancerStatus(Option<Box<BalancerStatus>>),
     /// `None` if the replica is not running.
     AppliedIndex(Option<u64>),
+    /// Each partition that owns item rows, with its table or global index.
+    Claims(Vec<(PartitionId, TableId)>),
 }
 
 /// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].

@@ -10,7 +10,11 @@ fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> S
 fn fake_survivor(cluster: &TestCluster, id: u64, known_revision: u64, replicas: BTreeMap<ReplicaId, SurvivingState>) {
     cluster.fake_heartbeats(id, 0, &[]);
     let inventory = move || Answer::Inventory(Inventory { catalog: None, known_revision, replicas: replicas.clone() });
-    cluster.network.answer(id, move |message| matches!(message, Message::Inventory).then(&inventory));
+    cluster.network.answer(id, move |message| match message {
+        Message::Inventory => Some(inventory()),
+        Message::Claims => Some(Answer::Claims(Default::default())),
+        _ => None,
+    });
 }
 
 /// Creates a partition on nodes 2 to 4 with a planned move to nodes 2, 5 and 6. These nodes, and the DAX-only node 7,

@@ -3,7 +3,11 @@
 mod rules;
 
 use super::*;
-use crate::{Consistency, recovery::Plan, testing::*};
+use crate::{
+    Consistency,
+    recovery::{Plan, RecoveryError},
+    testing::*,
+};
 use stator_catalog::Resizes;
 use stator_commands::{Command, Reply};
 use stator_environment::{Family, KeyRange};
@@ -246,13 +250,30 @@ fn recovery_from_one_replica_keeps_all_items_at_every_step_of_a_resize() {
             let recovery = Plan::compute(&node).await.unwrap().execute(&node, &lost).await.unwrap();
             assert_eq!(recovery.losses["t"].emptied, 0);
             if steps == 3 {
-                for source in &plan.sources {
-                    delete_retired(&node, node.catalog().partition(*source).unwrap(), true).await.unwrap();
-                }
+                retire(cluster, &plan).await;
             } else {
                 execute_to_end(&node, &plan).await;
             }
             assert_caught_up(cluster, table, survivor).await;
         });
     }
+}
+
+#[test]
+fn recovery_is_refused_if_the_surviving_catalog_has_missed_a_split() {
+    run_test(async |cluster| {
+        let table = filled_table(cluster, 1).await;
+        cluster.add(&[5, 6]).await;
+        cluster.move_to(CATALOG, &[1, 5, 6]).await;
+        sleep(2 * SECOND).await;
+        cluster.stop(6);
+        let plan = plan_resize(cluster, table).await;
+        execute_to_end(&cluster.node(1), &plan).await;
+        cluster.kill(1);
+        cluster.kill(5);
+        drop(cluster.launch(6).await);
+        sleep(3 * SECOND).await;
+        let refusal = Plan::compute(&cluster.node(2)).await.err();
+        assert!(matches!(refusal, Some(RecoveryError::CatalogBehind { .. })), "{refusal:?}");
+    });
 }

@@ -2,7 +2,7 @@
 
 use stator_catalog::Resizes;
 use stator_cluster::{Node, resize::cancel_or_complete};
-use stator_commands::resize::Phase;
+use stator_commands::resize::{Phase, Resize};
 use stator_environment::InFlight;
 use stator_partition::resize::{has_estimated_counts, phase};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -12,10 +12,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// not depend on a catalog that may have no majority.
 const PREPARED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Corrects estimated counts and cancels overdue plans, until the node stops.
+/// Corrects estimated counts and ends overdue plans, until the node stops.
 pub(crate) async fn run(node: Arc<Node>) {
     let environment = node.environment();
-    let (recounts, cancellations) = (InFlight::new(1), InFlight::new(usize::MAX));
+    let (recounts, overdue) = (InFlight::new(1), InFlight::new(usize::MAX));
     let mut prepared_since = BTreeMap::new();
     loop {
         environment.sleep(INTERVAL).await;
@@ -30,11 +30,16 @@ pub(crate) async fn run(node: Arc<Node>) {
             if let Phase::Prepared(plan) = phase {
                 let since = earlier.get(&(partition, plan.id())).copied().unwrap_or(now);
                 prepared_since.insert((partition, plan.id()), since);
-                // After `stator recover`, the catalog may know of a retirement that the replica has yet to apply.
-                if leads && now >= since + PREPARED_TIMEOUT && !Resizes(&node.catalog()).is_retired(partition) {
+                // After `stator recover`, the catalog may know of a retirement that is not in this replica's log.
+                let has_missed_retirement = Resizes(&node.catalog()).is_retired(partition);
+                if leads && (has_missed_retirement || now >= since + PREPARED_TIMEOUT) {
                     let node = node.clone();
-                    cancellations.spawn(&*environment.tasks, "cancel resize", partition, async move {
-                        if let Err(refusal) = cancel_or_complete(&node, &plan).await {
+                    overdue.spawn(&*environment.tasks, "end resize", partition, async move {
+                        let ended = match has_missed_retirement {
+                            true => replica.ask(Resize::Retire(plan.id())).await.map(drop),
+                            false => cancel_or_complete(&node, &plan).await.map(drop),
+                        };
+                        if let Err(refusal) = ended {
                             tracing::warn!(%partition, %refusal, "could not end an overdue split or merge; will retry");
                         }
                     });
