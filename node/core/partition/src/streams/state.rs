@@ -193,8 +193,7 @@ impl Part for Streams {
         (half(at.partitions.0), half(at.partitions.1))
     }
 
-    /// The catalog plans no merge for a table with a stream, because a shard has only one parent. A stream that was
-    /// enabled after the plan still continues.
+    /// A merge is cancelled if a source has a stream, because a shard has only one parent.
     fn merge(left: &Streams, _right: &Streams, at: &Merge) -> Streams {
         left.children(at.partition, at.left.last_change.max(at.right.last_change).next(), at.now_ms)
     }
