@@ -81,6 +81,12 @@ pub fn admit(phase: &Phase, command: &Command) -> Result<(), Refusal> {
     }
 }
 
+/// Returns whether a row of the `State` column family records the partition's retirement.
+pub fn is_retirement(partition: PartitionId, key: &[u8], value: &[u8]) -> bool {
+    matches!(keys::parse_state_key(partition, key), Some((tag::RESIZE, _)))
+        && stored::<ResizeState>(value).is_ok_and(|resize| resize.phase.is_retired())
+}
+
 /// Reads a stored partition's progress and whether it is retired, without loading its whole state.
 pub fn stored_progress(partition: PartitionId, rows: &dyn ReadRows) -> Result<Option<(Progress, bool)>, ReadError> {
     let (mut progress, mut is_retired) = (None, false);

@@ -79,6 +79,11 @@ pub trait SnapshotSource: Send + Sync + 'static {
 pub trait SnapshotSink: Send + 'static {
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError>;
 
+    /// Called after the last chunk. An error fails only this transfer, whereas one of `finish` stops the node.
+    fn validate(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
     /// Completes the snapshot installation. The new state is durable on return.
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError>;
 }

@@ -7,8 +7,8 @@
 use crate::{
     claims::{Claim, encode_marker},
     ingestion::{self, RowWriter},
-    rows::{self, ViewedRows},
-    shared::{Shared, damaged},
+    rows,
+    shared::Shared,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use stator_consensus::{Applied, SnapshotSink, SnapshotSource};
@@ -118,6 +118,8 @@ fn decode_chunk(mut chunk: Bytes) -> Result<WriteBatch, DiskError> {
 pub(crate) struct Sink {
     shared: Arc<Shared>,
     writer: RowWriter,
+    /// Whether the chunks so far show that the partition is retired.
+    is_retired: bool,
 }
 
 impl Sink {
@@ -126,7 +128,7 @@ impl Sink {
         shared.set_installing();
         clear(&*shared.rows, &shared)?;
         let writer = RowWriter::new(shared.rows.clone(), shared.every_range(), shared.settings.ingest_bytes_min);
-        Ok(Sink { shared, writer })
+        Ok(Sink { shared, writer, is_retired: false })
     }
 }
 
@@ -148,18 +150,23 @@ impl SnapshotSink for Sink {
         if self.shared.claimed_items().is_none() && batch.writes.iter().any(is_item) {
             return Err(predates_retirement());
         }
+        self.is_retired |= batch.writes.iter().any(|write| match write {
+            Write::Put { family: Family::State, key, value } => {
+                resize::is_retirement(self.shared.partition, key, value)
+            }
+            _ => false,
+        });
         let written = ingestion::puts(batch).try_for_each(|(family, key, value)| self.writer.put(family, key, value));
         written.inspect_err(|error| self.writer.discard_if_full(error))
+    }
+
+    fn validate(&self) -> Result<(), DiskError> {
+        if self.is_retired || self.shared.claimed_items().is_some() { Ok(()) } else { Err(predates_retirement()) }
     }
 
     fn finish(mut self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
         self.writer.finish().inspect_err(|error| self.writer.discard_if_full(error))?;
         let disk = &self.shared.rows;
-        let stored = resize::stored_progress(self.shared.partition, &ViewedRows(disk.view()?)).map_err(damaged)?;
-        let (is_retired, has_claim) = (matches!(stored, Some((_, true))), self.shared.claimed_items().is_some());
-        if !is_retired && !has_claim {
-            return Err(predates_retirement());
-        }
         let mut batch = WriteBatch::default();
         batch.put(
             Family::State,
@@ -172,7 +179,7 @@ impl SnapshotSink for Sink {
         disk.write(batch)?;
         disk.flush()?;
         self.shared.reload()?;
-        if is_retired && has_claim {
+        if self.is_retired && self.shared.claimed_items().is_some() {
             self.shared.retirement.claims.set(self.shared.partition, Claim::None);
         }
         Ok(())

@@ -234,6 +234,7 @@ async fn append_entries(
 /// Completes the installation: makes the new state durable and starts a Raft core on it.
 async fn finish(replica: &Arc<Replica>, snapshot: IncomingSnapshot) -> Result<(), String> {
     let Some(position) = snapshot.applied.position else { return Err("the snapshot has no position".to_owned()) };
+    snapshot.sink.validate().map_err(|error| error.to_string())?;
     if let Err(error) = blocking(replica, move || snapshot.sink.finish(snapshot.applied)).await {
         return Err(fail_installation(replica, &error));
     }
