@@ -321,8 +321,8 @@ impl Shared {
     }
 
     /// Returns the key ranges that make up a snapshot.
-    pub fn snapshot_ranges(&self) -> Vec<(Family, KeyRange)> {
-        let items = self.state.read().items_bounds();
+    pub fn snapshot_ranges(&self, state: &PartitionState) -> Vec<(Family, KeyRange)> {
+        let items = state.items_bounds();
         let items = items.iter().map(|bounds| (Family::Items, rows::range(bounds)));
         items.chain(state_ranges(self.partition)).collect()
     }

@@ -185,8 +185,7 @@ impl StateMachine for PartitionStateMachine {
         let state = self.shared.state.read();
         let view = self.shared.rows.view()?;
         let applied = self.shared.applied();
-        drop(state);
-        Ok(Arc::new(Source { view, applied, ranges: self.shared.snapshot_ranges() }))
+        Ok(Arc::new(Source { view, applied, ranges: self.shared.snapshot_ranges(&state) }))
     }
 
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError> {

@@ -208,7 +208,10 @@ impl Host {
             None => {
                 let members =
                     catalog.partition(id).into_iter().flat_map(|partition| configurations(catalog, partition));
-                is_open || is_fresh && members.flatten().all(|member| member.node != self.node)
+                // A successor may have been built from a plan that is newer than this pass's catalog.
+                let is_known =
+                    id <= Resizes(catalog).last_partition_id() || stator_mutants::is(Mutant::RemoveByStaleCatalog);
+                is_open || is_fresh && is_known && members.flatten().all(|member| member.node != self.node)
             }
         }
     }

@@ -29,9 +29,12 @@ pub(crate) async fn get_ready(host: &Host, source: PartitionId, plan: PartitionI
     };
     let ready = async {
         let members = plan.successors.iter().flat_map(|successor| &successor.members);
+        // Keep the successors from opening meanwhile, or a late request could overwrite a real vote.
+        let guard = host.reconcile_lock.lock().await;
         for member in members.filter(|member| member.node == host.node) {
             host.deps.groups.create_log(member.replica).await.map_err(|error| error.to_string())?;
         }
+        drop(guard);
         // This flush also shortens the one for which clients wait, before the successors start.
         let rows = host.deps.rows.clone();
         environment.on_disk("flush the rows", move || rows.flush()).await.map_err(|error| error.to_string())
