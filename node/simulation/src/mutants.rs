@@ -134,10 +134,7 @@ fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
         Mutant::ResumeCopyAtNextToken | Mutant::IgnoreCacheConsistencyLevel => 15,
-        Mutant::ResumeAtNextFile => 25,
         Mutant::ExpireWithoutLease => 32,
-        Mutant::DropRefusedFill | Mutant::ResumeImportLate => 43,
-        Mutant::SealAfterFirstPartition => 60,
         Mutant::InvalidateDuringLoad => 147,
         Mutant::MisnumberBusyItems => 92,
         Mutant::LeaveAfterFirstPartition => 399,
@@ -215,9 +212,19 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
         Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
         Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
+        _ => return loading_scenario_for(mutant),
+    })
+}
+
+/// Like [`scenario_for`], for the mutants in loading a restored or imported table.
+fn loading_scenario_for(mutant: Mutant) -> Option<Scenario> {
+    Some(match mutant {
         Mutant::BuildWithoutLogPurge | Mutant::BuildWithoutBackfill | Mutant::FinishRestoreWithOneVoter => {
             scenarios::INTERRUPTED_BUILD
         }
+        Mutant::ResumeAtNextFile => scenarios::REPARTITIONED_BUILD,
+        Mutant::DropRefusedFill | Mutant::SealAfterFirstPartition => scenarios::OVERLOADED_RESTORE,
+        Mutant::ResumeImportLate => scenarios::LONG_IMPORT,
         _ => return None,
     })
 }

@@ -499,7 +499,10 @@ scenarios! {
     BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
     /// A read of the archive fails after a part of a restored partition was ingested.
     INTERRUPTED_BUILD = "interrupted-build", archive::builds::interrupted_build;
-    /// The node that builds a restored partition is paused. Meanwhile the table becomes ACTIVE, clients write to it,
-    /// and the backup is deleted. Then the node resumes the build.
+    /// The node that builds a restored partition is paused until clients have written to the table.
     PAUSED_BUILDER = "paused-builder", archive::paused_builder;
+    /// A restore builds partitions that begin in the middle of the backup's files.
+    REPARTITIONED_BUILD = "repartitioned-build", archive::repartitioning::repartitioned_build;
+    /// A restore through the Raft log overloads its partitions, of which only the first has no items for the index.
+    OVERLOADED_RESTORE = "overloaded-restore", archive::repartitioning::overloaded_restore;
 }

@@ -4,6 +4,7 @@ pub(super) mod builds;
 mod chains;
 pub(super) mod files;
 mod fixture;
+pub(super) mod repartitioning;
 pub(super) mod resizes;
 pub(super) mod safeguards;
 mod segments;
