@@ -5,7 +5,7 @@ use crate::{
     round::{Group, Measure, Round},
 };
 use stator_catalog::Role;
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use std::{cmp::Reverse, collections::BTreeMap};
 
 /// Maximum number of leaderships that a node gives away in one round.
@@ -91,7 +91,9 @@ pub(crate) fn balance_count(round: &mut Round<'_>) {
         let Some((&from, &from_count)) = group.leader.and_then(|leader| counts.get_key_value(&leader)) else {
             continue;
         };
-        let is_free = !group.is_changing && group.stats.cooldown.leader <= now;
+        // The balancer runs on the catalog's leader, so transferring that leadership would restart its timers,
+        // including the one after which a dead node is replaced.
+        let is_free = !group.is_changing && group.stats.cooldown.leader <= now && group.id() != PartitionId::CATALOG;
         if from_count < fewest + 2 || !is_free || !takes_part(&group) || round.nodes[from].transfers >= TRANSFERS_MAX {
             continue;
         }

@@ -95,7 +95,7 @@ fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProp
     }
     let shrinks = !stator_mutants::is(Mutant::KeepRemovedVoters);
     if keep.len() > target_count.max(REPLICAS_MAX) && shrinks {
-        keep.sort_by_key(|member| !nodes[member.node].is_alive);
+        keep.sort_by_key(|member| (!nodes[member.node].is_alive, Some(member.node) != group.leader));
         keep.truncate(target_count);
     }
 

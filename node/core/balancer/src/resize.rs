@@ -9,6 +9,10 @@ use stator_catalog::{Billing, Throughput, partitions_needed, placement::requeste
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{cmp::Reverse, time::Duration};
 
+/// Partitions on a node with this many replicas are no longer split for their load. A hot key that changes over time
+/// would otherwise add partitions without end.
+const LOAD_SPLIT_REPLICAS_MAX: usize = 4_000;
+
 /// The load limits of one round that decide whether a partition is hot or cold.
 pub(crate) struct LoadLimits {
     band: Option<Band>,
@@ -72,12 +76,15 @@ fn propose_resize(round: &mut Round<'_>, at: usize, resize: Move) {
 
 /// Splits the large partitions, largest first, and then the hot ones, hottest first.
 pub(crate) fn split(round: &mut Round<'_>) {
+    let has_room =
+        |group: &Group<'_>| group.nodes().all(|node| round.nodes[node].groups.len() < LOAD_SPLIT_REPLICAS_MAX);
     let mut due = Vec::new();
-    for (at, Group { stats, .. }) in round.groups.iter().enumerate() {
+    for (at, group @ Group { stats, .. }) in round.groups.iter().enumerate() {
         if let Some(cut) = stats.size_cut.filter(|_| stats.bytes > round.settings.split_bytes) {
             due.push((Reason::Size, stats.bytes, at, cut));
         } else if let Some(cut) = stats.load_cut
             && has_lasted(round, stats.hot_since, round.settings.split_after())
+            && has_room(group)
         {
             due.push((Reason::Load, stats.load.of_leader() as u64, at, cut));
         }

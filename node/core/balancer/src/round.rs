@@ -8,7 +8,7 @@ use crate::{
 use stator_catalog::{
     AcceleratorView, Catalog, Member, PartitionDescription, TableStatus,
     loading::{is_building, is_loading},
-    placement::{target, target_replica_count},
+    placement::{has_majority, target, target_replica_count},
     resize::Resizes,
 };
 use stator_item::{NodeId, PartitionId, TableId};
@@ -294,7 +294,8 @@ impl<'a> Round<'a> {
             node.is_resizing |= is_resizing;
             node.amounts.iter_mut().zip(group.amounts_on(member.node)).for_each(|(sum, amount)| *sum += amount);
         }
-        if plan.is_some() {
+        // A group without a live majority sends no snapshot, so its plan must not keep other repairs waiting.
+        if plan.is_some() && has_majority(catalog, &description.members, &self.view.alive) {
             for added in
                 members.iter().filter(|member| !description.members.iter().any(|m| m.replica == member.replica))
             {

@@ -166,13 +166,13 @@ fn leaders_are_balanced_over_live_voters() {
             })
             .collect()
     };
-    assert_eq!(to(&led([1, 1, 1, 1, 1, 1], &[1, 2, 3])), [(0, 2), (1, 3), (2, 2), (3, 3)]);
+    assert_eq!(to(&led([1, 1, 1, 1, 1, 1], &[1, 2, 3])), [(1, 2), (2, 3), (3, 2), (4, 3)]);
     assert_eq!(
         to(&led([1, 1, 1, 1, 1, 1], &[1, 3])),
-        [(0, 3), (1, 3), (2, 3)],
+        [(1, 3), (2, 3), (3, 3)],
         "node 2 is dead and must not become a leader"
     );
-    assert_eq!(to(&led([1, 2, 3, 1, 2, 1], &[1, 2, 3])), [(0, 3)]);
+    assert_eq!(to(&led([1, 2, 3, 1, 2, 1], &[1, 2, 3])), [(3, 3)]);
     assert_eq!(to(&led([1, 2, 3, 1, 2, 3], &[1, 2, 3])), []);
 }
 
