@@ -316,6 +316,9 @@ impl Metering {
     ) {
         if let (Ok(Reply::Delivered(delivered)), Some(table)) = (outcome, table) {
             delivered.full_for = self.meter.throttle.lock().receive(self.partition, table, delivered.units, now);
+            if !delivered.full_for.is_zero() {
+                self.load.record_throttled();
+            }
         }
     }
 
