@@ -12,7 +12,7 @@ use prometheus_client::{
 };
 use stator_catalog::{
     Billing, Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, TableDescription,
-    partitions_needed, placement::requested_throughput,
+    hold::held_until, partitions_needed, placement::requested_throughput,
 };
 use stator_cluster::{
     Node,
@@ -130,7 +130,8 @@ impl Resizer {
     /// split at a time, because each flushes the rows of its nodes.
     fn split_for_capacity(&self, catalog: &Catalog) {
         let (resizes, alive) = (Resizes(catalog), self.node.alive());
-        if resizes.plans().next().is_some() || !resize::follows_capacity(&self.node) {
+        let is_held = held_until(catalog, self.node.environment().clock.wall_ms()).is_some();
+        if is_held || resizes.plans().next().is_some() || !resize::follows_capacity(&self.node) {
             return;
         }
         let can_split = |partition: &&Arc<PartitionDescription>| {
