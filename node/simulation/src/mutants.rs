@@ -191,6 +191,19 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::CacheLeaseFromResponse => scenarios::LATE_CACHE_LEASE,
         Mutant::ForgetCacheLeases => scenarios::RESTART_DURING_CACHE_LEASE,
         Mutant::KeepNegativeEntry => scenarios::MISSING_ITEM,
+        Mutant::ReadBeforeOwnTerm => scenarios::NEW_LEADER_READ,
+        Mutant::ApplyDeliveryTwice => scenarios::LATE_DELIVERY,
+        Mutant::ForgetRequestTokens => scenarios::RETRY_AFTER_RESIZE,
+        Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
+        Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
+        Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
+        _ => return archive_scenario_for(mutant),
+    })
+}
+
+/// Like [`scenario_for`], for the mutants in backups, restores, exports and imports.
+fn archive_scenario_for(mutant: Mutant) -> Option<Scenario> {
+    Some(match mutant {
         Mutant::CountFailedUpload | Mutant::ReplayOnlyToBarrier => scenarios::FAILING_STORE,
         Mutant::ResolvedTsIgnoresIntents | Mutant::StopReplayAtFirstLaterChange | Mutant::CommitAtPrepare => {
             scenarios::BARRIER_IN_TRANSACTION
@@ -206,19 +219,6 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::IgnoreClockSkew => scenarios::ARCHIVE_CLOCKS_AHEAD,
         Mutant::RestoreAfterFirstPartition => scenarios::PARTITION_BEHIND,
         Mutant::ResumeExportAtPartition => scenarios::RESUMED_EXPORT,
-        Mutant::ReadBeforeOwnTerm => scenarios::NEW_LEADER_READ,
-        Mutant::ApplyDeliveryTwice => scenarios::LATE_DELIVERY,
-        Mutant::ForgetRequestTokens => scenarios::RETRY_AFTER_RESIZE,
-        Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
-        Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
-        Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
-        _ => return loading_scenario_for(mutant),
-    })
-}
-
-/// Like [`scenario_for`], for the mutants in loading a restored or imported table.
-fn loading_scenario_for(mutant: Mutant) -> Option<Scenario> {
-    Some(match mutant {
         Mutant::BuildWithoutLogPurge | Mutant::BuildWithoutBackfill | Mutant::FinishRestoreWithOneVoter => {
             scenarios::INTERRUPTED_BUILD
         }

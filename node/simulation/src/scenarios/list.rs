@@ -1,0 +1,453 @@
+//! The list of all scenarios, each with a description of its script.
+
+use super::*;
+
+macro_rules! scenarios {
+    ($($(#[doc = $doc:literal])+ $name:ident = $text:literal, $run:path;)+) => {
+        $($(#[doc = $doc])+ pub const $name: Scenario = Scenario { name: $text, run: $run };)+
+
+        /// All scenarios.
+        pub const ALL: &[Scenario] = &[$($name),+];
+    };
+}
+
+scenarios! {
+    /// A leader whose clock runs at half speed is isolated, and then gets a read of an item that its successor has
+    /// written.
+    SLOW_CLOCK = "slow-clock", leases::slow_clock;
+    /// A leader is paused with a read in progress, while another node takes over.
+    PAUSED_LEADER = "paused-leader", leases::paused_leader;
+    /// A leader is isolated just as it transfers its leadership.
+    LEADERSHIP_TRANSFER = "leadership-transfer", leases::leadership_transfer;
+    /// The leader of a quiescent Raft group is isolated.
+    QUIESCENT_GROUP = "quiescent-group", leases::quiescent_group;
+    /// A follower crashes just after extending the leader's lease, restarts, and gets a vote request.
+    RESTARTED_VOTER = "restarted-voter", leases::restarted_voter;
+    /// A leader that does not know that it was deposed rejects a write based on its stale data.
+    STALE_REFUSAL = "stale-refusal", leases::stale_refusal;
+    /// A node receives a lease to serve cached reads long after the partition leader has stopped waiting for that node.
+    LATE_CACHE_LEASE = "late-cache-lease", caches::late_cache_lease;
+    /// The only voter of a Raft group crashes and restarts at once, while an isolated cache still holds a lease to
+    /// serve reads.
+    RESTART_DURING_CACHE_LEASE = "restart-during-cache-lease", caches::restart_during_cache_lease;
+    /// An item is created while a cache has it recorded as missing.
+    MISSING_ITEM = "missing-item", caches::missing_item;
+    /// All nodes lose power right after a write is acknowledged, while disk syncs are slow.
+    LOST_POWER = "lost-power", outages::lost_power;
+    /// A leader crashes right after acknowledging a write, and its successor immediately gets a write that depends on
+    /// that one.
+    NEW_LEADER = "new-leader", outages::new_leader;
+    /// A leader can send messages, but cannot receive any.
+    LEADER_CANNOT_RECEIVE = "leader-cannot-receive", outages::leader_cannot_receive;
+    /// A leader can receive messages, but cannot send any.
+    LEADER_CANNOT_SEND = "leader-cannot-send", outages::leader_cannot_send;
+    /// A read finds a transaction's write intent. Before the read looks up the outcome, the transaction finishes and
+    /// its commit record is deleted.
+    FORGOTTEN_COMMIT = "forgotten-commit", transactions::forgotten_commit;
+    /// A transaction's coordinator crashes after the other participants have prepared. Then the leader of a partition
+    /// that holds one of the transaction's write intents crashes too.
+    ABANDONED_INTENT = "abandoned-intent", transactions::abandoned_intent;
+    /// A transaction participant loses its majority for two minutes, right after it has prepared.
+    LONG_AFTER_COMMIT = "long-after-commit", transactions::long_after_commit;
+    /// A committed transaction is retried after a new index has made its items invalid. The retry must succeed.
+    RETRY_AFTER_NEW_INDEX = "retry-after-new-index", transaction_retries::retry_after_new_index;
+    /// Many transactions are abandoned at the same time, some at each step of the commit protocol. Their Raft groups
+    /// have no other work and would otherwise quiesce.
+    TRANSACTION_RECOVERY = "transaction-recovery", sweep::transaction_recovery;
+    /// TransactGetItems reads two items, exactly one of which exists at any time. Concurrent transactions delete each
+    /// item just before it is read, and then recreate it.
+    TRANSACT_GET_RACE = "transact-get-race", transactions::transact_get_race;
+    /// The response to an `ADD` update is lost, and the retry finds the partition's queue full.
+    FULL_QUEUE = "full-queue", regressions::full_queue;
+    /// A node last received the catalog while a table was still being created.
+    STALE_CATALOG_NEW_TABLE = "stale-catalog-new-table", regressions::stale_catalog_new_table;
+    /// A table is deleted and recreated while one node has a stale catalog.
+    STALE_CATALOG_RECREATED_TABLE = "stale-catalog-recreated-table", regressions::stale_catalog_recreated_table;
+    /// A global index is added, and later deleted and added again, while one node has a stale catalog.
+    STALE_CATALOG_INDEX = "stale-catalog-index", regressions::stale_catalog_index;
+    /// All nodes lose power right after a node has joined.
+    POWER_LOSS_AFTER_JOIN = "power-loss-after-join", regressions::power_loss_after_join;
+    /// Three regions write to a global table while links are cut, nodes crash and clocks are wrong.
+    REGIONS = "regions", crate::regions::run;
+    /// A region whose clock is hours ahead is isolated, and writes an item before another region does.
+    REGION_CLOCK_AHEAD = "region-clock-ahead", crate::regions::faults::clock_ahead;
+    /// A region cannot apply replicated writes: its disk is full, its release is older, its index needs another
+    /// key type, or its capacity is exhausted.
+    REGION_CANNOT_APPLY = "region-cannot-apply", crate::regions::faults::cannot_apply;
+    /// One cross-region replication message has more items for a partition than the partition's command queue can hold.
+    REGION_QUEUE_OVERFLOW = "region-queue-overflow", crate::regions::faults::queue_overflow;
+    /// A table gets replicas while it is written and nodes crash. Later it is recreated while one replica still has
+    /// unsent writes for the old table.
+    REGION_TABLE_RECREATED = "region-table-recreated", crate::regions::faults::table_recreated;
+    /// A global table replica is deleted, or made a standalone table under write load, while another region is still
+    /// missing the replica's writes.
+    REGION_LEAVES = "region-leaves", crate::regions::faults::leaves;
+    /// A region is isolated for a week, while items are written and deleted on both sides.
+    REGION_ISOLATED = "region-isolated", crate::regions::faults::isolated;
+    /// An item expires in one region, but has not yet expired by the clock of another region.
+    REGION_ITEM_EXPIRES = "region-item-expires", crate::regions::faults::item_expires;
+    /// A region is lost permanently when only one of the other regions has received its last write.
+    REGION_LOST = "region-lost", crate::regions::faults::lost;
+    /// Items are deleted while a region with an older write is isolated. Their tombstones must be dropped only after
+    /// that region reconnects.
+    REGION_TOMBSTONES = "region-tombstones", crate::regions::faults::tombstones;
+    /// A large, idle table gets replicas. Later one region is unreachable, and in another one transactions lock some of
+    /// the incoming items.
+    REGION_CATCHES_UP = "region-catches-up", crate::regions::faults::catches_up;
+    /// Items are deleted shortly before all regions stop writing. Their tombstones must still be dropped.
+    REGIONS_GO_IDLE = "regions-go-idle", crate::regions::faults::go_idle;
+    /// A region is made to miss writes. Anti-entropy must repair or report them, although its coordinator is killed
+    /// repeatedly.
+    REGION_LOSES_WRITES = "region-loses-writes", crate::regions::faults::anti_entropy::loses_writes;
+    /// Deletes of expired items, which carry old timestamps, are replicated late while anti-entropy compares the
+    /// regions. It must find no difference.
+    REGION_EXPIRIES_IN_FLIGHT = "region-expiries-in-flight", crate::regions::faults::anti_entropy::expiries_in_flight;
+    /// Other regions run an older release and cannot decode anti-entropy requests. The anti-entropy pass must report
+    /// that, and complete once they are upgraded.
+    REGION_OLDER_RELEASE = "region-older-release", crate::regions::faults::anti_entropy::older_release;
+    /// A region restarts long before its next anti-entropy pass is due, and must run a pass immediately.
+    REGION_STARTUP_PASS = "region-startup-pass", crate::regions::faults::two_regions::startup_pass;
+    /// An item is deleted in clusters whose format version predates anti-entropy. The item's tombstone must be kept
+    /// until both regions have received the delete.
+    REGION_OLD_FORMAT = "region-old-format", crate::regions::faults::two_regions::tombstones_in_old_format;
+    /// Time to live is disabled while a region is isolated, and then the items reach their expiry time.
+    REGION_TTL_DISABLED = "region-ttl-disabled", crate::regions::faults::divergence::ttl_disabled;
+    /// An item expires while the other regions are reachable, but all replication messages with items are lost.
+    REGION_EXPIRY_UNSENT = "region-expiry-unsent", crate::regions::faults::divergence::expiry_unsent;
+    /// A global table replica is made a standalone table (disassociated) under write load, while one of its links is
+    /// slow.
+    REGION_LEAVES_UNDER_LOAD = "region-leaves-under-load", crate::regions::faults::divergence::leaves_under_load;
+    /// A global table replica gets writes and is then deleted while its region is isolated. Meanwhile the table gets
+    /// another replica.
+    REGION_MISSES_REPLICA = "region-misses-replica", crate::regions::faults::divergence::misses_replica;
+    /// A region is lost, and only one other region has received its last write. That other region's replica is deleted
+    /// before the link to the lost region is removed.
+    REGION_LEAVES_AFTER_LOSS = "region-leaves-after-loss", crate::regions::faults::divergence::leaves_after_loss;
+    /// An empty table gets a replica in a region that is unreachable.
+    REGION_EMPTY_REPLICA = "region-empty-replica", crate::regions::faults::divergence::empty_replica;
+    /// Replication to another region is interrupted right after the sender has announced a watermark (the time up to
+    /// which it has sent all writes).
+    REGION_WATERMARK = "region-watermark", crate::regions::faults::divergence::watermark;
+    /// A global table replica is made a standalone table (disassociated) while the only other replica is being deleted
+    /// and has undelivered writes.
+    REGION_DISASSOCIATES = "region-disassociates", crate::regions::faults::divergence::disassociates_during_deletion;
+    /// A table with a resource policy gets a replica, and the policy changes before any item has been replicated.
+    REGION_POLICY_FIRST = "region-policy-first", crate::regions::faults::divergence::policy_first;
+    /// Several partitions have a replication backlog for a region whose link is slow.
+    REGION_SLOW_LINK = "region-slow-link", crate::regions::faults::divergence::slow_link;
+    /// A partition splits while it has a change that cannot be delivered, and its replica is then deleted.
+    REGION_SPLIT = "region-split", crate::regions::faults::splits::unsent_change;
+    /// A partition splits while its items are copied to a new replica. Then each region splits differently under
+    /// writes.
+    REGION_SPLIT_COPY = "region-split-copy", crate::regions::faults::splits::during_copy;
+    /// A leader shuts down gracefully just after all other nodes have started.
+    SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
+    /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.
+    QUIESCENT_SUCCESSOR = "quiescent-successor", regressions::quiescent_successor;
+    /// The leader of a quiescent Raft group crashes, and is removed from the cluster before any node considers it dead.
+    QUIESCENT_LEADER_REMOVED = "quiescent-leader-removed", regressions::quiescent_leader_removed;
+    /// A node's disk fails while the node opens its replicas.
+    DISK_FAILS_ON_OPEN = "disk-fails-on-open", regressions::disk_fails_on_open;
+    /// An operator shrinks five nodes to three without waiting. One of the three crashes, and the operator tries to
+    /// remove another.
+    RAPID_NODE_REMOVAL = "rapid-node-removal", operators::rapid_node_removal;
+    /// One of three nodes is being removed, and another one crashes before the Raft groups have changed their members.
+    CRASH_DURING_REMOVAL = "crash-during-removal", operators::crash_during_removal;
+    /// A leader is about to transfer its leadership to a voter. Just then, a membership change asks it to remove all
+    /// other members, including that voter.
+    SUCCESSOR_DROPPED = "successor-dropped", members::successor_dropped;
+    /// A duplicate request for a Raft membership change arrives after the next membership change has completed.
+    LATE_PLAN = "late-plan", members::late_plan;
+    /// The catalog is told that a membership change has completed only after the change was reverted and the Raft group
+    /// has its old members again.
+    LATE_REPORT = "late-report", members::late_report;
+    /// A deposed leader that still considers itself leader is asked to change the Raft group's members to exactly those
+    /// in its stale member list.
+    DEPOSED_REPORTER = "deposed-reporter", members::deposed_reporter;
+    /// The bootstrap node loses its catalog replica while it is isolated, and restarts with a stale catalog in which it
+    /// is the only node.
+    STALE_BOOTSTRAP_NODE = "stale-bootstrap-node", operators::stale_bootstrap_node;
+    /// Nodes crash one after another, and the last node must report which ones are missing.
+    NO_MAJORITY = "no-majority", operators::no_majority;
+    /// Two of three nodes are lost permanently, and the cluster is recovered from the third.
+    LOST_MAJORITY = "lost-majority", operators::lost_majority;
+    /// Three of five nodes are lost permanently, including all replicas of one partition.
+    LOST_PARTITION = "lost-partition", operators::lost_partition;
+    /// A replica needs a snapshot that is slow to transfer, while its table is written and the Raft log is kept short.
+    SNAPSHOT_UNDER_WRITES = "snapshot-under-writes", catching_up::snapshot_under_writes;
+    /// A leader is lost permanently while one of its two followers is receiving a snapshot.
+    VOTER_WITHOUT_STATE = "voter-without-state", catching_up::voter_without_state;
+    /// A node that has missed many writes gets eventually consistent reads as soon as it is back.
+    RETURNING_READER = "returning-reader", catching_up::returning_reader;
+    /// A replica is moved to another node. Its snapshot transfer takes much longer than the timeout after which a
+    /// stalled move is abandoned.
+    SLOW_MOVE = "slow-move", catching_up::slow_move;
+    /// A leader is isolated until it needs a snapshot to catch up. The snapshot contains an item that is about to
+    /// expire. Then the same node becomes leader again.
+    REBUILT_LEADER = "rebuilt-leader", catching_up::rebuilt_leader;
+    /// A replica is moved off its node during slow reads. Then the node restarts, and can reach only a peer that does
+    /// not know about the move.
+    DROPPED_REPLICA = "dropped-replica", catching_up::dropped_replica;
+    /// A leader's disk completes no sync for two minutes.
+    STALLED_DISK = "stalled-disk", impairments::stalled_disk;
+    /// The nodes' disks become nearly full, one after another.
+    FULL_DISKS = "full-disks", impairments::full_disks;
+    /// A leader's clock is wrong by minutes or by a month, and its node restarts with that clock.
+    WRONG_CLOCK = "wrong-clock", impairments::wrong_clock;
+    /// All nodes start with clocks that are a month ahead, and the clocks are corrected while the nodes run.
+    CLOCKS_SET_BACK = "clocks-set-back", impairments::clocks_set_back;
+    /// Many transactions wait for a partition that has no majority, while an unrelated transaction loses its
+    /// coordinator.
+    HOME_PARTITION_DOWN = "home-partition-down", impairments::home_partition_down;
+    /// The stored client request tokens reach their memory limit, and the partitions that hold them then quiesce.
+    MANY_TOKENS = "many-tokens", impairments::many_tokens;
+    /// The object store fails for half a minute during each upload of a backup: the base snapshot, the change segments,
+    /// and each manifest.
+    FAILING_STORE = "failing-store", archive::failing_store;
+    /// A leader is paused and deposed, and then resumes and continues uploading backup files.
+    DEPOSED_UPLOADER = "deposed-uploader", archive::deposed_uploader;
+    /// The node that runs a restore crashes, at a later step in each round.
+    CRASH_DURING_RESTORE = "crash-during-restore", archive::crash_during_restore;
+    /// A node is paused during a restore. Meanwhile the restored table becomes ACTIVE, clients write to it, and the
+    /// backup is deleted. Then the node resumes the restore.
+    PAUSED_RESTORE = "paused-restore", archive::paused_restore;
+    /// A table with point-in-time recovery is deleted during an object store outage. Later its final backup is
+    /// restored.
+    DELETE_DURING_OUTAGE = "delete-during-outage", archive::delete_during_outage;
+    /// A backup barrier (the backup's cut-off timestamp) is set by a node whose clock is ahead of the partition
+    /// leaders' clocks, and the table is written right afterwards.
+    BARRIER_AHEAD = "barrier-ahead", archive::barrier_ahead;
+    /// A backup barrier (the backup's cut-off timestamp) is set while one transaction is prepared, and while another is
+    /// decided but not finished.
+    BARRIER_IN_TRANSACTION = "barrier-in-transaction", archive::barrier_in_transaction;
+    /// A backup is created and point-in-time recovery is enabled while one node has a stale catalog.
+    STALE_CATALOG_ARCHIVE = "stale-catalog-archive", archive::stale_catalog_archive;
+    /// The object store is unavailable until the changes waiting for upload exceed their quota.
+    ARCHIVE_QUOTA = "archive-quota", archive::quota;
+    /// While the table is written, each backup chain (a base snapshot and the changes after it) is replaced by a new
+    /// one.
+    ROLL_OVER = "roll-over", archive::roll_over;
+    /// A restore reads from a backup chain that is about to be ended. The chain's planned end time is earlier than the
+    /// restore's target time.
+    RESTORE_AT_ROLL_OVER = "restore-at-roll-over", archive::restore_at_roll_over;
+    /// A backup chain is about to end while the files with its latest changes cannot be uploaded.
+    CHAIN_END_DURING_OUTAGE = "chain-end-during-outage", archive::chain_end_during_outage;
+    /// Changes pile up waiting for the object store, and then fill several backup segment files. The backup chain grows
+    /// until it is larger than its table.
+    SEGMENTS = "segments", archive::segments;
+    /// A table's changes fill a backup segment file long before the next periodic upload is due.
+    FULL_SEGMENT = "full-segment", archive::full_segment;
+    /// A leader finds backup segment files that it did not upload: those of an earlier leader, and those of a clone of
+    /// the cluster.
+    FORKS = "forks", archive::forks;
+    /// A cluster is cloned while a backup chain is starting. The clone then finds the original cluster's manifest or
+    /// segments in the archive.
+    CHAIN_STARTED_TWICE = "chain-started-twice", archive::chain_started_twice;
+    /// A backup chain breaks because too many changes are waiting for upload, and later expires. The chain holds a
+    /// backup that only a diverged clone of the cluster knows about.
+    UNKNOWN_BACKUP = "unknown-backup", archive::unknown_backup;
+    /// Time advances by three times the retention period of point-in-time recovery.
+    RETENTION = "retention", archive::retention;
+    /// Scheduled backups run through an object store outage and a node crash.
+    SCHEDULED_BACKUPS = "scheduled-backups", archive::scheduled_backups;
+    /// The node that runs an export crashes, at a later step in each round, while the table is written. Each export is
+    /// then imported.
+    CRASH_DURING_EXPORT = "crash-during-export", archive::crash_during_export;
+    /// The node that runs an import crashes, at a later step in each round. In one round, the input objects also
+    /// change.
+    CRASH_DURING_IMPORT = "crash-during-import", archive::crash_during_import;
+    /// The node that runs a bulk put job crashes. Another job is cancelled, and a third cannot store its report files.
+    CRASH_DURING_BULK_PUTS = "crash-during-bulk-puts", archive::crash_during_bulk_puts;
+    /// A bucket fails in each possible way for half a minute, while a table is exported to it and imported again.
+    FAILING_BUCKET = "failing-bucket", archive::failing_bucket;
+    /// Imports each input format and compression, then more objects than fit in one listing page, and more errors than
+    /// the error log keeps.
+    IMPORT_FORMATS = "import-formats", archive::files::imports::import_formats;
+    /// The node that runs an import crashes in the middle of an input object that is read in several chunks.
+    LONG_IMPORT = "long-import", archive::files::imports::long_import;
+    /// Imports fail because the bucket denies access or is unavailable, or because the objects change or are too many.
+    FAILED_IMPORTS = "failed-imports", archive::files::imports::failed_imports;
+    /// Bulk put jobs write each kind of input record to a table with indexes, and produce each kind of report file.
+    BULK_PUT_REPORTS = "bulk-put-reports", archive::files::puts::bulk_put_reports;
+    /// The node that runs a bulk put job crashes in the middle of an input object, between writing a report file and
+    /// saving the job's checkpoint.
+    LONG_PUTS = "long-puts", archive::files::puts::long_puts;
+    /// Bulk put jobs are slowed by their own rate limit and by the table's capacity. Jobs are also cancelled, or have
+    /// their table deleted.
+    SLOW_PUTS = "slow-puts", archive::files::puts::slow_puts;
+    /// Bulk put jobs fail to decompress an object, to store a report, or to store their manifest.
+    FAILED_PUTS = "failed-puts", archive::files::puts::failed_puts;
+    /// Incremental exports cover a period that spans two backup chains. One export starts at the exact millisecond of a
+    /// write, and another a millisecond later.
+    INCREMENTAL_EXPORTS = "incremental-exports", archive::files::exports::incremental;
+    /// Exports meet a bucket that denies access or is unavailable, a base snapshot that is slow to upload, and a
+    /// corrupt backup file.
+    FAILED_EXPORTS = "failed-exports", archive::files::exports::failed_exports;
+    /// The archive's manifests must stay correct while a table with backups changes, the cluster gets an encryption
+    /// key, and all backups are deleted.
+    MANIFESTS = "manifests", archive::stored_files::manifests;
+    /// Restores and a backup encounter corrupt archive files.
+    DAMAGED_FILES = "damaged-files", archive::stored_files::damaged_files;
+    /// One restore waits for a base snapshot, one progresses slowly, and one makes no progress at all.
+    SLOW_RESTORES = "slow-restores", archive::stored_files::slow_restores;
+    /// All clocks run ahead during a few writes, and are then corrected. Each restore must either return exactly the
+    /// data of the requested time or be rejected.
+    ARCHIVE_CLOCKS_AHEAD = "archive-clocks-ahead", archive::safeguards::clocks_ahead;
+    /// All nodes start with clocks that are 40 days ahead. Backups may expire only if the clocks are not corrected.
+    START_FAR_AHEAD = "start-far-ahead", archive::safeguards::start_far_ahead;
+    /// A clone of the cluster holds the lease for writing to the backup archive, and then stops.
+    ARCHIVE_LEASE = "archive-lease", archive::safeguards::lease_held_by_cluster_copy;
+    /// One partition gets all writes. The archive must take a new base snapshot of the table only when that is worth
+    /// its cost.
+    HOT_PARTITION = "hot-partition", archive::safeguards::hot_partition;
+    /// A stream is disabled, and is dropped after a day has passed.
+    OLD_STREAM = "old-stream", archive::stored_files::old_stream;
+    /// A table is restored to times before, during and after splits and merges.
+    RESTORES_ACROSS_RESIZES = "restores-across-resizes", archive::resizes::restores;
+    /// A partition is split while its uploads fail. Then all nodes crash, the chain ends, or the table is deleted.
+    ARCHIVE_BEHIND_SPLIT = "archive-behind-split", archive::resizes::predecessor_behind;
+    /// A backup chain is requested during a split, and a split during the chain's base snapshot.
+    CHAIN_START_DURING_SPLIT = "chain-start-during-split", archive::resizes::chain_start;
+    /// Partitions are split while a restore waits for a half-finished transaction.
+    SPLIT_AT_BARRIER = "split-at-barrier", archive::resizes::split_at_barrier;
+    /// The end markers of retired partitions are late, lost, or written by a copy of the cluster.
+    END_MARKERS = "end-markers", archive::resizes::other_histories;
+    /// An incremental export reads two backup chains whose partitions split and merge.
+    EXPORT_ACROSS_RESIZES = "export-across-resizes", archive::files::exports::incremental_across_resizes;
+    /// A restore starts while the uploads of one partition fail.
+    PARTITION_BEHIND = "partition-behind", archive::partition_behind;
+    /// An export resumes in the middle of a partition.
+    RESUMED_EXPORT = "resumed-export", archive::files::resumed_export;
+    /// The leader that runs a trigger loses power shortly after a function call, on a table with little load. No record
+    /// may be delivered twice.
+    IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;
+    /// Functions fail permanently, and the leader crashes while it notifies their on-failure destinations.
+    DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;
+    /// A trigger starts at the latest record, and is disabled, enabled and deleted. Another trigger outlives its
+    /// stream.
+    TRIGGER_LIFECYCLE = "trigger-lifecycle", triggers::trigger_lifecycle;
+    /// While its function is running, a trigger is updated, is disabled, and is forced to restart delivery, and its
+    /// partition changes leader. No record may be delivered twice.
+    CHANGED_TRIGGER = "changed-trigger", triggers::changed_trigger;
+    /// A trigger's backlog spans several shards and takes many stream reads, and the trigger's table is deleted.
+    TRIGGER_BEHIND = "trigger-behind", triggers::trigger_behind;
+    /// A stream's policy denies a trigger's reads for a while. Later the trigger's function fails.
+    DENIED_TRIGGER = "denied-trigger", triggers::denied_trigger;
+    /// An event source mapping's function fails on the last stream record, and the table is deleted. The mapping is
+    /// then switched to a working function. Its `LastProcessingResult` must become `OK`.
+    RESULT_AT_STREAM_END = "result-at-stream-end", triggers::result_at_stream_end;
+    /// A trigger's function calls fail in every possible way.
+    FAILING_CALLS = "failing-calls", triggers::failing_calls;
+    /// The on-failure destinations of triggers reject the reports of failed records, temporarily or permanently.
+    DESTINATIONS = "destinations", triggers::destinations;
+    /// A table is the on-failure destination of its own trigger, so each failure report becomes a stream record that is
+    /// discarded too.
+    OWN_DESTINATION = "own-destination", triggers::own_destination;
+    /// The policy of a destination table denies writes for a while.
+    DENIED_DESTINATION = "denied-destination", triggers::denied_destination;
+    /// A leader crashes in the middle of a trigger's long backlog. Also, many triggers save their stream checkpoints at
+    /// once, while the partition's command queue is short.
+    SAVED_POSITIONS = "saved-positions", triggers::saved_positions;
+    /// A partition learns of an event source mapping before it learns of the mapping's stream. The mapping must still
+    /// get all records.
+    MAPPING_BEFORE_STREAM = "mapping-before-stream", triggers::mapping_before_stream;
+    /// A planned leadership transfer waits for a slow function call, so that no call is repeated.
+    CALL_DELAYS_TRANSFER = "call-delays-transfer", triggers::call_delays_transfer;
+    /// A leader is isolated during a slow function call. It must end that call and start no other.
+    CALL_OF_ISOLATED_LEADER = "call-of-isolated-leader", triggers::call_of_isolated_leader;
+    /// More trigger batches are ready than a node can run function calls concurrently. A healthy function must still be
+    /// called.
+    MANY_CALLS = "many-calls", triggers::many_calls;
+    /// Stream shards are closed and dropped on schedule, while the clock jumps ahead.
+    SHARD_LIFETIMES = "shard-lifetimes", consumers::shard_lifetimes;
+    /// A large, idle table gets global indexes. One of the indexes loses its majority for a while, and is deleted.
+    INDEX_BEHIND = "index-behind", consumers::index_behind;
+    /// Transactions lock expired items in more partitions than the TTL sweep handles at once, while the clock jumps
+    /// ahead.
+    LOCKED_EXPIRED_ITEMS = "locked-expired-items", consumers::locked_expired_items;
+    /// An item reaches its expiry time while its partition has a majority, but most nodes of the cluster are down.
+    EXPIRY_WITHOUT_MAJORITY = "expiry-without-majority", consumers::expiry_without_majority;
+    /// A new leader gets stream reads from every kind of starting position.
+    STREAM_POSITIONS = "stream-positions", streams::stream_positions;
+    /// A stream is listed, read and tailed while its partitions split, and until the parent shards have expired.
+    STREAM_SPLIT = "stream-split", streams::split_stream;
+    /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
+    TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
+    /// A partition splits while a tumbling window is open.
+    WINDOW_SPLIT = "window-split", triggers::split_window;
+    /// A partition splits while a node has one of its items in the cache, and a successor overwrites that item at once.
+    CACHE_SPLIT = "cache-split", caches::split_under_cache;
+    /// A stream reader waits for a record: once until it times out, and once until a record is written.
+    WAITING_READER = "waiting-reader", streams::waiting_reader;
+    /// Reads, writes and transactions use up the capacity of a table and its index.
+    LIMITS = "limits", capacity::limits;
+    /// All writes go to one partition of an index, and then to one partition of the table.
+    HOT_PARTITIONS = "hot-partitions", capacity::hot_partitions;
+    /// After a leader crash, indexes are queried with prefixes, filters and four-attribute keys, and get writes with
+    /// invalid index keys.
+    INDEX_KEYS = "index-keys", indexes::index_keys;
+    /// The same vectors are searched with each distance function.
+    DISTANCES = "distances", indexes::distances;
+    /// Time to live is enabled on many expired items while their leader crashes. It is then disabled, and enabled on
+    /// another attribute.
+    LATE_TIME_TO_LIVE = "late-time-to-live", indexes::late_time_to_live;
+    /// Each stored row of a table is deleted, overwritten and duplicated in turn, and `stator check` must notice.
+    DAMAGED_ROWS = "damaged-rows", damage::damaged_rows;
+    /// After a leader crash, the other nodes get requests that no workload sends: key ranges, projections and old
+    /// values.
+    RARE_REQUESTS = "rare-requests", requests::rare_requests;
+    /// The first attempt of a conditional write arrives after its retry was rejected, and after the condition has
+    /// become true.
+    LATE_ATTEMPT = "late-attempt", requests::late_attempt;
+    /// A leader computes a command's result in one Raft term, but the result is appended to the log in another term.
+    OTHER_TERM = "other-term", entries::other_term;
+    /// A command's result is appended to the Raft log, but the preceding log entry, on which that result depends, is
+    /// lost.
+    LOST_PREDECESSOR = "lost-predecessor", entries::lost_predecessor;
+    /// A replica needs a snapshot, but its disk is too full to write or to ingest the files until later.
+    FULL_SNAPSHOT_RECEIVER = "full-snapshot-receiver", catching_up::full_snapshot_receiver;
+    /// A replica catches up with a snapshot whose items fill several chunks.
+    SNAPSHOT_OF_MANY_CHUNKS = "snapshot-of-many-chunks", catching_up::snapshot_of_many_chunks;
+    /// A follower is killed just after it has purged its Raft log, and loses all rows that it has not flushed.
+    KILL_AFTER_PURGE = "kill-after-purge", catching_up::kill_after_purge;
+    /// A fourth node joins, and gets its share of the replicas without an operator.
+    NEW_NODE = "new-node", balancing::new_node;
+    /// A node stays down until its replicas are rebuilt on other nodes, and then returns.
+    REPLACED_NODE = "replaced-node", balancing::replaced_node;
+    /// Two of five nodes are isolated, and neither is replaced until the other returns.
+    MANY_SILENT_NODES = "many-silent-nodes", balancing::many_silent_nodes;
+    /// The catalog's leader crashes during a maintenance hold, and is replaced only after the hold is released.
+    MAINTENANCE_HOLD = "maintenance-hold", balancing::maintenance_hold;
+    /// One key gets all reads until it has a partition of its own. The table then cools down and merges.
+    HOT_KEY = "hot-key", balancing::hot_key;
+    /// A transaction's participant splits between its prepare and its finish.
+    SPLIT_BEFORE_FINISH = "split-before-finish", resized_requests::split_before_finish;
+    /// A transaction's commands or replies are lost until its partitions have split or merged.
+    RESIZE_DURING_TRANSACTION = "resize-during-transaction", resized_requests::resize_during_transaction;
+    /// Committed transactions are retried with their request tokens after a split and after a merge.
+    RETRY_AFTER_RESIZE = "retry-after-resize", resized_requests::retry_after_resize;
+    /// A Scan, a vector search and a read transaction reach a partition after it has split.
+    SPLIT_DURING_READS = "split-during-reads", resized_requests::split_during_reads;
+    /// After a split and after a merge, the successors can reach a global index before their predecessors can.
+    INDEX_SUCCESSOR_AHEAD = "index-successor-ahead", resized_indexes::successor_ahead;
+    /// An index partition splits while an empty delivery is on its way to it.
+    INDEX_SPLITS_DURING_DELIVERY = "index-splits-during-delivery", resized_indexes::index_splits_during_delivery;
+    /// A global index is deleted while a retired partition still has changes for it.
+    INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
+    /// The first attempt of a delivery to a global index arrives after a later delivery.
+    LATE_DELIVERY = "late-delivery", resized_indexes::late_delivery;
+    /// A new leader gets reads while its heartbeats are acknowledged, but its first log entry is not.
+    NEW_LEADER_READ = "new-leader-read", outages::new_leader_read;
+    /// The node that builds a restored partition loses power and restarts, at a later step in each round.
+    BUILDER_CRASHES = "builder-crashes", archive::builds::builder_crashes;
+    /// The node that builds a restored partition stays down until the table is ACTIVE, and finally for good.
+    BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
+    /// A read of the archive fails after a part of a restored partition was ingested.
+    INTERRUPTED_BUILD = "interrupted-build", archive::builds::interrupted_build;
+    /// The node that builds a restored partition is paused until clients have written to the table.
+    PAUSED_BUILDER = "paused-builder", archive::paused_builder;
+    /// A restore builds partitions that begin in the middle of the backup's files.
+    REPARTITIONED_BUILD = "repartitioned-build", archive::repartitioning::repartitioned_build;
+    /// A restore through the Raft log overloads its partitions, of which only the first has no items for the index.
+    OVERLOADED_RESTORE = "overloaded-restore", archive::repartitioning::overloaded_restore;
+}
