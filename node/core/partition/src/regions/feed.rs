@@ -113,6 +113,12 @@ fn items_to_send(
             if let Some(item) = current.filter(|item| item.version == version) {
                 items.insert(item.key.clone(), ItemVersion { by, ..item });
             }
+        } else if state.is_retired() {
+            // A later write of a remaining region shows that the forwarded write is outdated.
+            let key = key_of_record(table, record)?;
+            if items.get(&key).is_some_and(|item| !is_written_by(own, item.version)) {
+                items.remove(&key);
+            }
         }
     }
     Ok(items.into_values().collect())
