@@ -9,8 +9,13 @@ use stator_catalog::{
     loading::{self, BuildChange},
     placement::configurations,
 };
+use stator_cluster::Impairment;
 use stator_item::{NodeId, PartitionId, TableId};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// How often the nodes' liveness is checked while the catalog does not change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,19 +69,19 @@ impl Restores {
         }
     }
 
-    /// Replaces a partition that unresponsive nodes have blocked for `builder_timeout`. `blocked_since` has the time
-    /// since which each partition has been blocked, and is updated.
+    /// Replaces a partition that unresponsive or full nodes have blocked for `builder_timeout`. `blocked_since` has the
+    /// time since which each partition has been blocked, and is updated.
     async fn replace_blocked(
         &self,
         catalog: &Catalog,
         unfinished: &[&Arc<PartitionDescription>],
         blocked_since: &mut BTreeMap<PartitionId, Duration>,
     ) -> Result<(), ArchiveError> {
-        let (alive, now) = (self.0.node.alive(), self.0.node.environment().clock.elapsed());
-        let avoid: Vec<NodeId> = catalog.joined_nodes().map(|node| node.id).filter(|id| !alive.contains(id)).collect();
+        let (usable, now) = (self.usable_nodes(), self.0.node.environment().clock.elapsed());
+        let avoid: Vec<NodeId> = catalog.joined_nodes().map(|node| node.id).filter(|id| !usable.contains(id)).collect();
         let can_replicate = loading::can_replicate(catalog, &avoid);
         // Planned replicas count too, because rolling back a membership change can take longer than a new build.
-        let is_down = |member: &Member| !alive.contains(&member.node) || catalog.is_lost(member.replica);
+        let is_down = |member: &Member| !usable.contains(&member.node) || catalog.is_lost(member.replica);
         let blocked =
             unfinished.iter().filter(|one| !can_replicate || configurations(catalog, one).flatten().any(is_down));
         *blocked_since = blocked.map(|one| (one.id, blocked_since.get(&one.id).copied().unwrap_or(now))).collect();
@@ -94,6 +99,15 @@ impl Restores {
             }
         }
         Ok(())
+    }
+
+    /// Returns the live nodes with free disk space. If none has any, returns all live nodes, because building a
+    /// partition again would not help.
+    fn usable_nodes(&self) -> BTreeSet<NodeId> {
+        let (node, alive) = (&self.0.node, self.0.node.alive());
+        let has_space = |id: &NodeId| !node.impairments.of(*id).contains(&Impairment::DiskFull);
+        let with_space: BTreeSet<NodeId> = alive.iter().copied().filter(has_space).collect();
+        if with_space.is_empty() { alive } else { with_space }
     }
 
     pub(super) async fn change_builds(&self, table: TableId, change: BuildChange) -> Result<Outcome, ArchiveError> {
