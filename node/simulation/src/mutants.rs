@@ -129,16 +129,12 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
 }
 
 /// Returns the seed with which the `cross-feature` workload detected `mutant` when that mutant's test was written.
-/// Covers the mutants (deliberate bugs) in replication, backups and the cache.
+/// Covers the mutants (deliberate bugs) in replication and the cache.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
         Mutant::ResumeCopyAtNextToken | Mutant::IgnoreCacheConsistencyLevel => 15,
-        Mutant::ExpireWithoutLease => 32,
-        Mutant::InvalidateDuringLoad => 147,
         Mutant::MisnumberBusyItems => 92,
-        Mutant::LeaveAfterFirstPartition => 399,
-        Mutant::CoalesceStaleLoad => 971,
         _ => return None,
     })
 }
@@ -190,6 +186,9 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::TriggerSkipsPredecessor => scenarios::TRIGGER_SPLIT,
         Mutant::CacheLeaseFromResponse => scenarios::LATE_CACHE_LEASE,
         Mutant::ForgetCacheLeases => scenarios::RESTART_DURING_CACHE_LEASE,
+        Mutant::CoalesceStaleLoad | Mutant::InvalidateDuringLoad => scenarios::SLOW_CACHE_LOAD,
+        Mutant::LeaveAfterFirstPartition => scenarios::REGION_PARTITION_BEHIND,
+        Mutant::ExpireWithoutLease => scenarios::REGION_TTL_DISABLED,
         Mutant::KeepNegativeEntry => scenarios::MISSING_ITEM,
         Mutant::ReadBeforeOwnTerm => scenarios::NEW_LEADER_READ,
         Mutant::ApplyDeliveryTwice => scenarios::LATE_DELIVERY,

@@ -4,11 +4,15 @@ use super::{
     ScenarioResult,
     api_client::check_eq,
     context::{
-        LONG_TIMEOUT, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, never_quiescent, run_scenario,
-        run_scenario_on,
+        LONG_TIMEOUT, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, key, never_quiescent, number_in,
+        run_scenario, run_scenario_on,
     },
 };
-use crate::{network::RequestPhase, run::accelerate};
+use crate::{
+    network::{NetworkConditions, RequestPhase},
+    run::accelerate,
+};
+use serde_json::json;
 use stator_catalog::ConsistencyLevel;
 use stator_dynamodb_api::Operation;
 use stator_environment::Service;
@@ -140,4 +144,60 @@ pub(super) fn split_under_cache(seed: u64) -> ScenarioResult {
         }
         result
     })
+}
+
+pub(super) fn slow_load(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        let (leader, cacher) = warm(ctx).await;
+        write_during_load(ctx, (leader, cacher), ConsistencyLevel::Strong, &mut result).await;
+        accelerate(&ctx.cluster, ScenarioContext::TABLE.to_owned(), ConsistencyLevel::Dax)
+            .await
+            .expect("the table exists");
+        sleep(Duration::from_secs(2)).await;
+        write_during_load(ctx, (leader, cacher), ConsistencyLevel::Dax, &mut result).await;
+        result
+    })
+}
+
+/// Overwrites the item while the response to a cache miss is delayed, and checks that the next read sees the write.
+async fn write_during_load(
+    ctx: &mut ScenarioContext,
+    (leader, cacher): (NodeId, NodeId),
+    level: ConsistencyLevel,
+    result: &mut ScenarioResult,
+) {
+    // At the level `dax`, a cache learns only of the writes through its own node.
+    let is_strong = level == ConsistencyLevel::Strong;
+    let writer = if is_strong { leader } else { cacher };
+    let get = json!({"TableName": ScenarioContext::TABLE, "Key": key(PK), "ConsistentRead": is_strong});
+    for _ in 0..3 {
+        // This write evicts the item, so that the next read misses.
+        ctx.put_next(writer, PK, WRITE_TIMEOUT).await;
+        let _miss = ctx.start_request(cacher, Operation::GetItem, get.clone());
+        if delay_next_response(ctx, cacher, leader).await && ctx.put_next(writer, PK, WRITE_TIMEOUT).await {
+            let read = ctx.ask(cacher, Operation::GetItem, get.clone(), LONG_TIMEOUT).await.and_then(number_in);
+            result.record(check_eq("the cached read after a write", read, Some(ctx.last())));
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Waits until `leader` has handled a command from `sender`, and delays its response. Returns `false` on timeout.
+async fn delay_next_response(ctx: &ScenarioContext, sender: NodeId, leader: NodeId) -> bool {
+    let reliable = NetworkConditions { loss_per_mille: 0, has_stragglers: false, ..NetworkConditions::default() };
+    let delay = Duration::from_millis(200);
+    let slow = NetworkConditions { delay_min: delay, delay_max: delay + reliable.delay_max, ..reliable.clone() };
+    let (cluster, handled) = (ctx.cluster.clone(), Arc::new(Notify::new()));
+    let notify = handled.clone();
+    ctx.cluster.network.observe(Some(Arc::new(move |from, to, service, phase| {
+        if (from, to, service, phase) == (sender, leader, Service::Forward, RequestPhase::Handled) {
+            cluster.network.set_conditions(slow.clone());
+            notify.notify_one();
+        }
+    })));
+    let is_delayed = tokio::time::timeout(READ_TIMEOUT, handled.notified()).await.is_ok();
+    ctx.cluster.network.observe(None);
+    ctx.cluster.network.set_conditions(reliable);
+    is_delayed
 }

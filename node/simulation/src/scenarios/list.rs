@@ -30,6 +30,8 @@ scenarios! {
     /// The only voter of a Raft group crashes and restarts at once, while an isolated cache still holds a lease to
     /// serve reads.
     RESTART_DURING_CACHE_LEASE = "restart-during-cache-lease", caches::restart_during_cache_lease;
+    /// An item is overwritten while the response to a cache miss for it is delayed.
+    SLOW_CACHE_LOAD = "slow-cache-load", caches::slow_load;
     /// An item is created while a cache has it recorded as missing.
     MISSING_ITEM = "missing-item", caches::missing_item;
     /// All nodes lose power right after a write is acknowledged, while disk syncs are slow.
@@ -135,6 +137,9 @@ scenarios! {
     REGION_POLICY_FIRST = "region-policy-first", crate::regions::faults::divergence::policy_first;
     /// Several partitions have a replication backlog for a region whose link is slow.
     REGION_SLOW_LINK = "region-slow-link", crate::regions::faults::divergence::slow_link;
+    /// A replica is deleted while only its second partition has a change that cannot be delivered.
+    REGION_PARTITION_BEHIND = "region-partition-behind",
+        crate::regions::faults::divergence::leaves_with_partition_behind;
     /// A partition splits while it has a change that cannot be delivered, and its replica is then deleted.
     REGION_SPLIT = "region-split", crate::regions::faults::splits::unsent_change;
     /// A partition splits while its items are copied to a new replica. Then each region splits differently under

@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 use stator_catalog::{Change, RegionChange, ResourcePolicyChange};
 use stator_dynamodb_api::Operation;
 use stator_global_tables_service::Message;
-use stator_item::RegionId;
+use stator_item::{KeyPart, RegionId, Token};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
@@ -120,6 +120,28 @@ pub(crate) fn expiry_unsent(seed: u64) -> ScenarioResult {
         } else {
             Err("an expiry's tombstone was never dropped".to_owned())
         }
+    })
+}
+
+pub(crate) fn leaves_with_partition_behind(seed: u64) -> ScenarioResult {
+    run_with_settings(seed, &with_partitions(2), async |regions| {
+        regions.create_global_table().await?;
+        let is_in_second_partition = |pk: &String| Token::of(&KeyPart::String(pk.clone())).0 > u64::MAX / 4 * 3;
+        let pk = (0..).map(|number| format!("unsent-{number}")).find(is_in_second_partition).ok_or("no key found")?;
+        let link = (id(regions, 1), id(regions, 2));
+        regions.links.filter(Box::new(move |from, to, body| {
+            (from, to) != link || !matches!(stator_format::decode(body), Ok(Message::Merge { .. }))
+        }));
+        regions.put(1, &pk, number(1)).await?;
+        let table = regions.table(1)?;
+        regions.send_until_ok(1, Operation::DeleteTable, json!({})).await?;
+        sleep(2 * SYNC_TIME).await;
+        let catalog = regions.clusters[1].newest_catalog().unwrap_or_default();
+        if catalog.table_by_id(table).is_none() {
+            return Err("a replica was deleted although its second partition had an unsent change".to_owned());
+        }
+        regions.links.filter(Box::new(|_, _, _| true));
+        regions.await_value([2], &pk, number(1)).await
     })
 }
 
