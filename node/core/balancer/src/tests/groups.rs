@@ -259,6 +259,21 @@ fn leadership_is_transferred_only_to_a_healthy_voter_and_not_during_a_membership
 }
 
 #[test]
+fn balancing_leader_counts_does_not_transfer_the_catalogs_leadership() {
+    let (catalog, view) = given("+++", "1v 2v 3v", "1v 2v 3v");
+    let leaders = [(PartitionId::CATALOG, FIRST_NODE), (GROUP, FIRST_NODE)].into();
+    let moves = moves(&catalog, &ClusterView { leaders, ..view });
+    assert!(matches!(moves[..], [Move::Leader { partition: GROUP, .. }]), "{moves:?}");
+}
+
+#[test]
+fn shrinking_the_catalogs_group_keeps_its_leader() {
+    let (catalog, view) = given("+g+++", "1v 2v 3v 4v 5v", "1v 3v 4v");
+    let view = ClusterView { leaders: [(PartitionId::CATALOG, NodeId(5))].into(), ..view };
+    assert_eq!(proposed(&catalog, &view, PartitionId::CATALOG).as_deref(), Some("1v 3v 5v"));
+}
+
+#[test]
 fn placing_a_new_partition_counts_replicas_that_pending_membership_changes_will_add() {
     let placed = |mut catalog: Catalog, avoid: &[u64]| {
         let (table, avoid) = (Box::new(spec("u")), avoid.iter().copied().map(NodeId).collect());
