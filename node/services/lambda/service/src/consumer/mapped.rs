@@ -49,7 +49,7 @@ impl<'a> MappedPartition<'a> {
                 Some(mapping) if mapping.runs() && self.may_deliver().await? => {
                     Session::serve(&mut self, &mapping).await?
                 }
-                Some(mapping) if mapping.runs() => self.wait_for_predecessors().await,
+                Some(mapping) if mapping.runs() => self.wait_for_predecessors().await?,
                 Some(_) => self.disable().await?,
                 None => SessionEnd::Idle,
             };
@@ -70,14 +70,11 @@ impl<'a> MappedPartition<'a> {
     }
 
     /// Reports the records that wait for the predecessors, and pauses until it is time to ask those again.
-    async fn wait_for_predecessors(&self) -> SessionEnd {
-        let waiting = self.current().and_then(|mapping| {
-            let done = self.leader.replica.applied(|state| cursors::mapping(state, mapping.id, mapping.stream))??;
-            self.leader.last_change().0.checked_sub(done.0)
-        });
-        self.leader.record_backlog(waiting.unwrap_or(0), None);
+    async fn wait_for_predecessors(&self) -> Result<SessionEnd, SessionError> {
+        let done = self.show().await?.position.done;
+        self.leader.record_backlog(self.leader.last_change().0.saturating_sub(done.0), None);
         self.triggers.node.environment().sleep(PREDECESSORS_POLL_INTERVAL).await;
-        SessionEnd::Stopped
+        Ok(SessionEnd::Stopped)
     }
 
     /// Waits until leadership is lost, the catalog changes or the partition retires.
