@@ -35,13 +35,14 @@ before(async () => {
     await client.putItem({ TableName, Item: { source: { S: 'one' }, n: { N: String(n) } } })
 })
 
-/** Reads `count` records from the non-empty shard. */
-const take = async (count, options) => {
+/** Reads `count` records from the non-empty shard. A checkpoint in `options` needs the `shardId` that it is from. */
+const take = async (count, options = {}) => {
   const { StreamDescription } = await reader.describeStream({ StreamArn })
   const read = []
   const checkpoints = []
-  await Promise.race(
-    StreamDescription.Shards.map(
+  const shards = StreamDescription.Shards.filter(({ ShardId }) => ShardId === (options.shardId ?? ShardId))
+  const shardId = await Promise.race(
+    shards.map(
       (shard) =>
         new Promise((resolve, reject) => {
           const stream = readable(reader, StreamArn, { shardId: shard.ShardId, limit: 8, readInterval: 10, ...options })
@@ -51,13 +52,13 @@ const take = async (count, options) => {
             read.push(...records)
             if (read.length >= count) {
               stream.close()
-              resolve()
+              resolve(shard.ShardId)
             }
           })
         })
     )
   )
-  return { numbers: read.map((record) => Number(record.dynamodb.Keys.n.N)), checkpoints, read }
+  return { numbers: read.map((record) => Number(record.dynamodb.Keys.n.N)), checkpoints, read, shardId }
 }
 
 const from = (first) => Array.from({ length: EVENTS - first }, (_, n) => first + n)
@@ -70,7 +71,7 @@ test('a shard is read from its beginning', async () => {
 })
 
 test('another reader resumes from a checkpoint', async () => {
-  const { checkpoints } = await take(EVENTS)
-  const { numbers } = await take(EVENTS - 16, { startAfter: checkpoints[1] })
+  const { checkpoints, shardId } = await take(EVENTS)
+  const { numbers } = await take(EVENTS - 16, { shardId, startAfter: checkpoints[1] })
   assert.deepEqual(numbers, from(16))
 })
