@@ -133,7 +133,8 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
-        Mutant::ResumeCopyAtNextToken | Mutant::IgnoreCacheConsistencyLevel => 15,
+        Mutant::ResumeCopyAtNextToken => 15,
+        Mutant::IgnoreCacheConsistencyLevel => 18,
         Mutant::MisnumberBusyItems => 92,
         _ => return None,
     })

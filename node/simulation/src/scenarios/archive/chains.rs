@@ -1,7 +1,9 @@
 //! Scenarios in which point-in-time recovery moves from one backup chain (a base snapshot and the changes after it) to
 //! the next.
 
-use super::fixture::{ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_fixture};
+use super::fixture::{
+    ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_fixture, with_fixture_in_format,
+};
 use crate::{
     archive::FELL_BEHIND,
     scenarios::{
@@ -12,8 +14,12 @@ use crate::{
 };
 use serde_json::json;
 use stator_archive::Folder;
+use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
-use stator_catalog::archive::{ArchiveChange, BackupState, ChainState, DAY_MS};
+use stator_catalog::{
+    SCALE_OUT_FORMAT,
+    archive::{ArchiveChange, BackupState, ChainChange, ChainState, DAY_MS},
+};
 use stator_dynamodb_api::Operation as Api;
 use stator_workloads::{
     Answer,
@@ -101,7 +107,10 @@ pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
     /// The maximum number of restores that run concurrently. The scenario starts this many, so that one more has to
     /// wait.
     const OTHERS: usize = 4;
-    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+    // Only restores through the Raft log wait in that queue, so two of three seeds use the format before builds.
+    let format = SCALE_OUT_FORMAT - u32::from(!seed.is_multiple_of(3));
+    let settings = Settings { chain_segments_max: 12, ..small_settings() };
+    with_fixture_in_format(seed, (AllSettings::default(), format), settings, async |fixture| {
         fixture.enable_pitr().await?;
         // Stall the uploads of backup chain manifests, so that both the restores and the next chain have to wait.
         fixture.stores.inject_faults(|call| call.key.ends_with("/chain.json").then_some(StoreFault::Stalled));
@@ -115,18 +124,38 @@ pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
         let controller = fixture.controller().await?;
         let ahead = fixture.ctx.others(controller)[0];
         sleep(Duration::from_secs(2)).await;
-        let (source, target) = (RestoreSource::Time(fixture.now_ms() + 390), fixture.target());
+        let at_ms = fixture.now_ms() + 390;
+        let (source, target) = (RestoreSource::Time(at_ms), fixture.target());
         fixture.ctx.cluster.jump(ahead, 400);
         let restore = super::backup_operation(BackupCall::Restore { source, target: target.clone() });
         let answer = fixture.ask_through(ahead, &restore).await;
         ensure(matches!(answer, Ok(Answer::Backups(BackupAnswer::Restoring { .. }))), || format!("{answer:?}"))?;
         fixture.ctx.cluster.reset_clocks();
         fixture.stores.heal();
+        // Keep the other restores running, and so the last one queued, until the old chain's end time is chosen.
+        fixture
+            .stores
+            .inject_faults(|call| (!call.is_write && call.key.contains("/copy-")).then_some(StoreFault::Stalled));
+        check_early_end_is_refused(fixture, at_ms).await?;
+        fixture.stores.heal();
         for name in names.iter().chain([&target]) {
             fixture.check_contents(name, &[&fixture.items]).await?;
         }
         Ok(())
     })
+}
+
+/// As soon as the older of two backup chains may end, proposes to end it just before `at_ms`, which a restore needs.
+async fn check_early_end_is_refused(fixture: &ArchiveFixture<'_>, at_ms: u64) -> StepResult {
+    let node = fixture.ctx.cluster.node(fixture.controller().await?).ok_or("the catalog leader is down")?;
+    let old = fixture.chains()[0].clone();
+    node.wait_for_catalog(|catalog| !catalog.archive.is_current(&old), node.deadline(LONG_TIMEOUT)).await;
+    let end = ArchiveChange::Chain(old.table, old.id, ChainChange::End { until_ms: at_ms - 1 });
+    node.change(end.into(), node.deadline(LONG_TIMEOUT)).await.map_err(|error| error.to_string())?;
+    sleep(Duration::from_secs(2)).await;
+    let state = fixture.chains()[0].state;
+    let is_early = matches!(state, ChainState::Ended { until_ms } if until_ms < at_ms);
+    ensure(!is_early, || format!("the chain is {state:?}, although a restore needs it until {at_ms}"))
 }
 
 /// Several days pass, with a point-in-time recovery period of one day. A backup chain must be kept exactly as long as
