@@ -61,7 +61,7 @@ pub(super) async fn get_shard_iterator(handler: &mut OperationHandler<'_>) -> Re
     let (table, described) = find_stream(handler, &input.stream).await?;
     let now_ms = handler.gateway.environment.clock.wall_ms();
     let command = input.command(&described, now_ms)?;
-    let partition = find_partition(handler, table.id, input.shard).await.ok_or(Refusal::NoSuchShard)?;
+    let partition = find_partition(handler, table.id, input.shard).await?.ok_or(Refusal::NoSuchShard)?;
     let outcome =
         handler.service.partition_client.submit_to(partition, command, SubmitOptions::strong(handler.deadline));
     let from = FindRecord::parse_outcome(deleted_as_no_shard(outcome.await))?;
@@ -97,7 +97,8 @@ async fn read_records(
     wait: Duration,
 ) -> Result<ShardRecords, ApiError> {
     let gateway = handler.gateway;
-    let partition = find_partition(handler, iterator.table, iterator.shard).await.ok_or(ApiError::TrimmedDataAccess)?;
+    let partition =
+        find_partition(handler, iterator.table, iterator.shard).await?.ok_or(ApiError::TrimmedDataAccess)?;
     // If too many requests are already long-polling for records, this one gets no semaphore permit and returns without
     // waiting.
     let permit = if wait.is_zero() { None } else { gateway.long_poll_permit() };
@@ -147,12 +148,19 @@ async fn find_in_catalog(
 }
 
 /// Returns the partition that holds, or once held, the stream shard. Checks with the catalog leader before it returns
-/// `None`, because the partition may come from a split that this node has not heard of.
-async fn find_partition(handler: &OperationHandler<'_>, table: TableId, shard: ShardId) -> Option<PartitionId> {
-    match partition_of(&handler.gateway.tables.catalog(), table, shard) {
-        Some(partition) => Some(partition),
-        None => partition_of(&*handler.newest_catalog().await, table, shard),
+/// `None`, because the partition may come from a split that this node has not heard of. Fails with a retryable error if
+/// no leader answers, because a reader would skip a shard that is reported as missing or trimmed.
+async fn find_partition(
+    handler: &OperationHandler<'_>,
+    table: TableId,
+    shard: ShardId,
+) -> Result<Option<PartitionId>, ApiError> {
+    let find = || partition_of(&handler.gateway.tables.catalog(), table, shard);
+    if let Some(partition) = find() {
+        return Ok(Some(partition));
     }
+    handler.refresh_catalog().await?;
+    Ok(find())
 }
 
 fn partition_of(catalog: &Catalog, table: TableId, shard: ShardId) -> Option<PartitionId> {
