@@ -111,7 +111,8 @@ fn check_token_coverage(catalog: &Catalog) {
         }
         assert_eq!(next, 1 << 64, "the partitions of {id} must cover all tokens");
     }
-    assert_eq!(catalog.partitions().len(), count + 1, "only the catalog partition may have no table");
+    let retired = crate::Resizes(catalog).all_retired().len();
+    assert_eq!(catalog.partitions().len(), count + retired + 1, "only the catalog partition may have no table");
     for unknown_table in [TableId(0), TableId(u64::MAX)] {
         assert_eq!(catalog.routing().partition(unknown_table, Token(5)), None);
     }
@@ -168,10 +169,16 @@ fn check_ids_are_not_reused(before: &Catalog, after: &Catalog) {
     for id in ids(after).difference(&ids(before)) {
         assert!(last.table < *id && *id <= now.table, "table or index id {id} was not newly allocated");
     }
-    for new in after.partitions().skip(1).filter(|partition| before.partition(partition.id).is_none()) {
+    // The successors of a split or merge get their ids when it is planned.
+    let planned = |id| crate::Resizes(before).planned(id);
+    let is_unknown = |id| before.partition(id).is_none() && planned(id).is_none();
+    for new in after.partitions().skip(1).filter(|partition| is_unknown(partition.id)) {
         assert!(last.partition < new.id && new.id <= now.partition, "{new:?}");
     }
     let mut known: BTreeMap<_, _> = replicas(before).collect();
+    for successor in after.partitions().filter_map(|partition| planned(partition.id)) {
+        known.extend(successor.members.iter().map(|member| (member.replica, (successor.id, member.node))));
+    }
     for (replica, location) in replicas(after) {
         let is_new = last.replica < replica && replica <= now.replica;
         assert!(
