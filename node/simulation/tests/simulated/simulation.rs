@@ -46,10 +46,13 @@ fn stale_reads_from_an_overlong_leader_lease_are_detected() {
     let workloads = vec!["register"];
     let mut settings = RunSettings { fault_duration: Duration::from_secs(20), workloads, ..RunSettings::default() };
     settings.cluster.consensus.lease_ms = 30_000;
-    let caught = (1..=60)
+    // The state that this needs is more likely without resizes, and if every node leads a partition.
+    settings.cluster.cluster.partitions_of_new_table = Some(4);
+    settings.forces_resizes = false;
+    let caught = (1..=300)
         .map(|seed| run(seed, &settings))
         .find(|outcome| outcome.violations.iter().any(|text| text.contains("an item is linearizable")));
-    let caught = caught.expect("60 seeds did not show a stale read");
+    let caught = caught.expect("300 seeds did not show a stale read");
     let (all, (left, smallest)) = (caught.faults.len(), shrink(caught, &settings));
     assert!(left.len() < all && !smallest.violations.is_empty(), "{left:?} of {all} faults");
 }
