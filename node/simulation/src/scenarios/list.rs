@@ -163,7 +163,7 @@ scenarios! {
     SUCCESSOR_DROPPED = "successor-dropped", members::successor_dropped;
     /// A duplicate request for a Raft membership change arrives after the next membership change has completed.
     LATE_PLAN = "late-plan", members::late_plan;
-    /// The catalog is told that a membership change has completed only after the change was reverted and the Raft group
+    /// The catalog learns that a membership change has completed only after the change was reverted and the Raft group
     /// has its old members again.
     LATE_REPORT = "late-report", members::late_report;
     /// A deposed leader that still considers itself leader is asked to change the Raft group's members to exactly those

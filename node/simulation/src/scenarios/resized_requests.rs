@@ -58,7 +58,7 @@ async fn resize_halves(ctx: &ScenarioContext, is_merge: bool) {
     }
 }
 
-/// A participant with two intents splits after it has prepared and before it is told to finish. Both successors must
+/// A participant with two intents splits after it has prepared and before it receives `Finish`. Both successors must
 /// apply their intent.
 pub(super) fn split_before_finish(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The epoch of a new successor. Epoch 1 would tell its nodes to bootstrap the Raft group from an empty state.
+/// The epoch of a new successor. Epoch 1 would make its nodes bootstrap the Raft group from an empty state.
 const SUCCESSOR_EPOCH: u64 = 2;
 
 /// A step of a split or merge.
