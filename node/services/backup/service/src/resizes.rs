@@ -6,7 +6,7 @@ use stator_archive::{Coverage, Folder, LogEnd, Manifest, PartitionRange};
 use stator_catalog::{Catalog, PartitionDescription, archive::Chain, resize::Resizes};
 use stator_commands::{
     Ask, Refusal,
-    archive::{ArchiveLog, DescribeArchiveLog},
+    archive::{ArchiveLog, DescribeArchiveLog, MoveChain},
 };
 use stator_item::{PartitionId, TableId};
 use std::{
@@ -75,6 +75,20 @@ pub(crate) async fn ask_retired<A: Ask + Clone>(
         }
     }
     Ok(answers)
+}
+
+/// Drops the backup chain from the table's retired partitions, newest first. A successor that still had the chain would
+/// take its predecessor's log for complete, and upload segments to which no marker leads.
+pub(crate) async fn end_in_retired(archive: &Archive, catalog: &Catalog, chain: &Chain) -> Result<(), ArchiveError> {
+    let retired: Vec<PartitionId> = Resizes(catalog).retired(chain.table).map(|partition| partition.id).collect();
+    for partition in retired.into_iter().rev() {
+        let end = MoveChain::End { chain: chain.id };
+        match archive.partition_client.ask_partition(partition, end, archive.deadline()).await {
+            Ok(()) | Err(Refusal::Retired { .. } | Refusal::NoSuchTable) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the retired partitions that have not ended their log in the backup chain yet.

@@ -1,7 +1,7 @@
 //! Drives each backup chain from its start to the deletion of its files.
 
 use super::Shared;
-use crate::{ArchiveError, resizes::ask_retired};
+use crate::{ArchiveError, resizes::end_in_retired};
 use stator_archive::{File, Folder, Manifest, PartitionFiles};
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
@@ -11,10 +11,7 @@ use stator_catalog::{
     },
     resize::Resizes,
 };
-use stator_commands::{
-    Refusal,
-    archive::{MoveChain, RetainChains},
-};
+use stator_commands::{Refusal, archive::RetainChains};
 use stator_item::TableId;
 use stator_jobs::{Job, broadcast};
 use stator_mutants::{Mutant, is};
@@ -141,7 +138,7 @@ impl Chains {
                 self.sync_partitions(chain.table, catalog).await?;
                 // Retired partitions come last. Otherwise their successors would take the logs for complete.
                 if !is(Mutant::KeepChainInRetiredPartition) {
-                    ask_retired(archive, (&node.catalog(), chain.table), &MoveChain::End { chain: chain.id }).await?;
+                    end_in_retired(archive, &node.catalog(), chain).await?;
                 }
                 ChainChange::Released
             }
