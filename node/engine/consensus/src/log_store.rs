@@ -137,6 +137,16 @@ impl LogStore {
         Ok(all)
     }
 
+    /// As [`read`](Self::read), but fails if the entry at `start` is missing.
+    fn read_committed(&self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
+        let entries = self.read(start, end)?;
+        if entries.is_empty() {
+            let reason = format!("committed entry {start} is missing; check whether the disk is full or has failed");
+            return Err(DiskError::Failed { action: "apply the Raft log", reason });
+        }
+        Ok(entries)
+    }
+
     fn last_log_id(&self, summary: &LogSummary) -> Result<Option<RaftLogId>, DiskError> {
         let purged = match summary.purged {
             Some((_, PurgeMark::Applied(position))) => Some(log_id(position)),
@@ -176,6 +186,10 @@ fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
 
 impl RaftLogReader<Types> for LogStore {
     /// Streams the entries in batches, because there may be gigabytes to apply after a restart.
+    ///
+    /// A missing entry is an error. openraft uses this stream only to apply entries, and would count the whole range as
+    /// applied if the stream ended early. It asks for them as soon as they are appended, before it learns that a failed
+    /// log has refused them.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -184,7 +198,7 @@ impl RaftLogReader<Types> for LogStore {
         let store = self.clone();
         let batches = stream::unfold(Some(start), move |next| {
             let batch = next.filter(|start| *start < end).map(|start| {
-                let read = store.read(start, end).map_err(io_error);
+                let read = store.read_committed(start, end).map_err(io_error);
                 let next = match read.as_deref() {
                     Ok([.., last]) => Some(last.log_id.index + 1),
                     _ => None,

@@ -247,6 +247,19 @@ fn apply_error_stops_the_replica_and_only_the_first_failure_is_reported() {
 }
 
 #[test]
+fn follower_fails_without_counting_entries_as_applied_if_its_log_did_not_store_them() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        let group = fixture.group();
+        fixture.cluster.log(1).lose_changes_after(0);
+        fixture.peer(LEADER).append(LAST, &entries(2, 6..=7), at(2, 7)).await;
+        let failure = wait("a failure", || group.failed()).await;
+        assert!(failure.reason.contains("committed entry 6 is missing"), "{failure:?}");
+        assert_eq!(group.0.applied_index(), LAST.index);
+    });
+}
+
+#[test]
 fn replica_forced_to_restart_as_the_only_member_commits_every_entry_in_its_log() {
     run(async {
         let mut fixture = Fixture::follower(Settings { append_bytes_max: 1, ..settings() }).await;

@@ -41,13 +41,13 @@ fn reading_any_log_range_returns_all_its_entries() {
             let mut expected = entries(2, 0..=6);
             expected.retain(|entry| range.contains(&entry.log_id.index));
             assert_eq!(log.try_get_log_entries(range).await.expect("the read should succeed"), expected, "{range:?}");
-            let streamed: Vec<Entry> =
-                log.entries_stream(range).await.try_collect().await.expect("the read should succeed");
-            assert_eq!(streamed, expected, "{range:?}");
+            let streamed = log.entries_stream(range).await.try_collect::<Vec<Entry>>().await;
+            let is_stored = !range.contains(&7);
+            assert_eq!(streamed.ok(), is_stored.then_some(expected), "{range:?}");
         }
         assert_eq!(log.limited_get_log_entries(1, 7).await.expect("the read should succeed"), entries(2, 1..=2));
         log.log.append(replica(1), vec![(7, Bytes::from_static(b"?"))], Box::new(drop));
-        assert!(log.entries_stream(..).await.try_collect::<Vec<_>>().await.is_err());
+        assert!(log.entries_stream(..=7).await.try_collect::<Vec<_>>().await.is_err());
         assert!(log.try_get_log_entries(..).await.is_err() && log.last().is_err());
     });
 }
