@@ -240,6 +240,7 @@ impl Replica {
 
     async fn shut_down(&self, running: &Running) {
         let stopped = runtime::scope(self.node.environment.clone(), running.raft.shutdown()).await;
+        self.gate.fence();
         if let Err(error) = stopped {
             tracing::warn!(replica = self.id.0, %error, "a replica's Raft task did not shut down cleanly");
         }

@@ -23,21 +23,36 @@ const APPLY_ENTRIES_MAX: usize = 256;
 /// another applies entries.
 pub(crate) struct LockedStateMachine {
     state: Arc<dyn StateMachine>,
-    mutex: Mutex<()>,
+    /// Only the [`State`] of this generation may apply entries.
+    generation: Mutex<u64>,
 }
 
 impl LockedStateMachine {
     pub(crate) fn new(state: Arc<dyn StateMachine>) -> Arc<LockedStateMachine> {
-        Arc::new(LockedStateMachine { state, mutex: Mutex::new(()) })
+        Arc::new(LockedStateMachine { state, generation: Mutex::new(0) })
     }
 
-    fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
-        let _guard = self.mutex.lock();
-        self.state.apply(entries)
+    /// Waits for the batch that is being applied, and keeps every existing [`State`] from applying another. Returns the
+    /// new generation.
+    ///
+    /// openraft's shutdown does not wait for the task that applies entries. That task would go on with its queue while
+    /// the state is deleted, replaced by a snapshot, or used by the next Raft core.
+    pub(crate) fn fence(&self) -> u64 {
+        let mut generation = self.generation.lock();
+        *generation += 1;
+        *generation
+    }
+
+    fn apply(&self, generation: u64, entries: Vec<Committed>) -> Result<(), io::Error> {
+        let current = self.generation.lock();
+        if *current != generation {
+            return Err(io::Error::other("the Raft core has stopped"));
+        }
+        self.state.apply(entries).map_err(io_error)
     }
 
     pub(crate) fn pin(&self) -> Result<Arc<dyn SnapshotSource>, DiskError> {
-        let _guard = self.mutex.lock();
+        let _guard = self.generation.lock();
         self.state.snapshot()
     }
 }
@@ -48,16 +63,18 @@ type Snapshot = SnapshotOf<Types, Arc<LockedStateMachine>>;
 /// repeatedly while a follower is unreachable. A real snapshot is taken only when a follower agrees to receive one.
 pub(crate) struct State {
     gate: Arc<LockedStateMachine>,
+    generation: u64,
     applied: Option<RaftLogId>,
     membership: StoredRaftMembership,
 }
 
 impl State {
     pub(crate) fn new(gate: Arc<LockedStateMachine>) -> Result<State, DiskError> {
+        let generation = gate.fence();
         let applied = gate.state.applied()?;
         let membership = decode_stored_membership(&applied.membership)
             .map_err(|error| DiskError::Damaged(format!("applied state: {error}")))?;
-        Ok(State { gate, applied: applied.position.map(log_id), membership })
+        Ok(State { gate, generation, applied: applied.position.map(log_id), membership })
     }
 
     fn snapshot(&self, last: RaftLogId) -> Snapshot {
@@ -87,7 +104,7 @@ impl State {
             });
             membership = changed.or(membership);
         }
-        self.gate.apply(entries).map_err(io_error)?;
+        self.gate.apply(self.generation, entries)?;
         self.applied = Some(applied);
         if let Some(membership) = membership {
             self.membership = membership;

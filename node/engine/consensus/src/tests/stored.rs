@@ -128,6 +128,21 @@ fn state_machine_allows_purging_log_entries_only_after_their_changes_are_flushed
 }
 
 #[test]
+fn queued_entries_are_not_applied_after_the_replica_has_closed() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        let group = fixture.group();
+        // Stands in for openraft's task that applies entries, which outlives the Raft core.
+        let mut state = State::new(group.0.gate.clone()).expect("the state machine should open");
+        let queued = |index: u64| stream::iter(entries(2, index..=index).into_iter().map(|entry| Ok((entry, None))));
+        state.apply(queued(6)).await.expect("the entry should be applied");
+        group.close().await;
+        assert!(state.apply(queued(7)).await.is_err());
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=6));
+    });
+}
+
+#[test]
 fn snapshot_digest_changes_if_any_chunk_is_changed_or_reordered() {
     let digest = |numbers: [u64; 3]| {
         let list = ListState::default();
