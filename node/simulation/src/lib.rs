@@ -2,6 +2,7 @@
 //! Stator's production code, and replaces only the interfaces of the `environment` crate.
 
 mod archive;
+mod balancer;
 pub mod client;
 mod client_context;
 pub mod clock;

@@ -66,7 +66,7 @@ struct Arguments {
     /// Kinds of faults to inject [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_enum)]
     kinds: Vec<Kind>,
-    /// Do not split, merge and move partitions at random moments. The tests of mutants run this way.
+    /// Do not split, merge and move partitions, either at random or by the balancer. The tests of mutants run this way.
     #[arg(long)]
     no_resizes: bool,
     /// Inject only the seed's faults with these indexes.

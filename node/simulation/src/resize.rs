@@ -10,6 +10,7 @@ use crate::{
 use stator_catalog::{
     AcceleratorView, Catalog, Change, MembershipProposal, PartitionDescription, ResizeChange, Resizes, Role,
 };
+use stator_cluster::Node;
 use stator_environment::Family;
 use stator_item::{NodeId, PartitionId, TableId, Token};
 use stator_replica::{Claim, Claims};
@@ -31,11 +32,15 @@ pub(crate) async fn force_resizes(cluster: Arc<Cluster>) {
         let Some(node) = choose(&mut rng, nodes) else { continue };
         let Some(change) = random_change(&node.catalog(), &mut rng) else { continue };
         cluster.world.trace_event(|| format!("forcing {change:?}"));
-        // Propose in a task of the node, so that the request ends with its process.
-        let environment = node.environment().clone();
-        let propose = async move { drop(node.change(change, node.deadline(CHANGE_TIMEOUT)).await) };
-        environment.tasks.spawn("forced resize", Box::pin(propose));
+        propose(node, change);
     }
+}
+
+/// Proposes a change and ignores the result. Uses a task of the node, so that the request ends with its process.
+pub(crate) fn propose(node: Arc<Node>, change: Change) {
+    let environment = node.environment().clone();
+    let request = async move { drop(node.change(change, node.deadline(CHANGE_TIMEOUT)).await) };
+    environment.tasks.spawn("forced change", Box::pin(request));
 }
 
 fn choose<T>(rng: &mut Rng, mut all: Vec<T>) -> Option<T> {

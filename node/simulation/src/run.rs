@@ -2,6 +2,7 @@
 
 use crate::{
     archive::{leftovers, record_failures},
+    balancer,
     client::Client,
     client_context::RunClientContext,
     cluster::Cluster,
@@ -145,7 +146,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
         .map(|workload| Arc::new(WorkloadRun { workload, history: Arc::default(), context: context.clone() }))
         .collect();
     let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
-    let cluster = Cluster::with_flushes(world.clone(), network, mix.cluster.clone(), mix.flush_max);
+    let cluster = Cluster::with_flushes(world.clone(), network, mix.main_cluster(), mix.flush_max);
     let failures = Arc::<Mutex<_>>::default();
     if let Some(setup) = &mix.archive {
         world.trace_event(|| format!("{setup:?}"));
@@ -277,17 +278,21 @@ async fn run_clients(
 
 async fn grow_and_inject_faults(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
     let resizing = mix.forces_resizes.then(|| tokio::spawn(force_resizes(cluster.clone())));
+    let limiting = mix.balancer.is_some().then(|| tokio::spawn(balancer::limit_partitions(cluster.clone())));
     // Add the other nodes under load, as would happen in production.
     for rate in mix.clock_rates.iter().skip(1) {
         cluster.add(*rate).await?;
     }
     let favouring = mix.promotes_recovered_replicas.then(|| tokio::spawn(promote_recovered_replicas(cluster.clone())));
     inject_faults(cluster.clone(), &mix.faults).await;
-    favouring.iter().chain(&resizing).for_each(|task| task.abort());
+    favouring.iter().chain(&resizing).chain(&limiting).for_each(|task| task.abort());
     cluster.world.trace_event(|| "healing all faults".to_owned());
     heal(cluster);
     // Reset the clocks, so that work scheduled by wall time does not wait for hours.
     cluster.reset_clocks();
+    if mix.balancer.is_some() {
+        balancer::suspend(cluster).await?;
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Swarm testing: derives the workloads, faults and settings of a run from its seed.
 
 use crate::{
-    cross_feature,
+    balancer, cross_feature,
     faults::{Fault, Kind, PlannedFault, plan, with_kind},
     run::RunSettings,
     stores::ArchiveSetup,
@@ -46,6 +46,8 @@ pub struct Mix {
     pub promotes_recovered_replicas: bool,
     /// Whether partitions are split, merged and moved at random moments.
     pub forces_resizes: bool,
+    /// The balancer's settings in the main cluster, if its optional rules run while faults are injected.
+    pub balancer: Option<stator_balancer::Settings>,
     /// Whether all partitions get a new leader at the end of the run, after which all data is read again.
     pub rotates_leaders: bool,
     /// Whether a workload's global table, if there is one, gets a replica in another region.
@@ -70,6 +72,30 @@ impl Mix {
 
     pub fn has(&self, workload: &str) -> bool {
         self.workloads.contains(&workload)
+    }
+
+    /// Returns the settings of the main cluster. Other regions do not run the balancer, because nothing would limit the
+    /// number of their partitions.
+    pub(crate) fn main_cluster(&self) -> AllSettings {
+        let mut settings = self.cluster.clone();
+        if let Some(balancer) = &self.balancer {
+            settings.jobs.balancer = balancer.clone();
+        }
+        settings
+    }
+
+    /// Enables the balancer in a quarter of the mixed seeds that force resizes.
+    fn with_balancer(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        let rng = &mut Rng::new(seed ^ 0xba1a_9ce2_ba1a_9ce2);
+        if settings.forces_resizes && settings.workloads.is_empty() && rng.chance(250) {
+            self.balancer = Some(balancer::random_settings(rng));
+            // With three nodes, no replica can move and no node can be replaced.
+            if settings.nodes_count.is_none() && self.nodes_count == 3 && rng.chance(700) {
+                self.nodes_count += 1;
+                self.clock_rates.push(1.0);
+            }
+        }
+        self
     }
 
     /// Adds the workloads and faults that test interactions between database features. If the workloads were chosen
@@ -186,6 +212,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         flush_max: if rng.chance(300) { Duration::from_secs(60) } else { Duration::from_secs(5) },
         promotes_recovered_replicas: later_rng.chance(400),
         forces_resizes: settings.forces_resizes,
+        balancer: None,
         rotates_leaders: later_rng.chance(150),
         has_remote_region: later_rng.chance(400),
         limit: None,
@@ -194,6 +221,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
     .with_cross_feature(seed, settings)
     .with_limit(&mut later_rng)
     .with_archive(seed, settings)
+    .with_balancer(seed, settings)
 }
 
 /// Randomizes the node settings. Tiny Raft logs force snapshots, short idle timeouts make Raft groups quiesce, tiny

@@ -28,6 +28,14 @@ fn different_seeds_give_different_runs() {
     assert_ne!(run(3, &settings()).trace, run(4, &settings()).trace);
 }
 
+#[test]
+fn balancer_runs_in_a_quarter_of_the_mixed_seeds_and_never_without_resizes() {
+    let count = |settings: RunSettings| (0..400).filter(|seed| mix(*seed, &settings).balancer.is_some()).count();
+    assert!((60..140).contains(&count(settings())));
+    assert_eq!(count(RunSettings { forces_resizes: false, ..settings() }), 0);
+    assert_eq!(count(RunSettings { workloads: vec!["register"], ..settings() }), 0);
+}
+
 /// These seeds choose 64-byte backup files. They would also choose a restore memory limit below 1,000 bytes, and a
 /// restore would then take minutes. The simulation must raise that limit.
 #[test]
