@@ -277,3 +277,38 @@ fn recovery_is_refused_if_the_surviving_catalog_has_missed_a_split() {
         assert!(matches!(refusal, Some(RecoveryError::CatalogBehind { .. })), "{refusal:?}");
     });
 }
+
+#[test]
+fn reconciliation_with_a_catalog_from_before_the_plan_keeps_successors_that_were_just_built() {
+    run_test(async |cluster| {
+        let table = filled_table(cluster, 1).await;
+        let (old, plan) = (cluster.catalog(), plan_resize(cluster, table).await);
+        prepare(cluster, &plan).await;
+        let host = cluster.node(follower(cluster, &plan)).host.clone();
+        // The test acts as a pass that read the catalog before the plan, and runs only after the retirement.
+        let _pass = host.reconcile_lock.lock().await;
+        retire(cluster, &plan).await;
+        let claims = &host.deps.claims;
+        wait_until("the follower has retired", || matches!(claims.of(plan.sources[0]), Claim::Final(_))).await;
+        stator_replica::build_successors(&*host.deps.rows, claims, host.node).unwrap();
+        let successors: Vec<PartitionId> = plan.successors.iter().map(|successor| successor.id).collect();
+        host.remove_unassigned(successors.clone(), &old, true).await.unwrap();
+        assert!(successors.iter().all(|successor| claims.of(*successor) != Claim::None));
+    });
+}
+
+#[test]
+fn member_creates_no_log_for_a_successor_while_replicas_are_being_opened() {
+    run_test(async |cluster| {
+        let table = filled_table(cluster, 1).await;
+        let plan = plan_resize(cluster, table).await;
+        let (source, host) = (plan.sources[0], cluster.node(2).host.clone());
+        ask(&cluster.node(1), source, Resize::Prepare(plan.clone())).await.unwrap();
+        let (logs_count, pass) = (host.log.replicas().len(), host.reconcile_lock.lock().await);
+        drop(tokio::time::timeout(2 * SECOND, get_ready(&host, source, plan.id())).await);
+        assert_eq!(host.log.replicas().len(), logs_count);
+        drop(pass);
+        assert!(matches!(get_ready(&host, source, plan.id()).await, Answer::Done));
+        assert_eq!(host.log.replicas().len(), logs_count + 2);
+    });
+}
