@@ -95,6 +95,27 @@ fn replica_moves_require_a_quorum_and_respect_the_concurrency_limit() {
 }
 
 #[test]
+fn plans_of_groups_without_a_majority_do_not_delay_other_repairs() {
+    let mut catalog = three_node_cluster();
+    done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
+    done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
+    done(&mut catalog, Change::AddNode { node: node(5, 1), token: None });
+    // These plans would take all snapshot slots of node 4. But node 5 is dead, so their groups have one live voter.
+    add_table(&mut catalog, spec("u"), 8);
+    for id in (2..10).map(PartitionId) {
+        testing::set_members(&mut catalog, id, &[1, 5, 2].map(|node| (NodeId(node), Role::Voter, false)));
+        let partition = catalog.partition(id).expect("the partition exists");
+        let (epoch, keep) = (partition.epoch, partition.members[..2].to_vec());
+        let proposal = MembershipProposal { partition: id, epoch, keep, add: vec![(NodeId(4), Role::Voter)] };
+        apply(&mut catalog, Change::PlanMembers(proposal));
+    }
+    assert_eq!(catalog.plans().len(), 8);
+    let proposed = moves(&catalog, &view([1, 3, 4]));
+    let is_repair = |step: &Move| matches!(step, Move::Members(proposal) if proposal.partition == PartitionId(1));
+    assert!(proposed.iter().any(is_repair), "{proposed:?}");
+}
+
+#[test]
 fn cache_only_node_gets_no_replica_of_the_catalog() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::Accelerator(AcceleratorChange::AddNode { node: node(2, 1), token: None }));

@@ -127,6 +127,20 @@ async fn write_throttled_by_an_index_has_no_effect_and_is_not_charged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn index_partition_reports_throttling_in_its_load_only_if_a_delivery_exceeds_its_capacity() {
+    for (item_bytes, is_throttled) in [(1_000, false), (390_000, true)] {
+        let source = Node::standalone(2).machine(&partition());
+        apply(&source, indexed(1));
+        (0..4).for_each(|number| apply(&source, large("a", number, item_bytes)));
+        let receiver = partition_of(INDEXES[0], 20, TokenRange::ALL);
+        let index =
+            Setup { partition: receiver.clone(), ..throttling(Throttling::Enforce, indexed(1)) }.single_voter().await;
+        index.replica.ask(deliver(&source, &receiver)).await.unwrap();
+        assert_eq!(index.replica.take_load().is_throttled, is_throttled, "items of {item_bytes} bytes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn table_writes_are_throttled_while_an_index_partition_is_out_of_capacity() {
     let source = Node::standalone(2).machine(&partition());
     apply(&source, indexed(1));
