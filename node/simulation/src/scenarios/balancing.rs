@@ -2,13 +2,16 @@
 
 use super::{
     ScenarioResult,
+    api_client::{change, request_ok},
     context::{ELECTED_WITHIN, LONG_TIMEOUT, ScenarioContext, run_scenario},
 };
 use crate::client::NODE_TIMEOUT;
+use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_balancer::{Mode, Settings};
 use stator_catalog::{Catalog, Change, decommission::groups_count};
 use stator_cluster::balance;
+use stator_dynamodb_api::Operation;
 use stator_item::{KeyPart, NodeId, PartitionId, Token};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -131,6 +134,23 @@ pub(super) fn maintenance_hold(seed: u64) -> ScenarioResult {
             .record((groups_count(&catalog(ctx), dead) != 3).then(|| "a node was replaced despite a hold".to_owned()));
         hold(None).await;
         result.record(wait_for_replicas(ctx, dead, |count| count == 0).await);
+        result
+    })
+}
+
+pub(super) fn held_capacity_split(seed: u64) -> ScenarioResult {
+    run_scenario(seed, AllSettings::default(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        let node = ctx.cluster.node(FIRST).expect("the node is running");
+        change(&node, Change::Hold { until_ms: Some(node.environment().clock.wall_ms() + 3_600_000) }).await;
+        let raise = json!({"TableName": ScenarioContext::TABLE, "WarmThroughput": {"WriteUnitsPerSecond": 5_000}});
+        request_ok(ctx, Operation::UpdateTable, raise).await;
+        sleep(Duration::from_secs(10)).await;
+        let count = |ctx: &ScenarioContext| catalog(ctx).routing().partitions(ctx.table).count();
+        result.record((count(ctx) != 2).then(|| "the table was split despite a hold".to_owned()));
+        change(&node, Change::Hold { until_ms: None }).await;
+        let has_split = ctx.wait_until(LONG_TIMEOUT, |ctx| count(ctx) == 5).await;
+        result.record((!has_split).then(|| format!("the table has {} partitions instead of 5", count(ctx))));
         result
     })
 }

@@ -423,6 +423,8 @@ scenarios! {
     MANY_SILENT_NODES = "many-silent-nodes", balancing::many_silent_nodes;
     /// The catalog's leader crashes during a maintenance hold, and is replaced only after the hold is released.
     MAINTENANCE_HOLD = "maintenance-hold", balancing::maintenance_hold;
+    /// A table's capacity is raised during a maintenance hold, and it splits only after the hold is released.
+    HELD_CAPACITY_SPLIT = "held-capacity-split", balancing::held_capacity_split;
     /// One key gets all reads until it has a partition of its own. The table then cools down and merges.
     HOT_KEY = "hot-key", balancing::hot_key;
     /// A transaction's participant splits between its prepare and its finish.
@@ -447,6 +449,8 @@ scenarios! {
     BUILDER_CRASHES = "builder-crashes", archive::builds::builder_crashes;
     /// The node that builds a restored partition stays down until the table is ACTIVE, and finally for good.
     BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
+    /// The disk of the node that builds a restored partition is nearly full, so another node must build it.
+    FULL_BUILDER = "full-builder", archive::builds::full_builder;
     /// A read of the archive fails after a part of a restored partition was ingested.
     INTERRUPTED_BUILD = "interrupted-build", archive::builds::interrupted_build;
     /// The node that builds a restored partition is paused until clients have written to the table.

@@ -192,6 +192,20 @@ pub(crate) fn builder_dies(seed: u64) -> ScenarioResult {
     })
 }
 
+pub(crate) fn full_builder(seed: u64) -> ScenarioResult {
+    with_fixture(seed, settings(), async |fixture| {
+        let arn = back_up_indexed_table(fixture).await?;
+        fixture.ctx.cluster.add(1.0).await?;
+        let partition = restore_until(fixture, &arn, Step::Created).await?;
+        let builder = partition.members[0].node;
+        fixture.ctx.cluster.disk(builder, |disk| disk.rows.set_nearly_full(true));
+        check_restored(fixture).await?;
+        ensure(partitions(fixture)[0].id != partition.id, || "the full node built its partition".to_owned())?;
+        fixture.ctx.cluster.disk(builder, |disk| disk.rows.set_nearly_full(false));
+        check_replicas_and_delete(fixture).await
+    })
+}
+
 pub(crate) fn interrupted_build(seed: u64) -> ScenarioResult {
     with_fixture(seed, settings(), async |fixture| {
         let arn = back_up_indexed_table(fixture).await?;
