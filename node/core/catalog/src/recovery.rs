@@ -6,7 +6,7 @@ use crate::{
     decommission, placement::ReplicaPlacer, resize,
 };
 use serde::{Deserialize, Serialize};
-use stator_item::{NodeId, PartitionId};
+use stator_item::{NodeId, PartitionId, TableId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,6 +17,9 @@ const RECOVERIES_MAX: usize = 16;
 /// The number of ids that a recovery skips in each id counter, so that no id is reused. The surviving catalog replica
 /// may lack the latest changes, but those cannot have assigned this many ids.
 const IDS_SKIPPED: u64 = 1_000_000;
+/// The failure message of a restore whose partitions were recovered. All replicas of the catalog must store the same
+/// text, so a change of it needs a new cluster format.
+const RESTORE_FAILED: &str = "`stator recover` may have lost some of its items or index entries: start it again";
 
 /// The catalog change that recovers the cluster from a lost majority.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -132,6 +135,7 @@ impl Recover {
         }
         crate::archive::break_chains_after_recovery(catalog, at);
         catalog.notify(crate::section::Event::Recovered);
+        let damaged = self.damaged_tables(catalog);
         // Cancel all decommissions, because every surviving node is needed now.
         catalog.membership.leaving.clear();
         self.lost.iter().for_each(|node| decommission::remove(catalog, *node));
@@ -140,7 +144,20 @@ impl Recover {
             recover_group(catalog, &mut placer, id, survivor.map(|survivor| survivor.member));
         }
         crate::loading::end_all_builds(catalog);
+        // A recovered partition may have lost rows that a restore considers delivered, and no check would notice that
+        // in a global index.
+        if catalog.format >= crate::SCALE_OUT_FORMAT {
+            for table in damaged {
+                crate::archive::fail_restore(catalog, table, RESTORE_FAILED.to_owned(), at);
+            }
+        }
         Ok(Outcome::Done)
+    }
+
+    /// Returns the tables that have a recovered partition, either of their own or of a global index.
+    fn damaged_tables(&self, catalog: &Catalog) -> BTreeSet<TableId> {
+        let owners = self.groups.keys().filter_map(|id| catalog.owning_table(catalog.partition(*id)?.table));
+        owners.map(|table| table.id).collect()
     }
 }
 

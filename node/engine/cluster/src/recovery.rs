@@ -149,7 +149,7 @@ impl Plan {
                         !partition.members.iter().any(|member| Some(member.replica) == replica)
                     });
                 let tables = incomplete.filter_map(|partition| catalog.owning_table(partition.table));
-                // A restore writes the items of such a table again.
+                // The recovery fails the restore of such a table, which deletes the table.
                 let tables = tables.filter(|table| stator_catalog::loading::builds(&catalog, table.id).is_none());
                 let incomplete_tables = tables.map(|table| table.name.clone()).collect();
                 let record = change.record(&catalog, node.environment().clock.wall_ms());

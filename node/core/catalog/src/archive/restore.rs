@@ -134,9 +134,7 @@ impl RestoreChange {
                 restores.insert(table.id, restore.into());
                 Ok(Outcome::Table(table))
             }
-            RestoreChange::Progress { table, .. }
-            | RestoreChange::Finish { table }
-            | RestoreChange::Fail { table, .. }
+            RestoreChange::Progress { table, .. } | RestoreChange::Finish { table }
                 if catalog.archive.restore(table).is_none() =>
             {
                 Ok(Outcome::Unchanged)
@@ -150,19 +148,25 @@ impl RestoreChange {
             }
             RestoreChange::Finish { table } => Ok(finish_restore(catalog, table)),
             RestoreChange::Build { table, change } => Ok(change.apply(catalog, table)),
-            RestoreChange::Fail { table, reason } => {
-                let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
-                let failed = restores.iter().filter(|(_, restore)| restore.failure.is_some());
-                if let Some(oldest) = failed.rev().nth(FAILED_MAX - 1).map(|(table, _)| *table) {
-                    restores.remove(&oldest);
-                }
-                if let Some(restore) = restores.get_mut(&table).map(Arc::make_mut) {
-                    (restore.failure, restore.changed_ms) = (Some(reason), at.now_ms);
-                }
-                Ok(loading::abandon(catalog, table))
-            }
+            RestoreChange::Fail { table, reason } => Ok(fail_restore(catalog, table, reason, at)),
         }
     }
+}
+
+/// Records why a restore has failed and deletes its table. Has no effect unless a restore into `table` is running.
+pub(crate) fn fail_restore(catalog: &mut Catalog, table: TableId, reason: String, at: &Stamp) -> Outcome {
+    if catalog.archive.restore(table).is_none() {
+        return Outcome::Unchanged;
+    }
+    let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
+    let failed = restores.iter().filter(|(_, restore)| restore.failure.is_some());
+    if let Some(oldest) = failed.rev().nth(FAILED_MAX - 1).map(|(table, _)| *table) {
+        restores.remove(&oldest);
+    }
+    if let Some(restore) = restores.get_mut(&table).map(Arc::make_mut) {
+        (restore.failure, restore.changed_ms) = (Some(reason), at.now_ms);
+    }
+    loading::abandon(catalog, table)
 }
 
 pub(crate) fn finish_restore(catalog: &mut Catalog, table: TableId) -> Outcome {

@@ -126,7 +126,7 @@ fn end_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
     set_progress(catalog, table, RestoreProgress::default());
 }
 
-/// Makes all restores continue through the Raft log, because a recovery may have emptied partitions that were built.
+/// Makes all restores continue through the Raft log, because a recovered catalog may have missed steps of their builds.
 pub(crate) fn end_all_builds(catalog: &mut Catalog) {
     for table in catalog.per_table.builds.keys().copied().collect::<Vec<_>>() {
         end_builds(catalog, table, &[]);

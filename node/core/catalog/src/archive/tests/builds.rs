@@ -4,6 +4,8 @@ use super::*;
 use crate::{
     MembershipProposal, PartitionDescription, Recover, Role, SCALE_OUT_FORMAT,
     loading::{Build, BuildChange, NewTable, builds, is_building, is_loading},
+    recovery::Survivor,
+    step::tests::samples::plain_index,
 };
 use stator_item::{NodeId, PartitionId};
 
@@ -103,7 +105,7 @@ fn restore_keeps_only_finished_partitions_when_a_dead_node_or_a_recovery_ends_it
         assert!(fixture.report(before[0].id, 3, true) && fixture.report(before[1].id, 3, true));
         fixture.replicate(&before[0]).unwrap();
         if is_recovery {
-            let groups = [(before[2].id, None)].into();
+            let groups = BTreeMap::new();
             fixture.step(Change::Recover(Box::new(Recover { lost: [].into(), groups, known_revision: 0 }))).unwrap();
         } else {
             assert!(!fixture.build(BuildChange::Replace { partition: before[0].id, avoid: vec![NodeId(2)] }));
@@ -122,4 +124,24 @@ fn failed_restore_has_no_builds() {
     let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
     fixture.step(ArchiveChange::Restore(RestoreChange::Fail { table: fixture.table, reason: "gone".into() })).unwrap();
     assert_eq!(builds(&fixture.catalog, fixture.table), None);
+}
+
+#[test]
+fn recovery_fails_only_the_restore_whose_table_or_index_has_a_recovered_partition() {
+    for (is_index, has_survivor) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+        let mut start = Change::from(restores::start_change(restores::manifest(), "indexed", 0));
+        start.new_table().unwrap().spec.global_indexes.push(plain_index("by", None));
+        let Ok(Outcome::Table(table)) = fixture.step(start) else { panic!("the restore should start") };
+        let owner = if is_index { table.global_indexes[0].id } else { table.id };
+        let partition = fixture.catalog.routing().partitions(owner).next().unwrap().clone();
+        let survivor = has_survivor.then_some(Survivor { member: partition.members[0], written_ms: 0 });
+        let groups = [(partition.id, survivor)].into();
+        fixture.step(Change::Recover(Box::new(Recover { lost: [].into(), groups, known_revision: 0 }))).unwrap();
+
+        let failure = fixture.catalog.archive.restores[&table.id].failure.clone();
+        assert!(failure.is_some_and(|failure| failure.contains("stator recover")));
+        assert_eq!(fixture.catalog.table_by_id(table.id).unwrap().status, TableStatus::Deleting);
+        assert!(fixture.catalog.archive.restore(fixture.table).is_some(), "the other restore must continue");
+    }
 }
