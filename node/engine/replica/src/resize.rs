@@ -9,7 +9,10 @@ use crate::{
     state_machine::encode_applied,
 };
 use stator_catalog::{PartitionDescription, ResizePlan, learners, voters};
-use stator_commands::{Command, Refusal, resize::Phase};
+use stator_commands::{
+    Command, Refusal,
+    resize::{CorrectCounts, Phase},
+};
 use stator_consensus::{ConsensusError, Group, first_applied};
 use stator_environment::{DiskError, Family, Priority, Rows, WriteBatch};
 use stator_item::{NodeId, PartitionId};
@@ -127,11 +130,22 @@ impl Replica {
 
     /// Counts the partition's rows and replaces its estimated counts. Fails unless this replica is the leader by then.
     pub async fn recount(&self) -> Result<(), Refusal> {
+        let correction = self.count_rows(Recount::new).await?;
+        self.ask(correction).await
+    }
+
+    /// Reads all item rows of this replica, within the budget for background I/O, and returns their number.
+    pub async fn count_stored_items(&self) -> Result<u64, Refusal> {
+        let CorrectCounts(counts) = self.count_rows(Recount::of_items).await?;
+        Ok(counts.iter().map(|count| count.items).sum())
+    }
+
+    async fn count_rows(&self, start: fn(&PartitionState) -> Recount) -> Result<CorrectCounts, Refusal> {
         let shared = &self.shared;
         let unavailable = |error: DiskError| Refusal::Unavailable(error.to_string());
         let (mut recount, view) = {
             let state = shared.state.read();
-            (Recount::new(&state), shared.rows.view().map_err(unavailable)?)
+            (start(&state), shared.rows.view().map_err(unavailable)?)
         };
         if let Some(reason) = shared.unusable() {
             return Err(Refusal::Unavailable(reason.to_owned()));
@@ -140,7 +154,7 @@ impl Replica {
             let rows = ViewedRows(view.clone());
             let step = move || Ok((recount.step(&rows, RECOUNT_STEP_BYTES).map_err(damaged)?, recount));
             match shared.environment.on_disk("count the rows", step).await.map_err(unavailable)? {
-                (Some(correction), _) => return self.ask(correction).await,
+                (Some(correction), _) => return Ok(correction),
                 (None, unfinished) => recount = unfinished,
             }
             shared.environment.throttle(RECOUNT_STEP_BYTES, Priority::Normal).await;

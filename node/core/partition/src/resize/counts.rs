@@ -9,7 +9,7 @@ use crate::{
     state::PartitionState,
 };
 use stator_commands::{Reply, items::IndexCount, resize::CorrectCounts};
-use stator_item::{Bounds, key, row};
+use stator_item::{Bounds, IndexNumber, key, row};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, RowWrites, visit_until};
 use std::ops::ControlFlow;
 
@@ -32,6 +32,13 @@ impl Recount {
             (key::token_bounds(state.table(), index, tokens.first, tokens.last), difference)
         });
         Recount { pending: pending.collect(), differences: Vec::new() }
+    }
+
+    /// Starts a count of only the items, from zero. So its result is their number and size, and not a difference.
+    pub fn of_items(state: &PartitionState) -> Recount {
+        let (tokens, index) = (state.tokens(), IndexNumber::ITEMS);
+        let bounds = key::token_bounds(state.table(), index, tokens.first, tokens.last);
+        Recount { pending: vec![(bounds, IndexCount { index, items: 0, bytes: 0 })], differences: Vec::new() }
     }
 
     /// Counts about `bytes_max` more bytes of rows. Returns the correction once all rows are counted.

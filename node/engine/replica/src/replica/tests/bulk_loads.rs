@@ -32,3 +32,22 @@ async fn rows_are_ingested_only_until_the_build_ends_or_the_replica_closes() {
         assert!(late.ingest().is_err() && !is_stored("late") && !is_stored("early"));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn count_of_stored_items_includes_ingested_rows_and_no_others() {
+    let host = Host::open(Node::standalone(1), &partition()).await;
+    let group = host.replica.group();
+    group.initialize(&[(group.replica(), host.node.id)], 30 * SECOND).await.unwrap();
+    host.wait_for_lease().await;
+    host.replica.ask(Seal).await.unwrap();
+    let header = stator_item::RowHeader { written: stator_item::Timestamp::MIN, origin: 0 };
+    let row = stator_item::row::encode_row(&header, &stator_item::Item::default());
+    for (name, is_ingested, expected) in [("a", true, 1), ("b", false, 1), ("c", true, 2), ("a", true, 2)] {
+        let mut load = host.replica.bulk_load().unwrap();
+        load.put(&item_key(name), &row).unwrap();
+        if is_ingested {
+            load.ingest().unwrap();
+        }
+        assert_eq!(host.replica.count_stored_items().await, Ok(expected), "after {name}");
+    }
+}

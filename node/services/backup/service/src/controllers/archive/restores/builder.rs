@@ -95,6 +95,8 @@ impl Builder {
         let (build, counts) = self.restores.break_if_damaged(restore, catalog, ingested).await?;
         let bytes_expected = shared_point.insert(point).base_snapshot_bytes();
         drop(shared_point);
+        // Count the stored rows, because `counts` only repeats the number of items that were read from the archive.
+        super::check_count(replica.count_stored_items().await?, build.items)?;
         replica.ask(FinishBuild { table: Box::new(TableDescription::clone(table)), counts }).await?;
         Ok((Build { is_complete: true, ..build }, bytes_expected))
     }
