@@ -18,7 +18,7 @@ use stator_commands::{
     Ask, Refusal,
     resize::{DescribeResize, Drain, Phase, Resize},
 };
-use stator_item::PartitionId;
+use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
 use std::time::Duration;
 
@@ -119,25 +119,26 @@ pub async fn cancel_or_complete(node: &Node, plan: &ResizePlan) -> Result<bool, 
     Ok(false)
 }
 
-/// Deletes a retired partition if its consumers are drained, and returns whether it did. With `waits_for_members`, it
-/// also requires that all members have built the successors, which spares them a snapshot.
-pub async fn delete_retired(
-    node: &Node,
-    partition: &PartitionDescription,
-    waits_for_members: bool,
-) -> Result<bool, Refusal> {
-    let is_drained = match ask(node, partition.id, DescribeResize).await?.phase {
-        Phase::Retired(_) => ask(node, partition.id, Drain::All).await?,
+/// Deletes a retired partition if its consumers are drained and all its members have built the successors, and returns
+/// whether it did.
+///
+/// It waits for an unresponsive member until that member is replaced or its node is removed. Otherwise the member would
+/// delete its rows on its return, although `stator recover` may need them.
+pub async fn delete_retired(node: &Node, partition: &PartitionDescription) -> Result<bool, Refusal> {
+    let (is_drained, waits_for_members) = match ask(node, partition.id, DescribeResize).await?.phase {
+        Phase::Retired(_) => (ask(node, partition.id, Drain::All).await?, true),
         // `stator recover` restarted the partition from a replica that had missed the retirement. Its leader
         // retires it soon.
-        Phase::Prepared(_) => false,
-        Phase::Idle => true,
+        Phase::Prepared(_) => (false, true),
+        // That replica does not have the plan, so it never builds the successors.
+        Phase::Idle => (true, false),
     };
     if !is_drained {
         return Ok(false);
     }
-    let message = Message::HasReleasedRows { partition: partition.id };
-    let members = partition.members.iter().filter(|_| waits_for_members);
+    let (catalog, message) = (node.catalog(), Message::HasReleasedRows { partition: partition.id });
+    let is_joined = |id: NodeId| catalog.joined_nodes().any(|joined| joined.id == id);
+    let members = partition.members.iter().filter(|member| waits_for_members && is_joined(member.node));
     let answers = join_all(members.map(|member| node.ask(member.node, &message, STEP_TIMEOUT))).await;
     if !answers.iter().all(|answer| matches!(answer, Some(Answer::Done))) {
         return Ok(false);

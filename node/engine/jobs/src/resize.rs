@@ -26,8 +26,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Maximum time between two such checks. A partition with a stream is kept for a day, and each check wakes it.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
-/// How long the deletion of a retired partition waits for a member that has not built the successors.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of retired partitions that are checked at once.
 const CHECKS_MAX: usize = 32;
 
@@ -115,7 +113,7 @@ impl Resizer {
             }
             let (node, retired, age) = (self.node.clone(), partition.clone(), now - *since);
             let delete = async move {
-                if let Err(refusal) = resize::delete_retired(&node, &retired, age < MEMBER_TIMEOUT).await {
+                if let Err(refusal) = resize::delete_retired(&node, &retired).await {
                     tracing::debug!(partition = %retired.id, %refusal, "cannot delete the partition; will retry");
                 }
             };

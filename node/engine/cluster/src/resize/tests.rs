@@ -98,10 +98,11 @@ async fn retire(cluster: &TestCluster, plan: &ResizePlan) {
     }
 }
 
+/// Deletes the sources without waiting for their members.
 async fn delete_sources(cluster: &TestCluster, plan: &ResizePlan) {
-    for source in &plan.sources {
-        let retired = cluster.catalog().partition(*source).unwrap().clone();
-        assert_eq!(delete_retired(&cluster.node(1), &retired, false).await, Ok(true));
+    for &partition in &plan.sources {
+        assert_eq!(ask(&cluster.node(1), partition, Drain::All).await, Ok(true));
+        cluster.change(Change::Resize(ResizeChange::Delete { partition })).await;
     }
 }
 
@@ -185,6 +186,32 @@ fn node_that_misses_a_resize_catches_up_whether_or_not_the_sources_still_exist()
             }
             cluster.start(late).await.unwrap();
             assert_caught_up(cluster, table, late).await;
+        });
+    }
+}
+
+#[test]
+fn source_is_kept_until_a_member_that_missed_the_split_has_caught_up_or_is_removed() {
+    for returns in [true, false] {
+        run_test(async |cluster| {
+            let table = filled_table(cluster, 1).await;
+            let (plan, node) = (plan_resize(cluster, table).await, cluster.node(1));
+            prepare(cluster, &plan).await;
+            let late = follower(cluster, &plan);
+            cluster.kill(late);
+            retire(cluster, &plan).await;
+            execute_to_end(&node, &plan).await;
+            let source = cluster.catalog().partition(plan.sources[0]).unwrap().clone();
+            sleep(SECOND).await;
+            assert_eq!(delete_retired(&node, &source).await, Ok(false));
+            if returns {
+                cluster.start(late).await.unwrap();
+                assert_caught_up(cluster, table, late).await;
+            } else {
+                cluster.change(Change::RemoveNode { id: NodeId(late) }).await;
+                sleep(SECOND).await;
+            }
+            assert_eq!(delete_retired(&node, &source).await, Ok(true));
         });
     }
 }
