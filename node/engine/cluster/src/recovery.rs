@@ -46,9 +46,10 @@ pub enum RecoveryError {
     #[error("node {0} runs an older release: start this release on all surviving nodes")]
     OldRelease(NodeId),
     #[error(
-        "node {node} has items in partition {partition}, which no surviving replica of the catalog knows, so a \
-         recovery would delete them: start another node that had the catalog, or copy the tables to a new cluster \
-         while this one still serves them"
+        "every surviving replica of the catalog has missed a split or merge, so a recovery would delete the items of \
+         partition {partition} on node {node}. Nothing was changed. Start another node that had a replica of the \
+         catalog, and try again. If there is none, keep the data directories, start a new cluster and fill it with \
+         `stator archive restore`, or copy the tables that this cluster still serves"
     )]
     CatalogBehind { node: NodeId, partition: PartitionId },
     #[error("recovery failed on node {node}: {reason}. Try again")]
@@ -120,6 +121,7 @@ impl Plan {
         let catalog = newest_catalog(&inventories)?;
         let alive: BTreeSet<NodeId> = inventories.keys().copied().collect();
         check_knows_successors(node, &catalog, &alive).await?;
+        check_plans_are_pending(&catalog, &inventories)?;
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
@@ -222,6 +224,25 @@ async fn check_knows_successors(node: &Node, catalog: &Catalog, alive: &BTreeSet
         };
         if let Some((partition, _)) = claims.into_iter().find(is_unknown) {
             return Err(RecoveryError::CatalogBehind { node: other, partition });
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the surviving catalog has missed the end of a split or merge, and a node has already removed a source. The
+/// plan could then only be dropped, and nodes would remove its successors.
+fn check_plans_are_pending(catalog: &Catalog, inventories: &BTreeMap<NodeId, Inventory>) -> Result<(), RecoveryError> {
+    for plan in Resizes(catalog).plans() {
+        for (&node, inventory) in inventories {
+            let is_stored = |partition: &PartitionDescription| {
+                partition.members.iter().any(|member| inventory.replicas.contains_key(&member.replica))
+            };
+            let mut sources = plan.sources.iter().filter_map(|source| catalog.partition(*source));
+            if let Some(successor) = plan.successors.iter().find(|successor| is_stored(successor))
+                && !sources.all(|source| is_stored(source))
+            {
+                return Err(RecoveryError::CatalogBehind { node, partition: successor.id });
+            }
         }
     }
     Ok(())

@@ -288,21 +288,33 @@ fn recovery_from_one_replica_keeps_all_items_at_every_step_of_a_resize() {
 
 #[test]
 fn recovery_is_refused_if_the_surviving_catalog_has_missed_a_split() {
-    run_test(async |cluster| {
-        let table = filled_table(cluster, 1).await;
-        cluster.add(&[5, 6]).await;
-        cluster.move_to(CATALOG, &[1, 5, 6]).await;
-        sleep(2 * SECOND).await;
-        cluster.stop(6);
-        let plan = plan_resize(cluster, table).await;
-        execute_to_end(&cluster.node(1), &plan).await;
-        cluster.kill(1);
-        cluster.kill(5);
-        drop(cluster.launch(6).await);
-        sleep(3 * SECOND).await;
-        let refusal = Plan::compute(&cluster.node(2)).await.err();
-        assert!(matches!(refusal, Some(RecoveryError::CatalogBehind { .. })), "{refusal:?}");
-    });
+    for has_plan in [false, true] {
+        run_test(async |cluster| {
+            let table = filled_table(cluster, 1).await;
+            cluster.add(&[5, 6]).await;
+            cluster.move_to(CATALOG, &[1, 5, 6]).await;
+            sleep(2 * SECOND).await;
+            if !has_plan {
+                cluster.stop(6);
+            }
+            let plan = plan_resize(cluster, table).await;
+            if has_plan {
+                sleep(2 * SECOND).await;
+                cluster.stop(6);
+            }
+            execute_to_end(&cluster.node(1), &plan).await;
+            if has_plan {
+                delete_sources(cluster, &plan).await;
+                sleep(2 * SECOND).await;
+            }
+            cluster.kill(1);
+            cluster.kill(5);
+            drop(cluster.launch(6).await);
+            sleep(3 * SECOND).await;
+            let refusal = Plan::compute(&cluster.node(2)).await.err();
+            assert!(matches!(refusal, Some(RecoveryError::CatalogBehind { .. })), "{refusal:?}");
+        });
+    }
 }
 
 #[test]
