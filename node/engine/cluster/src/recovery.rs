@@ -5,7 +5,7 @@
 //! so an interrupted recovery can be run again.
 
 use crate::{
-    catalog::{Answer, Message, OPERATIONS_FORMAT},
+    catalog::{Answer, Message, OPERATIONS_FORMAT, updates},
     error::ChangeError,
     host::Host,
     node::Node,
@@ -18,6 +18,7 @@ use stator_catalog::{
     placement::{configurations, has_majority},
     recovery::Survivor,
 };
+use stator_catalog_sync::{Download, Piece, Snapshot, SyncError};
 use stator_consensus::LogPosition;
 use stator_environment::DiskError;
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
@@ -79,7 +80,23 @@ struct SurvivingState {
     written_ms: u64,
 }
 
-pub(crate) fn inventory(host: &Host) -> Result<Inventory, DiskError> {
+/// Answers with this node's inventory. A large catalog is sent in pieces, because it may not fit in a message.
+pub(crate) fn answer_with_inventory(host: &Host) -> Result<Answer, DiskError> {
+    let inventory = inventory(host)?;
+    let Some(own) = host.client.replica() else { return Ok(Answer::Inventory(inventory)) };
+    let (replica, catalog) = (own.group.replica(), own.state_machine.with_whole_log(&own.group)?);
+    let snapshot = Snapshot::of(&catalog);
+    Ok(match snapshot.piece(0).filter(|_| snapshot.has_several_pieces() && catalog.format() >= SCALE_OUT_FORMAT) {
+        Some(first) => {
+            updates::offer_for_recovery(&host.client, snapshot);
+            Answer::InventoryWithPiece(Inventory { catalog: Some((replica, Vec::new())), ..inventory }, first)
+        }
+        None => Answer::Inventory(Inventory { catalog: Some((replica, snapshot.bytes.to_vec())), ..inventory }),
+    })
+}
+
+/// Returns this node's inventory without its catalog.
+fn inventory(host: &Host) -> Result<Inventory, DiskError> {
     let groups = &host.deps.groups;
     let mut replicas = BTreeMap::new();
     for id in host.log.replicas() {
@@ -93,11 +110,8 @@ pub(crate) fn inventory(host: &Host) -> Result<Inventory, DiskError> {
             SurvivingState { has_lease: group.is_some_and(|group| group.lease().is_some()), log_end, written_ms },
         );
     }
-    let catalog = match host.client.replica() {
-        Some(own) => Some((own.group.replica(), own.state_machine.with_whole_log(&own.group)?.encode())),
-        None => None,
-    };
-    Ok(Inventory { catalog, known_revision: host.client.copy.revision().max(host.last_removal.revision()), replicas })
+    let known_revision = host.client.copy.revision().max(host.last_removal.revision());
+    Ok(Inventory { catalog: None, known_revision, replicas })
 }
 
 /// The actions that a recovery would take now, assuming that all unresponsive nodes are lost.
@@ -198,11 +212,29 @@ async fn inventories(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, 
     for other in ask_all(node, nodes, &Message::Heartbeat).await.into_keys() {
         match node.ask(other, &Message::Inventory, STEP_TIMEOUT).await {
             Some(Answer::Inventory(inventory)) => inventories.insert(other, inventory),
+            Some(Answer::InventoryWithPiece(inventory, first)) => {
+                let bytes = download_catalog(node, other, &first).await?.encode();
+                let catalog = inventory.catalog.map(|(replica, _)| (replica, bytes));
+                inventories.insert(other, Inventory { catalog, ..inventory })
+            }
             None if catalog.format() < OPERATIONS_FORMAT => return Err(RecoveryError::OldRelease(other)),
             answer => return Err(failed(other, answer)),
         };
     }
     Ok(inventories)
+}
+
+/// Fetches the pieces of the catalog that follow `first` from the node `other`.
+async fn download_catalog(node: &Node, other: NodeId, first: &Piece) -> Result<Catalog, RecoveryError> {
+    let invalid = |error: SyncError| RecoveryError::Failed { node: other, reason: error.to_string() };
+    let mut download = Download::start(first).map_err(invalid)?;
+    while let Some((digest, offset)) = download.missing() {
+        match node.ask(other, &Message::CatalogPiece { digest, offset }, STEP_TIMEOUT).await {
+            Some(Answer::CatalogPiece(piece)) => download.add(&piece).map_err(invalid)?,
+            answer => return Err(failed(other, answer)),
+        }
+    }
+    download.finish().map_err(invalid)
 }
 
 pub(crate) fn claims(host: &Host) -> Answer {

@@ -46,7 +46,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::Claims => recovery::claims(host),
         Message::Heartbeat => heartbeat::answer(host),
         Message::Inventory => {
-            recovery::inventory(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Inventory)
+            recovery::answer_with_inventory(host).unwrap_or_else(|error| Answer::Failed(error.to_string()))
         }
         Message::RestartAsSoleMember { replica } => match host.deps.groups.group(replica) {
             Some(group) => members::answer(group.restart_alone().await),

@@ -133,6 +133,8 @@ pub(crate) enum Answer {
     AppliedIndex(Option<u64>),
     /// Each partition that owns item rows, with its table or global index.
     Claims(Vec<(PartitionId, TableId)>),
+    /// An inventory without the bytes of its large catalog, and the first piece of those. Since cluster format 8.
+    InventoryWithPiece(Inventory, #[serde(with = "stator_format::versioned")] Piece),
 }
 
 /// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].

@@ -20,6 +20,8 @@ pub(crate) struct Snapshots {
     kept: parking_lot::Mutex<VecDeque<(Snapshot, Duration)>>,
     /// Held while a snapshot is encoded, so that concurrent requests wait for it and do not encode their own.
     encoding: tokio::sync::Mutex<()>,
+    /// The latest snapshot for `stator recover`. It may contain uncommitted changes, so it must never answer a poll.
+    for_recovery: parking_lot::Mutex<Option<Snapshot>>,
 }
 
 /// Waits for a catalog newer than `since`, and answers with the changes since then. Answers with a snapshot if those
@@ -46,10 +48,17 @@ pub(crate) async fn answer_with_snapshot(client: &CatalogClient, newer_than: u64
     }
 }
 
+/// Keeps a snapshot for `stator recover`, so that its pieces can be requested.
+pub(crate) fn offer_for_recovery(client: &CatalogClient, snapshot: Snapshot) {
+    *client.copy.snapshots.for_recovery.lock() = Some(snapshot);
+}
+
 /// Answers with a piece of a snapshot that this node has offered.
 pub(crate) fn answer_with_piece(client: &CatalogClient, digest: u128, offset: u64) -> Answer {
+    let for_recovery = client.copy.snapshots.for_recovery.lock().clone();
     let kept = client.copy.snapshots.kept.lock();
-    let piece = kept.iter().find(|(kept, _)| kept.digest == digest).and_then(|(kept, _)| kept.piece(offset));
+    let mut offered = kept.iter().map(|(snapshot, _)| snapshot).chain(&for_recovery);
+    let piece = offered.find(|snapshot| snapshot.digest == digest).and_then(|snapshot| snapshot.piece(offset));
     piece.map_or_else(|| Answer::Failed("the catalog snapshot is no longer available".to_owned()), Answer::CatalogPiece)
 }
 
