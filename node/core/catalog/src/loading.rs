@@ -70,7 +70,8 @@ pub fn finish(catalog: &mut Catalog, table: TableId) -> Outcome {
 
 /// Deletes a table that is still being loaded, including the items written so far.
 pub fn abandon(catalog: &mut Catalog, table: TableId) -> Outcome {
-    catalog.per_table.builds.remove(&table);
+    // Every partition must confirm the deletion, which a partition whose only voter is dead could never do.
+    builds::replace_unfinished(catalog, table, &[]);
     match catalog.tables.get(&table).filter(|_| catalog.per_table.loading.remove(&table)) {
         Some(table) => step::begin_deletion(catalog, TableDescription::clone(table)),
         None => Outcome::Unchanged,

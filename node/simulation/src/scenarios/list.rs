@@ -449,6 +449,8 @@ scenarios! {
     BUILDER_CRASHES = "builder-crashes", archive::builds::builder_crashes;
     /// The node that builds a restored partition stays down until the table is ACTIVE, and finally for good.
     BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
+    /// A restore is cancelled while the only voter of one of its partitions is down.
+    CANCELLED_BUILD = "cancelled-build", archive::builds::cancelled_build;
     /// The disk of the node that builds a restored partition is nearly full, so another node must build it.
     FULL_BUILDER = "full-builder", archive::builds::full_builder;
     /// A read of the archive fails after a part of a restored partition was ingested.

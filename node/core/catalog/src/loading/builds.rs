@@ -119,11 +119,16 @@ fn replace(catalog: &mut Catalog, former: &PartitionDescription, avoid: &[NodeId
 /// Makes the restore start again through the Raft log, which needs only a majority of each partition's voters. The
 /// finished partitions are kept: they are sealed, so they ignore the items that they are sent.
 fn end_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
+    replace_unfinished(catalog, table, avoid);
+    set_progress(catalog, table, RestoreProgress::default());
+}
+
+/// Drops the table's builds, and replaces its unfinished partitions by empty ones that have all their voters.
+pub(super) fn replace_unfinished(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
     for former in unfinished_partitions(catalog, table).cloned().collect::<Vec<_>>() {
         replace(catalog, &former, avoid);
     }
     catalog.per_table.builds.remove(&table);
-    set_progress(catalog, table, RestoreProgress::default());
 }
 
 /// Makes all restores continue through the Raft log, because a recovered catalog may have missed steps of their builds.

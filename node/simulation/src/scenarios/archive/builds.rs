@@ -5,14 +5,18 @@ use crate::{
     replicas,
     scenarios::{
         ScenarioResult,
-        api_client::{attributes, create_test_table, keys, number, poll_until, request_ok},
+        api_client::{attributes, change, create_test_table, keys, number, poll_until, request_ok},
         context::LONG_TIMEOUT,
     },
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
 use stator_backup_service::Settings;
-use stator_catalog::{PartitionDescription, TableStatus, loading};
+use stator_catalog::{
+    PartitionDescription, TableStatus,
+    archive::{ArchiveChange, RestoreChange},
+    loading,
+};
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Direction, Family, KeyRange};
 use stator_item::{IndexNumber, NodeId, key::token_bounds};
@@ -189,6 +193,21 @@ pub(crate) fn builder_dies(seed: u64) -> ScenarioResult {
         fixture.ctx.cluster.destroy(builder);
         fixture.ctx.cluster.remove(builder).await?;
         check_restored(fixture).await
+    })
+}
+
+pub(crate) fn cancelled_build(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { builder_timeout: LONG_TIMEOUT, ..settings() }, async |fixture| {
+        let arn = back_up_indexed_table(fixture).await?;
+        let partition = restore_until(fixture, &arn, Step::Ingesting).await?;
+        let cluster = &fixture.ctx.cluster;
+        cluster.crash(partition.members[0].node);
+        let node = cluster.nodes().into_iter().find_map(|id| cluster.node(id)).ok_or("no node is running")?;
+        let cancel = RestoreChange::Fail { table: partition.table, reason: "cancelled".to_owned() };
+        change(&node, ArchiveChange::Restore(cancel).into()).await;
+        let is_deleted = fixture.ctx.wait_until(LONG_TIMEOUT, |_| node.catalog().table(TARGET).is_none()).await;
+        ensure(is_deleted, || "the table was not deleted while its builder was down".to_owned())?;
+        cluster.start(partition.members[0].node).await.map(drop)
     })
 }
 

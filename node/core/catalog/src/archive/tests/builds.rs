@@ -120,9 +120,10 @@ fn restore_keeps_only_finished_partitions_when_a_dead_node_or_a_recovery_ends_it
 }
 
 #[test]
-fn failed_restore_has_no_builds() {
+fn failed_restore_has_no_builds_and_no_partition_with_a_single_voter() {
     let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
     fixture.step(ArchiveChange::Restore(RestoreChange::Fail { table: fixture.table, reason: "gone".into() })).unwrap();
+    assert_eq!(fixture.partitions().iter().map(|partition| partition.members.len()).collect::<Vec<_>>(), [3; 6]);
     assert_eq!(builds(&fixture.catalog, fixture.table), None);
 }
 
