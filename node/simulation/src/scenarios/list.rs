@@ -145,6 +145,8 @@ scenarios! {
     /// A partition splits while its items are copied to a new replica. Then each region splits differently under
     /// writes.
     REGION_SPLIT_COPY = "region-split-copy", crate::regions::faults::splits::during_copy;
+    /// A partition splits while it cannot send. A region then leaves, and one of its last writes is already outdated.
+    REGION_SPLIT_FORWARD = "region-split-forward", crate::regions::faults::splits::outdated_forward;
     /// A leader shuts down gracefully just after all other nodes have started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.

@@ -101,7 +101,7 @@ fn items_to_send(
         // TTL deletion therefore appears in other regions as an ordinary delete.
         let by = ChangedBy::from_hops(record.by.hops());
         let is_forwarded = is_orphaned(own, &state.parts.regions, version);
-        // A retired partition has no items with which to compare a forwarded write.
+        // A retired partition has no items with which to compare a forwarded write. The sender asks the successors.
         if is_written_by(own, version) || is_forwarded && state.is_retired() {
             let key = key_of_record(table, record)?;
             items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
@@ -112,12 +112,6 @@ fn items_to_send(
             let current = current_version(own, table, &key_of_record(table, record)?, rows)?;
             if let Some(item) = current.filter(|item| item.version == version) {
                 items.insert(item.key.clone(), ItemVersion { by, ..item });
-            }
-        } else if state.is_retired() {
-            // A later write of a remaining region shows that the forwarded write is outdated.
-            let key = key_of_record(table, record)?;
-            if items.get(&key).is_some_and(|item| !is_written_by(own, item.version)) {
-                items.remove(&key);
             }
         }
     }

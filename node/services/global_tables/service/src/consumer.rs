@@ -2,6 +2,7 @@
 //! (session) per region.
 
 mod delivery;
+mod forwarded;
 mod sender;
 mod tombstones;
 mod window;

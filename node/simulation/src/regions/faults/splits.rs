@@ -7,11 +7,11 @@ use crate::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
-use stator_catalog::Resizes;
+use stator_catalog::{Catalog, Resizes};
 use stator_dynamodb_api::Operation;
 use stator_global_tables_service::{Message, backlogs};
 use stator_item::{KeyPart, Token};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// The key of the item whose change the link drops.
@@ -75,6 +75,67 @@ pub(crate) fn unsent_change(seed: u64) -> ScenarioResult {
         regions.await_value([2], UNSENT, number(1)).await?;
         let is_deleted = node.wait_for_catalog(|now| now.table_by_id(table).is_none(), node.deadline(8 * SYNC_TIME));
         if is_deleted.await { Ok(()) } else { Err("the replica was never deleted".to_owned()) }
+    })
+}
+
+/// Delivers all messages. Returns, for each message from the second region to the third, the keys of the items that it
+/// writes. Deletions are left out.
+fn observe_puts(regions: &Regions) -> Arc<Mutex<Vec<BTreeSet<String>>>> {
+    let link = (regions.clusters[1].site.region_id(), regions.clusters[2].site.region_id());
+    let seen = Arc::new(Mutex::new(Vec::<BTreeSet<String>>::new()));
+    let observed = seen.clone();
+    regions.links.filter(Box::new(move |from, to, body| {
+        if let Some(Message::Merge { items, .. }) = stator_format::decode(body).ok().filter(|_| (from, to) == link) {
+            let keys = items.into_iter().filter_map(|item| match item.key.hash {
+                KeyPart::String(pk) if item.item.is_some() => Some(pk),
+                _ => None,
+            });
+            observed.lock().push(keys.collect());
+        }
+        true
+    }));
+    seen
+}
+
+pub(crate) fn outdated_forward(seed: u64) -> ScenarioResult {
+    let mut settings = with_partitions(1);
+    (settings.dynamodb.streams_poll_interval, settings.dynamodb.shard_retention) = (Duration::from_secs(1), SYNC_TIME);
+    run_with_settings(seed, &settings, async |regions| {
+        regions.create_global_table().await?;
+        // Stall the second region's sender, so that it has not passed the first region's writes when that one leaves.
+        drop_unsent(regions);
+        regions.put(1, UNSENT, number(1)).await?;
+        for pk in ["kept", "deleted"] {
+            regions.put(0, pk, number(1)).await?;
+            regions.await_value(1..3, pk, number(1)).await?;
+        }
+        split(regions, 1, Token::MIN).await?;
+        regions.delete(2, "deleted").await?;
+        regions.await_value([1], "deleted", Json::Null).await?;
+
+        let (node, table) = (regions.clusters[1].node(FIRST).ok_or("the first node is down")?, regions.table(1)?);
+        let own = regions.clusters[1].site.region_id();
+        regions.send_until_ok(0, Operation::DeleteTable, json!({})).await?;
+        let has_left = |now: &Catalog| now.regions().table(table).is_some_and(|all| all.partners(own).count() == 1);
+        if !node.wait_for_catalog(has_left, node.deadline(8 * SYNC_TIME)).await {
+            return Err("the first region never left".to_owned());
+        }
+        // Let the retired partition learn of the departure, and the sender give up the batch that it read before.
+        sleep(2 * SYNC_TIME).await;
+        let seen = observe_puts(regions);
+        let is_drained = |now: &Catalog| Resizes(now).retired(table).next().is_none();
+        if !node.wait_for_catalog(is_drained, node.deadline(8 * SYNC_TIME)).await {
+            return Err("the retired partition was never deleted".to_owned());
+        }
+        let messages = seen.lock().clone();
+        if messages.iter().any(|keys| keys.contains("deleted")) {
+            return Err("a departed region's write was forwarded after its item had been deleted".to_owned());
+        }
+        // The successors' copies have these items too, but together with others.
+        if !messages.contains(&BTreeSet::from(["kept", UNSENT].map(str::to_owned))) {
+            return Err(format!("the retired partition did not forward the current write: {messages:?}"));
+        }
+        Ok(())
     })
 }
 

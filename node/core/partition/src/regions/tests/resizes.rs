@@ -41,16 +41,6 @@ fn retired_partition_sends_its_records_but_no_watermark_and_no_copy() {
 }
 
 #[test]
-fn retired_partition_does_not_forward_a_departed_regions_write_that_another_region_has_deleted() {
-    let mut source = joined();
-    send_write(&mut source, replicate_to(2, &[ONE], &[OTHER]));
-    send_write(&mut source, Merge { items: vec![written("put a=1", 1_500, OTHER)] });
-    send_write(&mut source, Merge { items: vec![written("delete a=1", 1_600, ONE)] });
-    split(&mut source);
-    assert_eq!(ask(&source, next_for(ONE)).items, []);
-}
-
-#[test]
 fn retired_partition_forgets_regions_that_left_and_ignores_new_ones() {
     let mut source = filled();
     split(&mut source);

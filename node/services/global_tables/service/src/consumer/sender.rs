@@ -6,7 +6,7 @@
 //! everything after the saved cursor. The successor of a split or merge sends its changes at once, but saves no
 //! watermark until its predecessors have sent all of theirs.
 
-use super::{Regions, window::SendWindow};
+use super::{Regions, forwarded, window::SendWindow};
 use crate::{Answer, Message, ShareError};
 use stator_catalog::ReplicaStatus;
 use stator_changelog::SequenceNumber;
@@ -161,8 +161,12 @@ impl Sender<'_> {
             bytes_max: self.regions.batch_bytes,
         };
         let feed = self.leader.ask(read).await?;
-        let RegionFeed { items, after, up_to, copy, copied, oldest_ms, more, watermark_ms } = *feed;
+        let RegionFeed { mut items, after, up_to, copy, copied, oldest_ms, more, watermark_ms } = *feed;
         self.record_backlog(after, oldest_ms);
+        // Check this after the read, and in the replica, because the leader's status may not show the retirement yet.
+        if self.leader.replica.is_retired() {
+            items = forwarded::without_outdated(&self.regions.node, self.leader.replica.table_id(), items).await?;
+        }
         let count = items.len() as u64;
         tokio::select! {
             biased;
