@@ -378,6 +378,8 @@ scenarios! {
     STREAM_POSITIONS = "stream-positions", streams::stream_positions;
     /// A stream is listed, read and tailed while its partitions split, and until the parent shards have expired.
     STREAM_SPLIT = "stream-split", streams::split_stream;
+    /// An isolated node misses a split, and is then asked for the child shards.
+    STREAM_MISSED_SPLIT = "stream-missed-split", streams::missed_split;
     /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
     TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
     /// A partition splits while a tumbling window is open.

@@ -3,7 +3,7 @@
 
 mod splits;
 
-pub(super) use splits::split_stream;
+pub(super) use splits::{missed_split, split_stream};
 
 use super::{
     ScenarioResult,

@@ -1,16 +1,16 @@
-//! A scenario in which the partitions of a stream split.
+//! Scenarios in which the partitions of a stream split.
 
 use super::{changes, create_shard, iterator, one_partition};
 use crate::scenarios::{
     ScenarioResult,
     api_client::{check_eq, check_refused, number, poll_until, request_ok, with},
-    context::{ScenarioContext, TABLE_NODES, run_scenario},
+    context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, run_scenario},
 };
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Resizes};
 use stator_dynamodb_api::Operation;
 use stator_dynamodb_service::tail::{Tail, TailDeps, TailError, TailFrom};
-use stator_item::Token;
+use stator_item::{NodeId, Token};
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
@@ -79,11 +79,15 @@ async fn values(ctx: &ScenarioContext, stream: &Json) -> Vec<Vec<Json>> {
 /// The sequence numbers of the records that tails have returned, by encoded key.
 type Tailed = BTreeMap<Vec<u8>, Vec<u64>>;
 
+fn tail_deps(ctx: &ScenarioContext, id: NodeId) -> TailDeps {
+    let node = ctx.cluster.node(id).expect("the node is running");
+    let (partition_client, environment) = (node.partition_client(), node.environment().clone());
+    TailDeps { partition_client, tables: node, environment, tails: Default::default() }
+}
+
 /// Tails the stream until it has `count` records or is idle. Returns the position from which to resume.
 async fn tail(ctx: &ScenarioContext, from: TailFrom, count: u64, tailed: &mut Tailed) -> Result<TailFrom, TailError> {
-    let node = ctx.cluster.node(TABLE_NODES[1]).expect("the node is running");
-    let (partition_client, environment) = (node.partition_client(), node.environment().clone());
-    let deps = TailDeps { partition_client, tables: node, environment, tails: Default::default() };
+    let deps = tail_deps(ctx, TABLE_NODES[1]);
     let mut tail = Tail::start(&deps, TABLE, from, count).await?;
     while let Ok(Some(read)) = timeout(Duration::from_secs(2), tail.next()).await {
         for record in read?.records {
@@ -148,6 +152,43 @@ pub(in crate::scenarios) fn split_stream(seed: u64) -> ScenarioResult {
         result.record(check_eq("shards of the deleted table", shards(ctx, stream, json!({})).await.len(), 6));
         let rest = tail(ctx, position, u64::MAX, &mut tailed).await;
         result.record(check_tailed(&tailed, 4).map(|violation| format!("{violation}; the tail gave {rest:?}")));
+        result
+    })
+}
+
+pub(in crate::scenarios) fn missed_split(seed: u64) -> ScenarioResult {
+    // This node has no replica of the table, so the split does not need it.
+    const STALE: NodeId = NodeId(4);
+    run_scenario(seed, one_partition(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        let root = create_shard(ctx, TABLE).await;
+        let (ctx, stream) = (&*ctx, &json!({"StreamArn": root["StreamArn"]}));
+        ctx.grow_to_five().await;
+        write_all(ctx, 0).await;
+        ctx.isolate(STALE);
+        assert!(ctx.split(ctx.table, Token::MIN).await, "timed out waiting for a split of table {}", ctx.table);
+        write_all(ctx, 1).await;
+
+        let all = shards(ctx, stream, json!({})).await;
+        let child = with(stream.clone(), json!({"ShardId": children(&all, &root)[0]["ShardId"]}));
+        let other_arn = root["StreamArn"].as_str().unwrap_or_default().replace(TABLE, "unknown");
+        let requests = [
+            (Operation::GetRecords, iterator(ctx, &child, "TRIM_HORIZON", json!({})).await),
+            (Operation::GetShardIterator, with(child.clone(), json!({"ShardIteratorType": "TRIM_HORIZON"}))),
+            (Operation::DescribeStream, with(stream.clone(), children_filter(&child))),
+            (Operation::DescribeStream, json!({"StreamArn": other_arn})),
+        ];
+        for (operation, body) in requests {
+            let answer = ctx.ask(STALE, operation, body, LONG_TIMEOUT).await;
+            let is_retryable = answer.as_ref().is_some_and(|(status, _)| *status >= 500);
+            result.record((!is_retryable).then(|| format!("{operation:?} with a stale catalog gave {answer:?}")));
+        }
+
+        let in_children = tail(ctx, TailFrom::Beginning, u64::MAX, &mut Tailed::new()).await;
+        let deps = tail_deps(ctx, STALE);
+        let error = Tail::start(&deps, TABLE, in_children.expect("the tail succeeds"), 1).await.err();
+        let is_retryable = matches!(error, Some(TailError::StaleCatalog));
+        result.record((!is_retryable).then(|| format!("a tail with a stale catalog gave {error:?}")));
         result
     })
 }

@@ -144,6 +144,6 @@ fn tail_error_status(error: &TailError) -> Status {
         TailError::OtherStream => Status::invalid_argument(message),
         TailError::Trimmed => Status::out_of_range(message),
         TailError::TooMany => Status::resource_exhausted(message),
-        TailError::Unavailable(..) => Status::unavailable(message),
+        TailError::Unavailable(..) | TailError::StaleCatalog => Status::unavailable(message),
     }
 }

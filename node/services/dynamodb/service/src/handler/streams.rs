@@ -34,10 +34,13 @@ pub(super) async fn describe_stream(handler: &mut OperationHandler<'_>) -> Resul
     // Refresh the catalog, because the local copy may have a stale stream status.
     handler.newest_catalog().await;
     let (table, described) = find_stream(handler, &input.stream).await?;
+    // A shard's children are in its own partition or in that partition's successors.
+    let of_parent = match input.children_of {
+        Some(parent) => find_partition(handler, table.id, parent).await?,
+        None => None,
+    };
     let (client, catalog) = (&handler.service.partition_client, handler.gateway.tables.catalog());
     let command = input.command(&described);
-    // A shard's children are in its own partition or in that partition's successors.
-    let of_parent = input.children_of.and_then(|parent| partition_of(&catalog, table.id, parent));
     let outcomes = match of_parent {
         Some(partition) => {
             client.ask_with_descendants((&catalog, [partition].into()), &command, handler.deadline).await
@@ -135,16 +138,18 @@ pub(super) async fn find_stream(
     Ok(found)
 }
 
-/// Looks up a stream in the local catalog copy and, if it is not found there, in the leader's catalog.
+/// Looks up a stream in the local catalog copy and, if it is not found there, in the leader's catalog. Fails with a
+/// retryable error if no leader answers, because a reader would give up a stream that is reported as missing.
 async fn find_in_catalog(
     handler: &OperationHandler<'_>,
     find: impl Fn(&Catalog, u64) -> Result<TableStream, ApiError>,
 ) -> Result<TableStream, ApiError> {
     let now_ms = handler.gateway.environment.clock.wall_ms();
-    match find(&handler.gateway.tables.catalog(), now_ms) {
-        Ok(found) => Ok(found),
-        Err(_) => find(&*handler.newest_catalog().await, now_ms),
+    if let Ok(found) = find(&handler.gateway.tables.catalog(), now_ms) {
+        return Ok(found);
     }
+    handler.refresh_catalog().await?;
+    find(&handler.gateway.tables.catalog(), now_ms)
 }
 
 /// Returns the partition that holds, or once held, the stream shard. Checks with the catalog leader before it returns

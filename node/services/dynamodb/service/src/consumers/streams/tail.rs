@@ -55,6 +55,11 @@ pub enum TailError {
     TooMany,
     #[error("partition {0} is unavailable: {1}")]
     Unavailable(PartitionId, Refusal),
+    #[error(
+        "this node does not know the stream or one of its partitions, and cannot reach the catalog's leader: retry, or \
+         use another node"
+    )]
+    StaleCatalog,
 }
 
 /// The node components that a stream tail depends on.
@@ -107,9 +112,8 @@ impl Tail {
     /// after `records_max` records or at the end of the stream.
     pub async fn start(deps: &TailDeps, table: &str, from: TailFrom, records_max: u64) -> Result<Tail, TailError> {
         let open = OpenTailGuard::acquire(&deps.tails)?;
-        let clock = &deps.environment.clock;
-        let catalog = deps.tables.newest(Deadline(clock.elapsed() + CATALOG_TIMEOUT)).await;
-        let (table, stream) = find(&catalog, table, &from, clock.wall_ms())?;
+        let catalog = fetch_catalog(deps, table, &from).await?;
+        let (table, stream) = find(&catalog, table, &from, deps.environment.clock.wall_ms())?;
         let (sender, events) = mpsc::channel(READS_MAX);
         let mut tail = Tail {
             stream,
@@ -215,6 +219,22 @@ impl Tail {
 /// read it cannot continue, because the partition's last sequence number is no longer known.
 fn check_unread(next: SequenceNumber) -> Result<(), TailError> {
     if next == SequenceNumber(0) { Ok(()) } else { Err(TailError::Trimmed) }
+}
+
+/// Returns the catalog with which a tail starts. A stale copy will do only if it has the stream and all partitions of
+/// the start position, because a partition that the catalog lacks counts as deleted.
+async fn fetch_catalog(deps: &TailDeps, table: &str, from: &TailFrom) -> Result<Arc<Catalog>, TailError> {
+    let clock = &deps.environment.clock;
+    let deadline = Deadline(clock.elapsed() + CATALOG_TIMEOUT);
+    let catalog = deps.tables.newest(deadline).await;
+    let has_partitions = match from {
+        TailFrom::Position(position) => position.next.keys().all(|id| known_partition(&catalog, *id).is_some()),
+        TailFrom::Beginning | TailFrom::Latest => true,
+    };
+    if has_partitions && find(&catalog, table, from, clock.wall_ms()).is_ok() {
+        return Ok(catalog);
+    }
+    deps.tables.fresh(deadline).await.ok_or(TailError::StaleCatalog)
 }
 
 /// Returns the stream to tail and the id of its table, which may have been deleted.
