@@ -380,6 +380,8 @@ scenarios! {
     STREAM_SPLIT = "stream-split", streams::split_stream;
     /// An isolated node misses a split, and is then asked for the child shards.
     STREAM_MISSED_SPLIT = "stream-missed-split", streams::missed_split;
+    /// Two tails resume in a retired partition after it has been deleted. One of them had read all its records.
+    TAIL_AFTER_EXPIRY = "tail-after-expiry", streams::tail_after_expiry;
     /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
     TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
     /// A partition splits while a tumbling window is open.

@@ -3,7 +3,7 @@
 
 mod splits;
 
-pub(super) use splits::{missed_split, split_stream};
+pub(super) use splits::{missed_split, split_stream, tail_after_expiry};
 
 use super::{
     ScenarioResult,

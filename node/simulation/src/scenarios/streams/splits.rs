@@ -192,3 +192,27 @@ pub(in crate::scenarios) fn missed_split(seed: u64) -> ScenarioResult {
         result
     })
 }
+
+pub(in crate::scenarios) fn tail_after_expiry(seed: u64) -> ScenarioResult {
+    let mut settings = one_partition();
+    let second = Duration::from_secs(1);
+    (settings.dynamodb.streams_poll_interval, settings.dynamodb.shard_retention) = (second, 5 * second);
+    run_scenario(seed, settings, async |ctx| {
+        let (mut result, mut tailed) = (ScenarioResult::default(), Tailed::new());
+        create_shard(ctx, TABLE).await;
+        let ctx = &*ctx;
+        write_all(ctx, 0).await;
+        let behind = tail(ctx, TailFrom::Beginning, KEYS as u64 - 1, &mut tailed).await.expect("the tail succeeds");
+        let at_end = tail(ctx, behind.clone(), 1, &mut tailed).await.expect("the tail succeeds");
+        assert!(ctx.split(ctx.table, Token::MIN).await, "timed out waiting for a split of table {}", ctx.table);
+        write_all(ctx, 1).await;
+        let is_deleted = |catalog: &Catalog| Resizes(catalog).retired(ctx.table).next().is_none();
+        ctx.wait_for_catalog("the retired partition to be deleted", is_deleted).await;
+
+        let missed = tail(ctx, behind, 1, &mut tailed).await;
+        result.record((!matches!(missed, Err(TailError::Trimmed))).then(|| format!("an old token gave {missed:?}")));
+        let rest = tail(ctx, at_end, u64::MAX, &mut tailed).await;
+        result.record(check_tailed(&tailed, 2).map(|violation| format!("{violation}; the tail gave {rest:?}")));
+        result
+    })
+}

@@ -13,8 +13,11 @@ use reader::{Event, Events, Reader};
 use stator_catalog::{Catalog, PartitionDescription, Resizes, StreamDescription};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
-use stator_commands::{Refusal, streams::StreamRecord};
-use stator_dynamodb_api::operation::streams::StreamPosition;
+use stator_commands::{
+    Refusal,
+    streams::{DescribeShards, StreamRecord},
+};
+use stator_dynamodb_api::operation::streams::{StreamPosition, shard_partition};
 use stator_environment::{Environment, Register};
 use stator_item::{PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -26,6 +29,8 @@ pub const READS_MAX: usize = 4;
 pub const TAILS_MAX: i64 = 64;
 /// Timeout for fetching the latest catalog from the catalog leader.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for listing the first shard of each partition.
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of partitions that are asked concurrently for the position of their last stream record.
 const END_LOOKUPS_MAX: usize = 16;
 
@@ -134,12 +139,17 @@ impl Tail {
                 stream::iter(readers).map(Reader::end).buffer_unordered(END_LOOKUPS_MAX).try_collect().await?
             }
         };
+        let mut deleted = Vec::new();
         for (partition, next) in starts {
             match known_partition(&catalog, partition) {
                 Some(partition) if partition.table == table => tail.follow(partition, next),
                 Some(_) => return Err(TailError::OtherStream),
-                None => check_unread(next)?,
+                None if next == SequenceNumber(0) => {}
+                None => deleted.push((partition, next)),
             }
+        }
+        if !deleted.is_empty() {
+            tail.follow_children(&catalog, deleted).await?;
         }
         tail.follow_remaining(&catalog);
         Ok(tail)
@@ -201,6 +211,38 @@ impl Tail {
         self.deps.environment.tasks.spawn("tail", Box::pin(reading));
     }
 
+    /// Continues from positions in partitions that have been deleted after a split. Fails unless both child shards
+    /// start at the position, which proves that the partition had been read to its end.
+    async fn follow_children(
+        &mut self,
+        catalog: &Catalog,
+        deleted: Vec<(PartitionId, SequenceNumber)>,
+    ) -> Result<(), TailError> {
+        let first = DescribeShards { stream: self.stream.label, after: None, shards_max: 1 };
+        let deadline = Deadline(self.deps.environment.clock.elapsed() + LIST_TIMEOUT);
+        let outcomes =
+            self.deps.partition_client.ask_with_retired((catalog, self.position.table), &first, deadline).await;
+        // The partitions by the position that their first shard continues.
+        let mut children: BTreeMap<(PartitionId, SequenceNumber), Vec<&PartitionDescription>> = BTreeMap::new();
+        for listed in outcomes {
+            let partition = listed.partition;
+            let shards = listed.outcome.map_err(|refusal| TailError::Unavailable(partition, refusal))?;
+            if let Some(shard) = shards.first()
+                && let Some(parent) = shard.parent
+                && let Some(child) = known_partition(catalog, partition)
+            {
+                children.entry((shard_partition(parent), shard.starting)).or_default().push(child);
+            }
+        }
+        for (partition, next) in deleted {
+            let both = children.remove(&(partition, next)).filter(|found| found.len() == 2);
+            for child in both.ok_or(TailError::Trimmed)? {
+                self.follow(child, next);
+            }
+        }
+        Ok(())
+    }
+
     /// Starts reading the oldest partition of each token range that has no reader.
     fn follow_remaining(&mut self, catalog: &Catalog) {
         let table = self.position.table;
@@ -213,12 +255,6 @@ impl Tail {
         self.position.next.remove(&partition);
         self.ranges.retain(|_, (_, id)| *id != partition);
     }
-}
-
-/// Checks the position `next` in a partition that has been deleted after a split or merge. A tail that had begun to
-/// read it cannot continue, because the partition's last sequence number is no longer known.
-fn check_unread(next: SequenceNumber) -> Result<(), TailError> {
-    if next == SequenceNumber(0) { Ok(()) } else { Err(TailError::Trimmed) }
 }
 
 /// Returns the catalog with which a tail starts. A stale copy will do only if it has the stream and all partitions of

@@ -1,6 +1,6 @@
 //! Reads the shards of one partition in order, for a stream tail.
 
-use super::{TailDeps, TailError, TailRead, check_unread};
+use super::{TailDeps, TailError, TailRead};
 use stator_catalog::{Catalog, PartitionDescription, StreamLabel};
 use stator_changelog::{SequenceNumber, Shard, ShardId};
 use stator_cluster::{Deadline, RECORD_WAIT_MAX};
@@ -107,7 +107,10 @@ impl Reader {
     }
 
     async fn deleted(&self, next: SequenceNumber) -> Result<Event, TailError> {
-        check_unread(next)?;
+        // The partition's shards have expired before this reader reached their end.
+        if next != SequenceNumber(0) {
+            return Err(TailError::Trimmed);
+        }
         // If the catalog still lists the partition, the tail starts another reader for it.
         self.pause().await;
         Ok(Event::Deleted { partition: self.partition, catalog: self.deps.tables.newest(self.deadline()).await })
