@@ -386,6 +386,8 @@ scenarios! {
     TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
     /// A partition splits while a tumbling window is open.
     WINDOW_SPLIT = "window-split", triggers::split_window;
+    /// A retired partition's shard expires while one mapping is disabled and the function of another keeps failing.
+    TRIGGER_SPLIT_EXPIRY = "trigger-split-expiry", triggers::expiry_after_split;
     /// A partition splits while a node has one of its items in the cache, and a successor overwrites that item at once.
     CACHE_SPLIT = "cache-split", caches::split_under_cache;
     /// A stream reader waits for a record: once until it times out, and once until a record is written.

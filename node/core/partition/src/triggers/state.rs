@@ -189,12 +189,15 @@ impl Part for Triggers {
     /// Keeps all mappings, because the retired partition delivers the records of its shards.
     fn retire(&mut self, _at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {}
 
-    /// A mapping is drained once it has left its last shard, which includes the final call of a tumbling window. No
-    /// mapping delays the partition's deletion: the shards do, and a mapping has no records to read after they expire.
+    /// A mapping is drained once it has left its last shard, which includes the final call of a tumbling window. The
+    /// partition's deletion waits for all mappings, because their runners count the records that have expired unread.
     fn is_drained(&self, consumer: Drain, progress: &Progress) -> bool {
-        let Drain::Mapping(mapping) = consumer else { return true };
-        // An unknown mapping is being deleted. Its records were not delivered, so the successors must not begin.
-        let position = self.saved_position(mapping);
-        position.is_some_and(|position| position.shard.is_none() && position.done >= progress.last_change)
+        let is_at_end = |position: &TriggerPosition| position.shard.is_none() && position.done >= progress.last_change;
+        match consumer {
+            // An unknown mapping is being deleted. Its records were not delivered, so the successors must not begin.
+            Drain::Mapping(mapping) => self.saved_position(mapping).is_some_and(is_at_end),
+            Drain::All => self.0.values().all(|trigger| is_at_end(&trigger.position)),
+            _ => true,
+        }
     }
 }

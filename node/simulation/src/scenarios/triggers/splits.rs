@@ -4,7 +4,7 @@ use super::{
     TABLE, calling, calls, change_mapping, create_mapping, received, update, wait_for_calls, wait_for_state, write,
 };
 use crate::{
-    functions::{HEALTHY, SLOW},
+    functions::{BROKEN, HEALTHY, SLOW},
     scenarios::{
         ScenarioResult,
         api_client::{check_eq, create_streamed_table},
@@ -12,7 +12,7 @@ use crate::{
         context::{LONG_TIMEOUT, ScenarioContext, run_scenario},
     },
 };
-use stator_catalog::StartingPosition;
+use stator_catalog::{Catalog, Resizes, StartingPosition};
 use stator_item::{KeyPart, Token};
 use stator_lambda_state::{MappingChange, MappingSettings};
 use stator_partition::cursors;
@@ -88,6 +88,30 @@ pub(in crate::scenarios) fn split_window(seed: u64) -> ScenarioResult {
             found,
             [(true, false), (true, true), (false, false)],
         ));
+        result
+    })
+}
+
+pub(in crate::scenarios) fn expiry_after_split(seed: u64) -> ScenarioResult {
+    let mut settings = with_partitions(1);
+    let second = Duration::from_secs(1);
+    (settings.dynamodb.streams_poll_interval, settings.dynamodb.shard_retention) = (second, 20 * second);
+    run_scenario(seed, settings, async |ctx| {
+        let mut result = ScenarioResult::default();
+        create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
+        let disabled = create_mapping(ctx, 1, StartingPosition::TrimHorizon, calling(HEALTHY)).await;
+        update(ctx, disabled, calling(HEALTHY), false).await;
+        create_mapping(ctx, 2, StartingPosition::TrimHorizon, calling(BROKEN)).await;
+        write(ctx, 0..3).await;
+        split(ctx).await;
+        write(ctx, 3..4).await;
+        let is_deleted = |catalog: &Catalog| Resizes(catalog).retired(ctx.table).next().is_none();
+        ctx.wait_for_catalog("the retired partition to be deleted", is_deleted).await;
+        update(ctx, disabled, calling(HEALTHY), true).await;
+        result.record(check_eq("delivered records", received(ctx, HEALTHY, 3).await, vec![3]));
+        let lost_on = |node| ctx.cluster.metric(node, "stator_triggers_records_lost_total");
+        let lost: f64 = ctx.cluster.nodes().into_iter().filter_map(lost_on).sum();
+        result.record(check_eq("records that the two mappings have lost", lost, 6.0));
         result
     })
 }

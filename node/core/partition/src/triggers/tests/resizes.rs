@@ -74,3 +74,16 @@ fn mapping_is_drained_only_after_it_has_left_the_last_shard_of_the_source() {
         send_write(&mut source, TriggerChange::End { mapping: MAPPING });
     }
 }
+
+#[test]
+fn source_without_shards_is_drained_only_after_its_mappings_have_skipped_the_expired_records() {
+    let mut source = leader_with_records(2);
+    begin(&mut source, StartingPosition::TrimHorizon);
+    resize(&mut [&mut source], MIDDLE);
+    send_write(&mut source, MaintainStreams { roll_before_ms: 0, drop_before_ms: u64::MAX });
+    assert!(!ask(&source, Drain::All));
+    send_write(&mut source, TriggerChange::Open { mapping: MAPPING, session: 1 });
+    let position = Box::new(TriggerPosition::at(None, SequenceNumber(2)));
+    send_write(&mut source, TriggerChange::Move { mapping: MAPPING, session: 1, position });
+    assert!(ask(&source, Drain::All));
+}

@@ -1,6 +1,27 @@
 //! Counts the stream records that expired before an event source mapping read them.
 
+use stator_catalog::StreamLabel;
 use stator_changelog::{SequenceNumber, Shard};
+use stator_environment::Environment;
+use stator_partition::cursors;
+use stator_replica::Replica;
+use std::{sync::Arc, time::Duration};
+
+/// Interval at which the applied state of a retired partition is checked for the expiry of its shards.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until the partition has retired and has no shards of the stream left.
+pub(super) async fn wait_in_retired(environment: Environment, replica: Arc<Replica>, stream: StreamLabel) {
+    let mut status = replica.feed_status();
+    let is_closed = status.wait_for(|now| now.is_retired).await.is_err();
+    if is_closed {
+        std::future::pending::<()>().await;
+    }
+    // All shards of a retired partition are closed, so the stream has an end as long as it has a shard.
+    while replica.applied(|state| cursors::stream_end(state, stream).is_none()) != Some(true) {
+        environment.sleep(POLL_INTERVAL).await;
+    }
+}
 
 /// Returns how many stream records expired between position `read` and the start of `next`, the next retained shard.
 /// Returns 0 if `next` has no parent shard, because the changes before it predate the stream.

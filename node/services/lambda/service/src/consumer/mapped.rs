@@ -5,7 +5,7 @@ use super::{
     session::{Session, SessionEnd, SessionError},
 };
 use stator_aws::arn::Owner;
-use stator_catalog::MappingId;
+use stator_catalog::{MappingId, StreamLabel};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     resize::Drain,
@@ -15,7 +15,7 @@ use stator_commands::{
 use stator_jobs::PartitionLeader;
 use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingState};
 use stator_mutants::Mutant;
-use stator_partition::cursors;
+use stator_partition::{PartitionState, cursors};
 use stator_trigger::Source;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -29,6 +29,9 @@ pub(super) struct MappedPartition<'a> {
     pub mapping: MappingId,
     /// Notified when this node's copy of the catalog changes.
     pub catalog: watch::Receiver<u64>,
+    /// The sequence number of a closed stream's last record. Cached here because the partition forgets it when the last
+    /// shard expires.
+    pub stream_end: Option<SequenceNumber>,
 }
 
 impl<'a> MappedPartition<'a> {
@@ -37,18 +40,33 @@ impl<'a> MappedPartition<'a> {
         leader: &'a mut PartitionLeader,
         mapping: MappingId,
     ) -> MappedPartition<'a> {
-        MappedPartition { triggers, leader, mapping, catalog: triggers.node.catalog_changes() }
+        MappedPartition { triggers, leader, mapping, catalog: triggers.node.catalog_changes(), stream_end: None }
     }
 
     /// Serves the mapping, whether enabled or disabled, until this leadership term ends.
     pub async fn serve(mut self) -> Result<(), SessionError> {
+        if let Some(mapping) = self.current() {
+            let (environment, replica) = (self.triggers.node.environment().clone(), self.leader.replica.clone());
+            tokio::select! {
+                biased;
+                () = expired::wait_in_retired(environment, replica, mapping.stream) => {}
+                served = Box::pin(self.follow_mapping()) => return served,
+            }
+            self.skip_expired(&mapping).await?;
+        }
+        Box::pin(self.follow_mapping()).await
+    }
+
+    /// Delivers records or rests, as the mapping's state in the catalog requires, until this leadership term ends.
+    async fn follow_mapping(&mut self) -> Result<(), SessionError> {
         while self.leader.is_leader() {
             self.catalog.borrow_and_update();
-            let was_retired = self.leader.is_retired();
-            let end = match self.current() {
-                Some(mapping) if mapping.runs() && self.may_deliver().await? => {
-                    Session::serve(&mut self, &mapping).await?
-                }
+            let (was_retired, current) = (self.leader.is_retired(), self.current());
+            if let Some(mapping) = &current {
+                self.update_stream_end(mapping.stream);
+            }
+            let end = match current {
+                Some(mapping) if mapping.runs() && self.may_deliver().await? => Session::serve(self, &mapping).await?,
                 Some(mapping) if mapping.runs() => self.wait_for_predecessors().await?,
                 Some(_) => self.disable().await?,
                 None => SessionEnd::Idle,
@@ -88,15 +106,48 @@ impl<'a> MappedPartition<'a> {
         }
     }
 
-    /// Moves a position without a shard to the end of the retired partition's change log, so that the successors may
-    /// begin. The records that it passes belong to no shard of the mapping's stream.
-    pub async fn finish_retired(&self, session: u64, position: &TriggerPosition) -> Result<(), SessionError> {
-        let last_change = self.leader.last_change();
-        if position.done >= last_change {
+    /// Gives up the records of a retired partition whose shards have expired, even if the mapping is disabled or its
+    /// function keeps failing. The partition is deleted only afterwards, so that the records are counted.
+    async fn skip_expired(&self, mapping: &Mapping) -> Result<(), SessionError> {
+        if !self.leader.ask(Drain::Mapping(self.mapping)).await? {
+            let (session, position) = self.open_session().await?;
+            self.finish_retired(mapping, session, &position).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the position to the end of the retired partition's change log, so that the successors may begin and the
+    /// partition may be deleted. The records that it passes have expired, or do not belong to the mapping's stream.
+    pub async fn finish_retired(
+        &self,
+        mapping: &Mapping,
+        session: u64,
+        position: &TriggerPosition,
+    ) -> Result<(), SessionError> {
+        let last_change = self.leader.replica.applied(PartitionState::last_change);
+        let last_change = last_change.ok_or(SessionError::LeadershipLost)?;
+        if position.shard.is_none() && position.done >= last_change {
             return Ok(());
         }
-        let position = Box::new(TriggerPosition::at(None, last_change));
-        self.change(TriggerChange::Move { mapping: self.mapping, session, position }).await
+        let end = Box::new(TriggerPosition::at(None, last_change));
+        self.change(TriggerChange::Move { mapping: self.mapping, session, position: end }).await?;
+        self.triggers.metrics.record_expired(mapping, expired::before_end(position.done, self.stream_end));
+        Ok(())
+    }
+
+    /// Opens a new session, which supersedes all earlier ones. Returns its number and the saved position.
+    pub async fn open_session(&self) -> Result<(u64, TriggerPosition), SessionError> {
+        // Avoid 0, which means that no session is open.
+        let session = (self.triggers.node.environment().random.next_u128() as u64).max(1);
+        self.change(TriggerChange::Open { mapping: self.mapping, session }).await?;
+        let trigger = self.show().await?;
+        if trigger.session == session { Ok((session, trigger.position)) } else { Err(SessionError::Superseded) }
+    }
+
+    /// Remembers the stream's last record, if the stream is closed in this partition.
+    pub fn update_stream_end(&mut self, stream: StreamLabel) {
+        let end = self.leader.replica.applied(|state| cursors::stream_end(state, stream));
+        self.stream_end = end.flatten().or(self.stream_end);
     }
 
     pub fn elapsed(&self) -> Duration {

@@ -22,7 +22,6 @@ use stator_commands::{
 };
 use stator_environment::BoxFuture;
 use stator_lambda_state::{FunctionId, Mapping, MappingChange, ProcessingResult};
-use stator_partition::cursors;
 use stator_replica::LeadershipTransferGuard;
 use stator_trigger::{Action, Batches, CallResult, Discard, Filter, FilterError, Now, Source};
 use std::{sync::Arc, time::Duration};
@@ -98,9 +97,6 @@ pub(super) struct Session<'s, 'm> {
     paused_until: Option<Duration>,
     number: u64,
     shard: ShardId,
-    /// The sequence number of a closed stream's last record. Cached here because the partition forgets it when the last
-    /// shard expires.
-    stream_end: Option<SequenceNumber>,
     batches: Batches,
     buffer: BufferUsage,
     checkpoint: Checkpoint,
@@ -114,14 +110,7 @@ pub(super) struct Session<'s, 'm> {
 impl Session<'_, '_> {
     /// Delivers records to the function until this leadership term ends or the mapping changes.
     pub async fn serve(mapped: &mut MappedPartition<'_>, mapping: &Arc<Mapping>) -> Result<SessionEnd, SessionError> {
-        // The session number identifies this delivery task to the partition. Avoid 0, which means that no task is
-        // running.
-        let number = (mapped.triggers.node.environment().random.next_u128() as u64).max(1);
-        mapped.change(TriggerChange::Open { mapping: mapping.id, session: number }).await?;
-        let trigger = mapped.show().await?;
-        if trigger.session != number {
-            return Err(SessionError::Superseded);
-        }
+        let (number, mut position) = mapped.open_session().await?;
         let source = Arc::new(source(mapped, mapping)?);
         let filter = Arc::new(Filter::parse(mapping.settings.filters.iter().map(String::as_str))?);
         let settings = Arc::new(mapping.settings.clone());
@@ -132,7 +121,7 @@ impl Session<'_, '_> {
             source.clone(),
         ));
         // Check this before listing the shards, because only a retired partition opens no more of them.
-        let (mut position, is_retired) = (trigger.position, mapped.leader.is_retired());
+        let is_retired = mapped.leader.is_retired();
         if position.shard.is_none() {
             position = mapped.first_unread_shard(mapping, number, position).await?;
         }
@@ -148,7 +137,6 @@ impl Session<'_, '_> {
                 paused_until: None,
                 number,
                 shard,
-                stream_end: None,
                 batches,
                 buffer: mapped.triggers.track_buffer(),
                 checkpoint: Checkpoint::new(position, mapped.elapsed()),
@@ -167,7 +155,7 @@ impl Session<'_, '_> {
             }
         }
         if is_retired {
-            mapped.finish_retired(number, &position).await?;
+            mapped.finish_retired(mapping, number, &position).await?;
         }
         mapped.leader.record_backlog(0, None);
         Ok(SessionEnd::Idle)
@@ -191,8 +179,7 @@ impl Session<'_, '_> {
             // On each new catalog revision, check whether the stream has ended. The partition closes its stream before
             // the catalog records that change.
             if seen_revision.replace(revision) != Some(revision) {
-                let end = self.mapped.leader.replica.applied(|state| cursors::stream_end(state, self.mapping.stream));
-                self.stream_end = end.flatten().or(self.stream_end);
+                self.mapped.update_stream_end(self.mapping.stream);
             }
             if !self.mapped.leader.is_leader() {
                 return Ok(ShardEnd::Stopped);
@@ -433,7 +420,11 @@ impl Session<'_, '_> {
                     expired::before_shard(read, shard),
                 )
             }
-            None => (TriggerPosition::at(None, read), expired::before_end(read, self.stream_end)),
+            None => {
+                // Move past the expired records, so that they are not counted again.
+                let end = self.mapped.stream_end;
+                (TriggerPosition::at(None, read.max(end.unwrap_or(read))), expired::before_end(read, end))
+            }
         };
         let (mapping, session) = (self.mapping.id, self.number);
         self.mapped.change(TriggerChange::Move { mapping, session, position: Box::new(position.clone()) }).await?;
