@@ -90,6 +90,12 @@ pub trait PartitionClient: Send + Sync + 'static {
     /// that refusals have revealed, even if this node's catalog copy does not have them yet.
     fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>>;
 
+    /// Returns the table or global index of a partition. Like `partition_of`, it also knows the successors that only
+    /// refusals have revealed. Clients that do not route commands themselves return `None`.
+    fn table_of(&self, _partition: PartitionId) -> Option<TableId> {
+        None
+    }
+
     /// Returns the node that is expected to enforce the read capacity limit for the partition that holds the key hash
     /// `token`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
     /// [`stator_commands::admission`] yet.

@@ -444,6 +444,10 @@ impl PartitionClient for Router {
         self.owner_of(table, token)
     }
 
+    fn table_of(&self, id: PartitionId) -> Option<TableId> {
+        self.lookup(&mut Target::Partition { id, table: None, follow: None }).map(|partition| partition.table)
+    }
+
     fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
         if !self.host.deps.meters.enforces() {
             return None;

@@ -61,7 +61,7 @@ impl Router {
         Some(partition.clone())
     }
 
-    fn lookup(&self, target: &mut Target) -> Option<Arc<PartitionDescription>> {
+    pub(super) fn lookup(&self, target: &mut Target) -> Option<Arc<PartitionDescription>> {
         match target {
             Target::Token(table, token) | Target::Partition { table: Some(table), follow: Some(token), .. } => {
                 self.owner_of(*table, *token)

@@ -456,3 +456,17 @@ fn read_of_a_locked_item_returns_the_new_value_only_if_the_transaction_committed
         }
     });
 }
+
+#[test]
+fn router_knows_the_table_of_a_successor_that_the_catalog_copy_lacks() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        let (catalog, id) = (node.catalog(), PartitionId(1_000));
+        let source = catalog.routing().partition(table, Token::MIN).unwrap();
+        assert_eq!([source.id, id].map(|one| node.router.table_of(one)), [Some(table), None]);
+        let mut successor = PartitionDescription::clone(source);
+        successor.id = id;
+        node.router.successors.insert(&catalog, source.id, &[successor]);
+        assert_eq!(node.router.table_of(id), Some(table));
+    });
+}

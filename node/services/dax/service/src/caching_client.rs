@@ -10,7 +10,7 @@ use crate::{
     watches::Watches,
 };
 use prometheus_client::registry::Registry;
-use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, Resizes, TableDescription};
+use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, TableDescription};
 use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions};
 use stator_commands::{
     Ask, Command, EntryNumber, Refusal, Reply,
@@ -451,10 +451,8 @@ impl PartitionClient for CachingClient {
         options: SubmitOptions,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         let client = &self.accelerator.partition_client;
-        let catalog = self.accelerator.node.catalog();
-        let table = catalog.partition(partition).map(|known| known.table);
-        let table = table.or_else(|| Resizes(&catalog).planned(partition).map(|planned| planned.table));
-        let Some(table) = table else { return client.submit_to(partition, command, options) };
+        // Ask the router, because the catalog copy may lack a successor whose writes must invalidate cached items.
+        let Some(table) = client.table_of(partition) else { return client.submit_to(partition, command, options) };
         let (level, caches_reads) = self.cache_policy(table, options.consistency);
         if let Command::Page(page) = &command
             && let PageRange::Tokens(tokens) = page.range
