@@ -8,6 +8,7 @@ pub mod gateway;
 use prometheus_client::registry::Registry;
 use stator_backup_service::{Archive, ErrorLog};
 use stator_cluster::Node;
+use stator_environment::Network;
 use stator_jobs::Jobs;
 use stator_lambda_service::Invoker;
 use stator_transactions::Recovery;
@@ -60,6 +61,7 @@ pub fn register_catalog_sections() {
 /// Starts a node's background jobs. They stop when the node closes.
 pub fn start(
     node: &Arc<Node>,
+    network: Arc<dyn Network>,
     settings: &AllSettings,
     (invoker, log): (Arc<dyn Invoker>, Arc<dyn ErrorLog>),
     archive: &Arc<Archive>,
@@ -70,7 +72,7 @@ pub fn start(
     stator_dynamodb_service::start_jobs(&mut jobs, &settings.dynamodb, registry);
     stator_global_tables_service::start_jobs(&mut jobs, &settings.global_tables, registry);
     stator_auto_scaling_service::start_jobs(&jobs, &settings.auto_scaling);
-    stator_backup_service::start_jobs(&mut jobs, archive, log, registry);
+    stator_backup_service::start_jobs(&mut jobs, archive, network, log, registry);
     stator_lambda_service::start_jobs(&mut jobs, &settings.lambda, invoker, archive.buckets.clone(), registry);
     jobs.start_monitor(registry);
 }

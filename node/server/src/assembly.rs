@@ -238,7 +238,8 @@ fn start_services(
     let functions = functions::open(function_settings, data, plain_address, node, buckets, &mut opened.registry)?;
     let archive = node_settings.stores.open(node, &mut opened.registry);
     stator_cluster::balance::set_probe(node, crate::resources::probe(data.clone()));
-    stator_assembly::start(node, &node_settings.all_settings(), functions.for_jobs(), &archive, &mut opened.registry);
+    let settings = node_settings.all_settings();
+    stator_assembly::start(node, network.clone(), &settings, functions.for_jobs(), &archive, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let administration = Arc::new(Administration {
         node: node.clone(),

@@ -448,7 +448,14 @@ async fn start(
     Links::start(&node, network.clone(), &mut Registry::default());
     let archive = stores.open(id, &node);
     let mut job_metrics = Registry::default();
-    stator_assembly::start(&node, settings, (functions.clone(), functions), &archive, &mut job_metrics);
+    stator_assembly::start(
+        &node,
+        network.clone(),
+        settings,
+        (functions.clone(), functions),
+        &archive,
+        &mut job_metrics,
+    );
     stator_dax_service::serve_cache_watches(&node, &*network);
     let accelerator =
         Accelerator::start(&node, &network, stator_dax_service::Settings::default(), &mut Registry::default());

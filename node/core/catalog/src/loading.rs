@@ -2,8 +2,8 @@
 
 mod builds;
 
-pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, unfinished_partitions};
-pub(crate) use builds::{end_all_builds, start_builds};
+pub(crate) use builds::end_all_builds;
+pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, start_builds, unfinished_partitions};
 
 use crate::{
     AcceleratorView, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,

@@ -134,7 +134,6 @@ impl Recover {
             [&mut ids.table.0, &mut ids.partition.0, &mut ids.replica.0].into_iter().for_each(|id| *id += IDS_SKIPPED);
         }
         crate::archive::break_chains_after_recovery(catalog, at);
-        catalog.notify(crate::section::Event::Recovered);
         let damaged = self.damaged_tables(catalog);
         // Cancel all decommissions, because every surviving node is needed now.
         catalog.membership.leaving.clear();
@@ -144,6 +143,7 @@ impl Recover {
             recover_group(catalog, &mut placer, id, survivor.map(|survivor| survivor.member));
         }
         crate::loading::end_all_builds(catalog);
+        catalog.notify(crate::section::Event::Recovered);
         // A recovered partition may have lost rows that a restore considers delivered, and no check would notice that
         // in a global index.
         if catalog.format >= crate::SCALE_OUT_FORMAT {

@@ -71,8 +71,8 @@ pub fn check(state: &Summary<'_>, rows: &dyn ReadRows) -> Result<CheckReport, Re
             check_expiries(state, table, totals.expiries, rows, &mut report)?;
             check_counts(state, &totals, &mut report);
         }
-        // The rows of a build are incomplete, and its next attempt writes all of them again.
-        None if state.is_being_built => {}
+        // The rows of a build are incomplete, and an import keeps its sorted runs in place of the change log.
+        None if state.is_being_built => return Ok(report),
         // A partition must have no rows before it has received its table's definition, or after the table is deleted.
         _ => check_empty(state, rows, &mut report)?,
     }

@@ -22,6 +22,8 @@ pub enum Service {
     Caches = 5,
     /// Requests for the cross-region write conflicts that a node has observed.
     Conflicts = 6,
+    /// Items of an import, sent to the nodes that build its partitions.
+    Imports = 7,
 }
 
 /// The reason why a call to another node got no response. The receiver may still have processed the message, unless the

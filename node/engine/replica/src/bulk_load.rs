@@ -1,7 +1,11 @@
-//! Ingests rows into a partition that a restore is building, without the Raft log.
+//! Ingests rows into a partition that a restore or an import is building, without the Raft log.
 //!
 //! Guarantees: no ingestion starts after the replica has applied the end of the build or the table's deletion. None is
 //! running once the replica is closed, so no ingested row outlives the removal of the replica.
+
+mod runs;
+
+pub use runs::{Merge, SortedRuns};
 
 use crate::shared::Shared;
 use parking_lot::Mutex;
@@ -33,11 +37,11 @@ pub struct BulkLoad {
 }
 
 impl BulkLoad {
-    pub(crate) fn new(shared: Arc<Shared>, lock: IngestionLock) -> Result<BulkLoad, Refusal> {
-        // Unlike the snapshot of a repair, a restore adds data, so it must leave the disk's reserve alone.
+    pub(crate) fn new(shared: Arc<Shared>, lock: IngestionLock, family: Family) -> Result<BulkLoad, Refusal> {
+        // Unlike the snapshot of a repair, a build adds data, so it must leave the disk's reserve alone.
         let files = match shared.rows.is_nearly_full() {
-            true => Err(DiskError::Full { action: "restore a partition" }),
-            false => shared.rows.create_files(Family::Items),
+            true => Err(DiskError::Full { action: "build a partition" }),
+            false => shared.rows.create_files(family),
         };
         Ok(BulkLoad { files: files.map_err(|error| failed(&shared, &error))?, shared, lock })
     }
@@ -50,16 +54,25 @@ impl BulkLoad {
     /// Adds the rows to the replica durably. After an error or a crash, some of them may have been added. The caller
     /// must wait for this call before it ends the build.
     pub fn ingest(self) -> Result<(), Refusal> {
-        let _guard = self.lock.0.lock();
-        let is_being_built = is_being_built(&self.shared.state.read());
-        match self.shared.unusable().or((!is_being_built).then_some("the partition is not being built")) {
-            Some(reason) => Err(Refusal::Unavailable(reason.to_owned())),
-            None => self.files.ingest().map_err(|error| failed(&self.shared, &error)),
-        }
+        while_building(&self.shared, &self.lock, || self.files.ingest())
+    }
+}
+
+/// Runs `change` if the partition is being built, and keeps the replica from closing meanwhile.
+fn while_building(
+    shared: &Shared,
+    lock: &IngestionLock,
+    change: impl FnOnce() -> Result<(), DiskError>,
+) -> Result<(), Refusal> {
+    let _guard = lock.0.lock();
+    let is_being_built = is_being_built(&shared.state.read());
+    match shared.unusable().or((!is_being_built).then_some("the partition is not being built")) {
+        Some(reason) => Err(Refusal::Unavailable(reason.to_owned())),
+        None => change().map_err(|error| failed(shared, &error)),
     }
 }
 
 fn failed(shared: &Shared, error: &DiskError) -> Refusal {
-    tracing::warn!(partition = %shared.partition, %error, "cannot write the files of a restored partition; will retry");
+    tracing::warn!(partition = %shared.partition, %error, "cannot write the files of a new partition; will retry");
     Refusal::Unavailable(error.to_string())
 }

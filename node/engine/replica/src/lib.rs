@@ -35,7 +35,7 @@ mod waiting_read;
 mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
-pub use bulk_load::BulkLoad;
+pub use bulk_load::{BulkLoad, Merge, SortedRuns};
 pub use check::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
 pub use claims::{Claim, Claims, ItemRange, StoredReplica};
 pub use effects_memory::EffectsMemory;

@@ -2,7 +2,7 @@
 
 use crate::{
     backlogs::Backlogs,
-    bulk_load::{BulkLoad, IngestionLock},
+    bulk_load::{BulkLoad, IngestionLock, SortedRuns},
     claims::{Claim, Claims},
     effects_memory::EffectsMemory,
     expiry_pass::ExpiryPass,
@@ -28,7 +28,7 @@ use stator_commands::{
     Ask, Command, CommandId, EntryNumber, Refusal, Reply, resize::Resize, transactions::ItemLocation,
 };
 use stator_consensus::{CLOCK_RATIO, ConsensusError, Digest, Group, Groups, Leadership, StateMachine};
-use stator_environment::{DiskError, Environment, MaxReadTier, Rows};
+use stator_environment::{DiskError, Environment, Family, MaxReadTier, Rows};
 use stator_item::{ReplicaId, TableId, Timestamp};
 use stator_partition::{Attempt, PartitionState};
 use stator_rows::expiry::{self, Window};
@@ -355,9 +355,14 @@ impl Replica {
         Some(pass)
     }
 
-    /// Starts a set of files with rows of a partition that a restore is building. Blocks on disk I/O.
+    /// Starts a set of files with rows of a partition that is being built. Blocks on disk I/O.
     pub fn bulk_load(&self) -> Result<BulkLoad, Refusal> {
-        BulkLoad::new(self.shared.clone(), self.ingestion.clone())
+        BulkLoad::new(self.shared.clone(), self.ingestion.clone(), Family::Items)
+    }
+
+    /// Returns the unmerged items of a partition that an import is building.
+    pub fn sorted_runs(&self) -> SortedRuns {
+        SortedRuns::new(self.shared.clone(), self.ingestion.clone())
     }
 
     /// Computes a digest of the replica's state. Reads all rows, so it blocks for as long as a snapshot would.

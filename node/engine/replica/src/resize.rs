@@ -11,6 +11,7 @@ use crate::{
 use stator_catalog::{PartitionDescription, ResizePlan, learners, voters};
 use stator_commands::{
     Command, Refusal,
+    items::IndexCount,
     resize::{CorrectCounts, Phase},
 };
 use stator_consensus::{ConsensusError, Group, first_applied};
@@ -134,10 +135,10 @@ impl Replica {
         self.ask(correction).await
     }
 
-    /// Reads all item rows of this replica, within the budget for background I/O, and returns their number.
-    pub async fn count_stored_items(&self) -> Result<u64, Refusal> {
+    /// Reads all item rows of this replica, within the budget for background I/O, and returns their totals.
+    pub async fn count_stored_items(&self) -> Result<IndexCount, Refusal> {
         let CorrectCounts(counts) = self.count_rows(Recount::of_items).await?;
-        Ok(counts.iter().map(|count| count.items).sum())
+        Ok(counts.first().copied().unwrap_or_default())
     }
 
     async fn count_rows(&self, start: fn(&PartitionState) -> Recount) -> Result<CorrectCounts, Refusal> {

@@ -24,7 +24,7 @@ impl Lane {
         match service {
             Service::Raft | Service::Catalog => Lane::Urgent,
             Service::Forward | Service::Caches => Lane::Forward,
-            Service::Snapshot | Service::Conflicts => Lane::Bulk,
+            Service::Snapshot | Service::Conflicts | Service::Imports => Lane::Bulk,
         }
     }
 
@@ -48,8 +48,15 @@ impl Lane {
 }
 
 /// All services, ordered by their number in the wire format.
-pub(crate) const SERVICES: [Service; 6] =
-    [Service::Raft, Service::Forward, Service::Catalog, Service::Snapshot, Service::Caches, Service::Conflicts];
+pub(crate) const SERVICES: [Service; 7] = [
+    Service::Raft,
+    Service::Forward,
+    Service::Catalog,
+    Service::Snapshot,
+    Service::Caches,
+    Service::Conflicts,
+    Service::Imports,
+];
 
 /// Returns the service that has this number in the wire format.
 pub(crate) fn service_from_number(number: u32) -> Option<Service> {

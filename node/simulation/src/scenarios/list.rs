@@ -459,6 +459,8 @@ scenarios! {
     BUILDER_DIES = "builder-dies", archive::builds::builder_dies;
     /// A restore is cancelled while the only voter of one of its partitions is down.
     CANCELLED_BUILD = "cancelled-build", archive::builds::cancelled_build;
+    /// The node that builds an imported partition crashes while it receives items, or merges them, and may stay down.
+    IMPORT_BUILDER_FAILS = "import-builder-fails", archive::files::imports::import_builder_fails;
     /// The disk of the node that builds a restored partition is nearly full, so another node must build it.
     FULL_BUILDER = "full-builder", archive::builds::full_builder;
     /// A read of the archive fails after a part of a restored partition was ingested.

@@ -1,6 +1,6 @@
-//! Partitions that a restore builds from files (`docs/design/archive.md`). Such a partition starts with one voter,
-//! which ingests its rows without the Raft log. It gets its other replicas only afterwards, so their snapshots are
-//! complete.
+//! Partitions that a restore or an import builds from files (`docs/design/archive.md`). Such a partition starts with
+//! one voter, which ingests its rows without the Raft log. It gets its other replicas only afterwards, so their
+//! snapshots are complete.
 
 use crate::{
     AcceleratorView, Catalog, Member, Outcome, PartitionDescription, Role, SCALE_OUT_FORMAT,
@@ -27,7 +27,7 @@ pub struct Build {
 /// The builds of all partitions of one table.
 pub type Builds = BTreeMap<PartitionId, Build>;
 
-/// A step of a restore that builds its partitions. Each is ignored once the table has no builds.
+/// A step of a restore or import that builds its partitions. Each is ignored once the table has no builds.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BuildChange {
     /// Saves a partition's progress, if it is ahead of the saved one.
@@ -51,7 +51,7 @@ pub enum BuildChange {
     Finish,
 }
 
-/// Returns the builds of a table's partitions, or `None` unless a running restore builds them.
+/// Returns the builds of a table's partitions, or `None` unless a running restore or import builds them.
 pub fn builds(catalog: &Catalog, table: TableId) -> Option<&Builds> {
     catalog.per_table.builds.get(&table).map(|builds| &**builds)
 }
@@ -82,7 +82,7 @@ fn storage_nodes(catalog: &Catalog, avoid: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// Gives each partition of a table that was just created a single voter and a build, if the cluster can complete them.
-pub(crate) fn start_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
+pub fn start_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
     if catalog.format >= SCALE_OUT_FORMAT && can_replicate(catalog, avoid) {
         let partitions: Vec<_> = catalog.routing().partitions(table).cloned().collect();
         let builds = partitions.iter().map(|former| (start_build(catalog, former, avoid), Build::default())).collect();
@@ -145,7 +145,8 @@ fn set_progress(catalog: &mut Catalog, table: TableId, progress: RestoreProgress
 }
 
 impl BuildChange {
-    pub(crate) fn apply(self, catalog: &mut Catalog, table: TableId) -> Outcome {
+    /// Applies the step to the builds of `table`. Call this only while a catalog change is being applied.
+    pub fn apply(self, catalog: &mut Catalog, table: TableId) -> Outcome {
         let Some(mut builds) = builds(catalog, table).cloned() else { return Outcome::Unchanged };
         let mut progress = catalog.archive.restore(table).map(|restore| restore.progress.clone()).unwrap_or_default();
         match self {

@@ -11,16 +11,23 @@ use stator_catalog::{
 };
 use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
 use stator_commands::archive::BaseSnapshotProgress;
+use stator_environment::Network;
 use stator_item::TableId;
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use std::sync::Arc;
 
 /// Starts the background jobs that upload tables to the archive and run backups, restores, exports and imports. The
-/// jobs take their settings from `archive`. Imports write their errors to `log`.
-pub fn start_jobs(jobs: &mut Jobs, archive: &Arc<Archive>, log: Arc<dyn ErrorLog>, registry: &mut Registry) {
+/// jobs take their settings from `archive`. Imports send items over `network`, and write their errors to `log`.
+pub fn start_jobs(
+    jobs: &mut Jobs,
+    archive: &Arc<Archive>,
+    network: Arc<dyn Network>,
+    log: Arc<dyn ErrorLog>,
+    registry: &mut Registry,
+) {
     controllers::archive::start(jobs, archive, registry);
     controllers::exports::start(jobs, archive, registry);
-    controllers::imports::start(jobs, archive, log, registry);
+    controllers::imports::start(jobs, archive, network, log, registry);
     jobs.run_consumer(Archiver::new(&jobs.node, archive));
     jobs.monitor(ArchiveWork);
 }
@@ -65,6 +72,12 @@ fn backups(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     }
 }
 
+/// Returns whether a restore or import waits only for replica moves and index backfills, which are monitored by
+/// themselves.
+fn is_built(catalog: &Catalog, table: TableId) -> bool {
+    builds(catalog, table).is_some_and(|builds| builds.values().all(|build| build.is_complete))
+}
+
 fn restores(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     for table in catalog.archive.restores.keys() {
         let Some(restore) = catalog.archive.restore(*table) else { continue };
@@ -72,13 +85,11 @@ fn restores(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
             RestoreSource::Chain(source, chain) => is_copying(catalog, source, chain),
             RestoreSource::Backup(_) | RestoreSource::Manifest { .. } => false,
         };
-        // The replica moves and index backfills that follow the builds are monitored by themselves.
-        let is_built = builds(catalog, *table).is_some_and(|builds| builds.values().all(|build| build.is_complete));
         let name = format!("restore of table {}", restore.table_name);
         pending.push(
             PendingWork::new(WorkId::new(WorkKind::Restore, table.0.into()), name)
                 .at(restore.progress.items)
-                .waiting_if(is_waiting || is_built),
+                .waiting_if(is_waiting || is_built(catalog, *table)),
         );
     }
 }
@@ -94,8 +105,10 @@ fn exports_and_imports(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     let bulk = catalog.bulk_operations().in_progress().map(|job| ("bulk operation", job.id, job.table, &job.progress));
     for (name, id, table, progress) in imports.chain(bulk) {
         let name = format!("{name} {id} into {}", describe(catalog, table));
-        let position = (progress.objects.len(), progress.records, progress.items);
-        pending.push(PendingWork::new(WorkId::of_job(WorkKind::Import, id), name).at(position));
+        let merged: Option<u64> = builds(catalog, table).map(|all| all.values().map(|build| build.bytes).sum());
+        let position = (progress.objects.len(), progress.records, progress.items, merged);
+        let work = PendingWork::new(WorkId::of_job(WorkKind::Import, id), name);
+        pending.push(work.at(position).waiting_if(is_built(catalog, table)));
     }
 }
 

@@ -14,8 +14,8 @@ pub use job::{
 use crate::{BackupCatalog, JOB_ABORTED};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
-    loading::{self, NewTable},
+    Catalog, CatalogRefusal, Change, JobId, Outcome, SCALE_OUT_FORMAT, Stamp,
+    loading::{self, BuildChange, NewTable},
     section::{Event, Section, Unused, number},
 };
 use std::sync::Arc;
@@ -69,6 +69,8 @@ pub enum ImportChange {
     },
     /// Applies a progress update from the worker that runs the import.
     Step(JobId, Step),
+    /// Updates the builds of the table's partitions. Replacing a partition restarts the import at its first record.
+    Build(JobId, BuildChange),
 }
 
 stator_catalog::section_from!(Imports: ImportChange => Change);
@@ -99,15 +101,16 @@ impl Section for Imports {
                 release_table(catalog, id);
                 Ok(outcome)
             }
+            ImportChange::Build(id, change) => Ok(change_builds(catalog, id, change)),
         }
     }
 
-    fn format(_change: &ImportChange) -> u32 {
-        4
+    fn format(change: &ImportChange) -> u32 {
+        if matches!(change, ImportChange::Build(..)) { SCALE_OUT_FORMAT } else { 4 }
     }
 
     fn needs_once(change: &ImportChange) -> bool {
-        !matches!(change, ImportChange::Step(..))
+        matches!(change, ImportChange::Start { .. })
     }
 
     fn new_table(change: &mut ImportChange) -> Option<&mut NewTable> {
@@ -143,8 +146,25 @@ fn start(
         let text = format!("Only {IMPORTS_MAX} import operations can be done simultaneously");
         return Err(CatalogRefusal::LimitExceeded(text));
     }
+    let avoid = table.avoid.clone();
     let table = loading::start(catalog, table, at)?;
+    loading::start_builds(catalog, table.id, &avoid);
     Ok(Outcome::Job(catalog.section_mut::<Imports>().add(request, &table, number, at)))
+}
+
+fn change_builds(catalog: &mut Catalog, id: JobId, change: BuildChange) -> Outcome {
+    let reading = catalog.imports().by_id(id).filter(|import| import.stage == Stage::Reading);
+    let Some(import) = reading.map(|import| Import::clone(import)) else { return Outcome::Unchanged };
+    let is_replacement = matches!(change, BuildChange::Replace { .. });
+    let outcome = change.apply(catalog, import.table);
+    if !is_replacement || outcome != Outcome::Done {
+        return outcome;
+    }
+    // The new partition lacks the items that the checkpoint counts. Take the job from its worker, so that the worker
+    // cannot save a later checkpoint.
+    let Progress { number, listing, .. } = import.progress;
+    let progress = Progress { number: number + 1, listing, ..Progress::default() };
+    catalog.section_mut::<Imports>().put(Import { worker: 0, progress, ..import })
 }
 
 /// Once an import has finished reading, lets its table become ACTIVE or deletes the table.

@@ -48,6 +48,34 @@ async fn count_of_stored_items_includes_ingested_rows_and_no_others() {
         if is_ingested {
             load.ingest().unwrap();
         }
-        assert_eq!(host.replica.count_stored_items().await, Ok(expected), "after {name}");
+        assert_eq!(host.replica.count_stored_items().await.map(|count| count.items), Ok(expected), "after {name}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn merge_of_sorted_runs_returns_the_latest_item_of_each_key_in_order() {
+    let host = Host::open(Node::standalone(1), &partition()).await;
+    let group = host.replica.group();
+    group.initialize(&[(group.replica(), host.node.id)], 30 * SECOND).await.unwrap();
+    host.wait_for_lease().await;
+    host.replica.ask(Seal).await.unwrap();
+    let runs = host.replica.sorted_runs();
+    for (run, keys) in [(7, "bd"), (2, "abc"), (300, "ae"), (7, "e")] {
+        let items: Vec<_> = keys.chars().map(|key| (key.to_string().into(), format!("{key}{run}").into())).collect();
+        runs.add(run, &items).unwrap();
+    }
+    let merged = |runs_max, buffer_bytes| {
+        let (mut items, mut first) = (Vec::new(), 0);
+        while let Some(mut merge) = runs.merge(first, runs_max, buffer_bytes).unwrap() {
+            items.extend(std::iter::from_fn(|| merge.next_item().unwrap()));
+            first = merge.next_run;
+        }
+        items
+    };
+    for buffer_bytes in [0, 30, 1_000] {
+        assert_eq!(merged(3, buffer_bytes), ["a300", "b7", "c2", "d7", "e300"]);
+        assert_eq!(merged(2, buffer_bytes), ["a2", "b7", "c2", "d7", "e7", "a300", "e300"]);
+    }
+    runs.clear().unwrap();
+    assert!(merged(3, 0).is_empty());
 }

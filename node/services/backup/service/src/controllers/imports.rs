@@ -4,6 +4,8 @@
 //! Guarantees: every record that a checkpoint counts has been written. A new leader resumes from the last checkpoint,
 //! so counts are exact. Records after the checkpoint may be written twice, in their original order.
 
+mod builder;
+mod builds;
 mod bulk;
 mod input;
 mod manifest;
@@ -15,7 +17,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_backup_state::{BackupCatalog, import::bulk::BULK_OPERATIONS_MAX};
 use stator_catalog::{Catalog, JobId};
 use stator_cluster::Node;
-use stator_environment::{BoxFuture, Register};
+use stator_environment::{BoxFuture, Network, Register, Service};
 use stator_jobs::{Job, Jobs};
 use std::{sync::Arc, time::Duration};
 use worker::StopReason;
@@ -36,11 +38,18 @@ struct Metrics {
 struct Shared {
     node: Arc<Node>,
     archive: Arc<Archive>,
+    network: Arc<dyn Network>,
     log: Arc<dyn ErrorLog>,
     metrics: Metrics,
 }
 
-pub(crate) fn start(jobs: &Jobs, archive: &Arc<Archive>, log: Arc<dyn ErrorLog>, registry: &mut Registry) {
+pub(crate) fn start(
+    jobs: &Jobs,
+    archive: &Arc<Archive>,
+    network: Arc<dyn Network>,
+    log: Arc<dyn ErrorLog>,
+    registry: &mut Registry,
+) {
     let node = &jobs.node;
     let registry = registry.sub_registry_with_prefix("stator_imports");
     let metrics = Metrics {
@@ -49,7 +58,8 @@ pub(crate) fn start(jobs: &Jobs, archive: &Arc<Archive>, log: Arc<dyn ErrorLog>,
         read_bytes: registry.metric("read_bytes", "Bytes that were read from buckets"),
         failed: registry.metric("failed", "Imports and bulk operations that ended as FAILED on this node"),
     };
-    let shared = Arc::new(Shared { node: node.clone(), archive: archive.clone(), log, metrics });
+    network.serve(Service::Imports, Arc::new(builder::BuilderHandler::new(node, archive)));
+    let shared = Arc::new(Shared { node: node.clone(), archive: archive.clone(), network, log, metrics });
     jobs.run_controller(Imports(shared.clone()));
     jobs.run_controller(BulkOperations(shared));
 }
@@ -58,7 +68,7 @@ struct Imports(Arc<Shared>);
 
 impl Job for Imports {
     const NAME: &'static str = "imports";
-    /// The number of concurrent imports is limited because each uses about 20 MB of memory plus the zstd window.
+    /// The number of concurrent imports is limited because each uses about 40 MB of memory plus the zstd window.
     const CONCURRENCY: usize = 4;
     type Id = JobId;
     type Error = StopReason;

@@ -316,3 +316,24 @@ fn cluster_recovery_fails_only_imports_that_have_not_read_all_their_input() {
         [TableStatus::Active, TableStatus::Deleting, TableStatus::Deleting]
     );
 }
+
+#[test]
+fn replacing_a_built_partition_restarts_the_import_and_supersedes_its_worker() {
+    let mut catalog = cluster(4);
+    set_format(&mut catalog, SCALE_OUT_FORMAT);
+    let id = started(&mut catalog, import("a", "music"));
+    let checkpoint = |number| {
+        let progress = Progress { number, items: 5, ..Progress::default() };
+        Change::from(ImportChange::Step(id, Step::Checkpoint { worker: 1, progress }))
+    };
+    done(&mut catalog, ImportChange::Step(id, Step::Claim { worker: 1 }).into());
+    done(&mut catalog, checkpoint(1));
+    let table = catalog.table("music").expect("the table exists").id;
+    let partition = loading::unfinished_partitions(&catalog, table).next().expect("a partition is being built").id;
+    let replace = Change::from(ImportChange::Build(id, BuildChange::Replace { partition, avoid: Vec::new() }));
+    assert_eq!(done(&mut catalog, replace.clone()), Outcome::Done);
+    assert_eq!(done(&mut catalog, replace), Outcome::Unchanged);
+    assert_eq!(done(&mut catalog, checkpoint(3)), Outcome::Unchanged);
+    let progress = &catalog.imports().by_id(id).expect("the import exists").progress;
+    assert_eq!(*progress, Progress { number: 2, ..Progress::default() });
+}

@@ -1,7 +1,7 @@
 //! Scenarios that check the input formats, counters and error logs of imports, and the ways in which imports fail.
 
 use super::{
-    ArchiveFixture, BUCKET, StepResult, csv_in, ensure,
+    ArchiveFixture, BUCKET, OBJECTS, RECORDS, StepResult, csv_in, ensure,
     reports::{invalid_records, record, slow_reads, text},
     with_fixture,
 };
@@ -15,7 +15,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_backup_state::{BackupCatalog, import::Progress};
-use stator_catalog::TableStatus;
+use stator_catalog::{TableStatus, loading};
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Bucket, ObjectError, Objects, objects::LISTED_OBJECTS_MAX};
 use stator_import::report::gzip;
@@ -111,6 +111,47 @@ pub(crate) fn import_formats(seed: u64) -> ScenarioResult {
         fixture.put_object("wrong/0", format!("pk,n\n{}a,1\n", ",1\n".repeat(10_050))).await;
         let errors = import_one_item(fixture, source("CSV", "NONE", "wrong/"), json!({"ErrorCount": 10_050})).await?;
         ensure(errors.iter().map(|(_, index)| *index).eq(0..10_000), || format!("the log has {} errors", errors.len()))
+    })
+}
+
+pub(crate) fn import_builder_fails(seed: u64) -> ScenarioResult {
+    // Each run has a few items, and a merge takes two runs. So duplicate keys meet within runs, merges and the rows.
+    let settings =
+        stator_backup_service::Settings { batch_bytes: 32, fold_bytes_max: 2_000, ..super::small_settings() };
+    with_fixture(seed, settings, async |fixture| {
+        let expected = fixture.fill_bucket("pk,of\n", ",no key", |key, object| format!("in {key},{object}")).await;
+        // With three nodes the import must start again through the Raft log. With four, another node builds again.
+        for (stays_down, is_grown) in [(false, false), (true, false), (true, true)] {
+            if is_grown {
+                fixture.ctx.cluster.add(1.0).await?;
+            }
+            for objects in [1, OBJECTS as usize] {
+                let (cluster, nodes) = (&fixture.ctx.cluster, fixture.ctx.cluster.nodes());
+                let sees_all = |id: &_| cluster.node(*id).is_some_and(|node| node.alive().len() == nodes.len());
+                fixture.wait_until("heartbeats", |_| nodes.iter().all(sees_all)).await?;
+                let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
+                let table = fixture.catalog().table(&name).ok_or("the import has no table")?.id;
+                let partition = loading::unfinished_partitions(&fixture.catalog(), table).next().cloned();
+                let partition = partition.ok_or("the import builds no partition")?;
+                let builder = partition.members[0].node;
+                fixture.await_import_checkpoint(objects).await?;
+                sleep(Duration::from_millis(seed * 7 % 30)).await;
+                cluster.crash(builder);
+                if !stays_down {
+                    cluster.start(builder).await?;
+                }
+                let counts = json!({"ImportedItemCount": OBJECTS * RECORDS, "ErrorCount": OBJECTS});
+                fixture.await_job_end((Api::DescribeImport, import), counts).await?;
+                if stays_down {
+                    ensure(fixture.catalog().partition(partition.id).is_none(), || {
+                        "the partition was kept".to_owned()
+                    })?;
+                    cluster.start(builder).await?;
+                }
+                fixture.check_contents(&name, &[&expected]).await?;
+            }
+        }
+        Ok(())
     })
 }
 

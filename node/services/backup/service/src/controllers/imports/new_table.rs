@@ -1,7 +1,9 @@
-//! Runs imports. The target table does not serve clients yet, so items are loaded in bulk, many per command.
+//! Runs imports. The target table does not serve clients yet, so its partitions are [built](super::builds) from files.
+//! If the cluster's format is older, or too few nodes respond, the items go through the Raft log, many per command.
 
 use super::{
     Shared,
+    builds::{RunWriter, replace_blocked},
     input::{Batch, Input, Sink},
     manifest::BAD_INPUT,
     worker::{Kind, StopReason, Worker, failure_of},
@@ -12,7 +14,7 @@ use stator_backup_state::{
     BackupCatalog,
     import::{Failure, Import, Progress, Stage, Step},
 };
-use stator_catalog::{Catalog, JobId, TableStatus};
+use stator_catalog::{Catalog, JobId, TableStatus, loading};
 use stator_import::report::Location;
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +33,13 @@ pub(super) async fn attempt(shared: Arc<Shared>, id: JobId) -> Result<(), StopRe
         Worker::claim(shared, (Kind::Import, id), |catalog| catalog.imports().by_id(id).cloned()).await?;
     let mut import = Import::clone(&import);
     if import.stage == Stage::Reading {
-        import.failure = failure_of(load(&mut worker, &import).await)?;
+        let replaced = replace_blocked(worker.shared.clone(), &import);
+        let outcome = tokio::select! {
+            biased;
+            outcome = load(&mut worker, &import) => outcome,
+            stop = replaced => Err(stop),
+        };
+        import.failure = failure_of(outcome)?;
         worker.record_step(Step::Finalize { worker: worker.number, failure: import.failure.clone() }).await?;
         worker.is_finalizing = true;
     }
@@ -51,12 +59,20 @@ pub(super) async fn attempt(shared: Arc<Shared>, id: JobId) -> Result<(), StopRe
 async fn load(worker: &mut Worker, import: &Import) -> Result<(), StopReason> {
     let (table, mut progress) = (worker.table()?, import.progress.clone());
     let mut input = Input::open(worker, &import.request.source, None, &mut progress).await?;
-    let loader = worker.with_retries(|| Loader::start(worker.shared.archive.clone(), table.clone())).await?;
-    let mut sink = ImportSink { import, arn: import_arn(import, &worker.owner()?), loader, lines: Vec::new() };
+    let target = match loading::builds(&worker.shared.node.catalog(), table.id).is_some() {
+        true => Target::Runs(RunWriter::start(worker, import.id, table).await?),
+        false => {
+            Target::Log(worker.with_retries(|| Loader::start(worker.shared.archive.clone(), table.clone())).await?)
+        }
+    };
+    let mut sink = ImportSink { import, arn: import_arn(import, &worker.owner()?), target, lines: Vec::new() };
     if let Some(failure) = input.drain(worker, &mut sink, &mut progress).await? {
         return Err(StopReason::Failed(failure));
     }
-    worker.with_retries(|| sink.loader.seal()).await?;
+    match &sink.target {
+        Target::Runs(runs) => runs.finish(worker, progress.number).await?,
+        Target::Log(loader) => worker.with_retries(|| loader.seal()).await.map(drop)?,
+    }
     if progress.errors > 0 {
         Err(StopReason::Failed(Failure::new(Failure::INVALID_ITEMS, INVALID_ITEMS)))
     } else {
@@ -64,10 +80,16 @@ async fn load(worker: &mut Worker, import: &Import) -> Result<(), StopReason> {
     }
 }
 
+/// The way by which the items reach the table.
+enum Target {
+    Runs(RunWriter),
+    Log(Loader),
+}
+
 struct ImportSink<'i> {
     import: &'i Import,
     arn: String,
-    loader: Loader,
+    target: Target,
     /// The error log lines buffered since the last checkpoint.
     lines: Vec<String>,
 }
@@ -91,7 +113,10 @@ impl Sink for ImportSink<'_> {
         let items: Vec<_> = valid.map(|put| (put.key.clone(), put.item.clone())).collect();
         let node = &worker.shared.node;
         node.requests().idle(node.environment(), IDLE_WAIT_TIMEOUT).await;
-        worker.with_retries(|| self.loader.write(items.clone())).await?;
+        match &mut self.target {
+            Target::Runs(runs) => runs.add(worker, items)?,
+            Target::Log(loader) => worker.with_retries(|| loader.write(items.clone())).await?,
+        }
 
         let invalid = batch.puts.iter().filter_map(|(index, put)| Some((*index, put.as_ref().err()?.clone())));
         let unreadable = batch.end.iter().filter_map(|end| end.as_ref().err());
@@ -107,10 +132,13 @@ impl Sink for ImportSink<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.lines.len() >= WAITING_LINES_MAX
+        self.lines.len() >= WAITING_LINES_MAX || matches!(&self.target, Target::Runs(runs) if runs.is_full())
     }
 
-    async fn flush(&mut self, worker: &Worker, _: &mut Progress) -> Result<(), StopReason> {
+    async fn flush(&mut self, worker: &Worker, progress: &mut Progress) -> Result<(), StopReason> {
+        if let Target::Runs(runs) = &mut self.target {
+            runs.flush(worker, progress.number).await?;
+        }
         let stream = format!("{}/error", self.import.id);
         for lines in std::mem::take(&mut self.lines).chunks(WAITING_LINES_MAX) {
             worker.shared.log.write(LOG_GROUP, &stream, lines.to_vec()).await;

@@ -5,7 +5,7 @@
 //! build simply starts again, over whatever rows the earlier attempt has ingested.
 
 use super::{IDLE_WAIT_TIMEOUT, Restores};
-use crate::{ArchiveError, RestorePoint, Settings};
+use crate::{ArchiveError, RestorePoint, Settings, controllers::builds::PurgedLogs};
 use bytes::Bytes;
 use futures::future::join;
 use parking_lot::Mutex;
@@ -21,13 +21,12 @@ use stator_commands::{
     items::IndexCount,
 };
 use stator_environment::Priority;
-use stator_item::{IndexNumber, PartitionId, TableId};
+use stator_item::{IndexNumber, TableId};
 use stator_jobs::{Consumer, Job, PartitionLeader};
-use stator_mutants::{Mutant, is};
 use stator_replica::{BulkLoad, Replica};
 use stator_rows::bulk::BulkRows;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -36,7 +35,6 @@ use tokio::sync::mpsc;
 /// Maximum number of batches that are read ahead. They equal one archive file, so that fetching and verifying the next
 /// file overlaps with writing.
 const READ_AHEAD_BATCHES_MAX: usize = 8;
-const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets a node build one partition of a table at a time, which bounds its memory. The builds share their restore point.
 type TableLock = tokio::sync::Mutex<Option<RestorePoint>>;
@@ -44,13 +42,12 @@ type TableLock = tokio::sync::Mutex<Option<RestorePoint>>;
 pub(in super::super) struct Builder {
     restores: Restores,
     locks: Mutex<BTreeMap<TableId, Weak<TableLock>>>,
-    /// The partitions whose logs are purged, so that retries during an outage of the archive do not flush again.
-    purged: Mutex<BTreeSet<PartitionId>>,
+    purged: PurgedLogs,
 }
 
 impl Builder {
     pub fn new(restores: Restores) -> Arc<Builder> {
-        Arc::new(Builder { restores, locks: Mutex::default(), purged: Mutex::default() })
+        Arc::new(Builder { restores, locks: Mutex::default(), purged: PurgedLogs::default() })
     }
 
     fn lock_of(&self, table: TableId) -> Arc<TableLock> {
@@ -84,7 +81,7 @@ impl Builder {
         (table, restore): (&Arc<TableDescription>, &Restore),
         catalog: &Catalog,
     ) -> Result<(Build, u64), ArchiveError> {
-        self.purge_log_start(replica, catalog).await?;
+        self.purged.purge(replica, catalog).await?;
         let lock = self.lock_of(table.id);
         let mut shared_point = lock.lock().await;
         let point = match shared_point.take() {
@@ -96,23 +93,9 @@ impl Builder {
         let bytes_expected = shared_point.insert(point).base_snapshot_bytes();
         drop(shared_point);
         // Count the stored rows, because `counts` only repeats the number of items that were read from the archive.
-        super::check_count(replica.count_stored_items().await?, build.items)?;
+        super::check_count(replica.count_stored_items().await?.items, build.items)?;
         replica.ask(FinishBuild { table: Box::new(TableDescription::clone(table)), counts }).await?;
         Ok((Build { is_complete: true, ..build }, bytes_expected))
-    }
-
-    /// Purges the start of the log, because a replica that replayed it would get the counts without the rows. This also
-    /// flushes the replica's state, which must be durable before any ingested row is.
-    async fn purge_log_start(&self, replica: &Replica, catalog: &Catalog) -> Result<(), Refusal> {
-        let partition = replica.description().id;
-        if self.purged.lock().contains(&partition) || is(Mutant::BuildWithoutLogPurge) {
-            return Ok(());
-        }
-        replica.purge_log_start(PURGE_TIMEOUT).await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
-        let mut purged = self.purged.lock();
-        purged.retain(|other| loading::is_building(catalog, *other));
-        purged.insert(partition);
-        Ok(())
     }
 
     /// Ingests all rows of the replica's tokens, and returns their totals.

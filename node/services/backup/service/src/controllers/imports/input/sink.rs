@@ -18,7 +18,7 @@ pub(in crate::controllers::imports) trait Sink: Send {
     /// Returns whether the buffered output is large enough to require a checkpoint.
     fn is_full(&self) -> bool;
 
-    /// Stores the buffered error output. Called before each checkpoint is saved.
+    /// Stores the buffered items and error output. Called before each checkpoint is saved.
     fn flush(
         &mut self,
         worker: &Worker,
