@@ -10,7 +10,9 @@ mod tests;
 
 pub use counts::Recount;
 pub(crate) use counts::correct_counts;
-pub use successors::{FinalState, state_rows, successor_states};
+#[cfg(test)]
+pub(crate) use successors::successor_states;
+pub use successors::{FinalState, successor_rows};
 
 use crate::{
     command::{Answer, Read, Write},

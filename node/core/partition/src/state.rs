@@ -351,7 +351,7 @@ impl ReadState {
 pub(crate) struct StateLoader {
     progress: Option<Progress>,
     description: Option<Arc<TableDescription>>,
-    remembered: RememberedIds,
+    id_rows: Vec<(EntryNumber, remembered::IdsOfEntry)>,
     counts: BTreeMap<IndexNumber, IndexCount>,
     log_size: LogSize,
     last_gap_end: SequenceNumber,
@@ -372,10 +372,7 @@ impl StateLoader {
                 let Counters(counts) = stored(value)?;
                 self.counts = counts.into_iter().map(|count| (count.index, count)).collect();
             }
-            tag::DEDUP => {
-                let low_water_mark_ms = self.progress.as_ref().map_or(0, |progress| progress.low_water_mark_ms);
-                self.remembered.load_row(EntryNumber(number(rest)?), stored(value)?, low_water_mark_ms);
-            }
+            tag::DEDUP => self.id_rows.push((EntryNumber(number(rest)?), stored(value)?)),
             tag::LOG_MARK => {
                 let WrittenBytes(written_bytes) = stored(value)?;
                 self.log_size.load(SequenceNumber(number(rest)?), written_bytes);
@@ -395,9 +392,9 @@ impl StateLoader {
             None => Ok(None),
             Some(progress) => Ok(Some(PartitionState {
                 partition,
+                remembered: RememberedIds::load(self.id_rows, progress.low_water_mark_ms),
                 progress,
                 description: self.description,
-                remembered: self.remembered,
                 counts: self.counts,
                 log_size: self.log_size,
                 last_gap_end: self.last_gap_end,

@@ -4,7 +4,7 @@ use crate::{
     Outcome, PartitionState,
     check::{CheckReport, check},
     parts::{Parts, Split},
-    resize::{FinalState, state_rows, successor_states},
+    resize::{FinalState, successor_rows, successor_states},
     testing::{Leader, PARTITION, Replica, Store, TABLE, command, table},
 };
 use bytes::Bytes;
@@ -176,17 +176,17 @@ pub(crate) fn resize_plan(sources: &[&mut Leader], cut: Option<Token>) -> Resize
 /// Splits one source at `cut`, or merges two, as a node would. Returns the leaders of the successors, each with a copy
 /// of the item rows in its range.
 pub(crate) fn resize(sources: &mut [&mut Leader], cut: Option<Token>) -> Vec<Leader> {
-    let (plan, mut states) = (resize_plan(sources, cut), Vec::new());
+    let (plan, mut finals) = (resize_plan(sources, cut), Vec::new());
     for source in sources.iter_mut() {
         send_write(source, Resize::Prepare(plan.clone()));
         assert!(send_write(source, Resize::Retire(plan.id())).is_retired());
         let (partition, store) = (source.replica.state.partition(), &source.replica.store);
         let key = crate::keys::final_state_key(partition);
         let (_, row) = store.family(FamilyKind::State).find(|(found, _)| found[..] == key[..]).unwrap();
-        states.push(FinalState::decode(partition, row).unwrap().state);
+        finals.push(FinalState::decode(partition, row).unwrap());
     }
-    let leader_of = |state: PartitionState| {
-        let (mut writes, mut store) = (state_rows(&state), Store::default());
+    let leader_of = |(mut state, mut writes): (PartitionState, stator_rows::RowWrites)| {
+        let mut store = Store::default();
         let bounds = every_items_bounds(state.table(), state.tokens());
         for (key, value) in sources.iter().flat_map(|source| source.replica.store.family(FamilyKind::Items)) {
             if bounds.iter().any(|(start, end)| key >= start && end.as_ref().is_none_or(|end| key < end)) {
@@ -194,10 +194,13 @@ pub(crate) fn resize(sources: &mut [&mut Leader], cut: Option<Token>) -> Vec<Lea
             }
         }
         store.write(&writes);
-        assert_eq!(PartitionState::load(state.partition(), &store).unwrap().as_ref(), Some(&state));
+        let loaded = PartitionState::load(state.partition(), &store).unwrap().unwrap();
+        (state.remembered, state.progress.last_entry) = (loaded.remembered.clone(), loaded.last_entry());
+        assert_eq!(loaded, state);
         let table = TableDescription::clone(state.description().unwrap());
         let commands_count = sources.iter().map(|source| source.commands_count).max().unwrap();
         Leader { now_ms: sources[0].now_ms, commands_count, ..Leader::with(Replica { store, state }, table) }
     };
-    successor_states(&plan, &states).into_iter().map(leader_of).collect()
+    let states: Vec<PartitionState> = finals.iter().map(|source| source.state.clone()).collect();
+    successor_states(&plan, &states).into_iter().zip(successor_rows(&plan, finals)).map(leader_of).collect()
 }

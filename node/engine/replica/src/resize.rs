@@ -172,18 +172,19 @@ pub fn build_successors(rows: &dyn Rows, claims: &Claims, node: NodeId) -> Resul
     let mut built = Vec::new();
     for source in claims.partitions(is_final) {
         // The other source of a merge may have been handled in an earlier iteration.
-        let Some(FinalState { plan, state }) = final_state(rows, source)? else { continue };
+        let Some(first) = final_state(rows, source)? else { continue };
+        let plan = first.plan.clone();
         let sources: Vec<Claim> = plan.sources.iter().map(|source| claims.of(*source)).collect();
         let is_member = |successor: &PartitionDescription| successor.members.iter().any(|member| member.node == node);
         if sources.contains(&Claim::None) || !plan.successors.iter().all(is_member) {
             discard(rows, claims, source)?;
         } else if sources.into_iter().all(is_final) {
-            let mut states = vec![state];
+            let mut states = vec![first];
             for other in plan.sources.iter().filter(|other| **other != source) {
-                states.extend(final_state(rows, *other)?.map(|other| other.state));
+                states.extend(final_state(rows, *other)?);
             }
-            states.sort_by_key(|state| state.tokens().first);
-            write_successors(rows, claims, node, &plan, &states)?;
+            states.sort_by_key(|source| source.state.tokens().first);
+            write_successors(rows, claims, node, &plan, states)?;
             built.push(plan);
         }
     }
@@ -217,14 +218,14 @@ fn write_successors(
     claims: &Claims,
     node: NodeId,
     plan: &ResizePlan,
-    sources: &[PartitionState],
+    sources: Vec<FinalState>,
 ) -> Result<(), DiskError> {
     let (mut batch, mut written) = (WriteBatch::default(), Vec::new());
-    for (successor, state) in plan.successors.iter().zip(resize::successor_states(plan, sources)) {
+    for (successor, state_rows) in plan.successors.iter().zip(resize::successor_rows(plan, sources)) {
         let Some(member) = successor.members.iter().find(|member| member.node == node) else { continue };
         let (voters, learners): (Vec<_>, Vec<_>) =
             (voters(&successor.members).collect(), learners(&successor.members).collect());
-        rows::add_to(&mut batch, resize::state_rows(&state));
+        rows::add_to(&mut batch, state_rows);
         rows::put_owner(&mut batch, successor.id, member.replica);
         batch.put(Family::State, keys::applied_key(successor.id), encode_applied(&first_applied(&voters, &learners)));
         written.push((

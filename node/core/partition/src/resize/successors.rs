@@ -4,12 +4,12 @@ use super::{ResizeState, write_row};
 use crate::{
     keys::{self, tag},
     parts::{ApplyContext, Merge, Parts, Split, stored},
-    state::{PartitionState, Progress, RememberedIds, StateLoader},
+    state::{PartitionState, Progress, StateLoader},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{PartitionDescription, ResizePlan};
-use stator_commands::items::IndexCount;
+use stator_commands::{EntryNumber, items::IndexCount};
 use stator_item::{IndexNumber, PartitionId};
 use stator_rows::{FamilyKind, ReadError, RowChange, RowWrites};
 use std::collections::BTreeMap;
@@ -19,8 +19,10 @@ use std::collections::BTreeMap;
 pub struct FinalState {
     /// The plan that retired the source.
     pub plan: ResizePlan,
-    /// The state, without the sizes of the change log.
+    /// The state, without the sizes of the change log and the remembered command ids.
     pub state: PartitionState,
+    /// The rows of the remembered ids. They stay encoded, because decoding them would be most of a split's delay.
+    id_rows: Vec<Bytes>,
 }
 
 /// The stored form of a [`FinalState`]: the plan, and the state rows by key.
@@ -31,26 +33,52 @@ stator_format::first_version!(1, StoredFinalState => "final state of a retired p
 
 impl FinalState {
     pub(super) fn encode(plan: &ResizePlan, state: &PartitionState) -> Vec<u8> {
-        let rows = state_rows(state).changes.into_iter().filter_map(|change| match change {
+        let id_rows: Vec<Bytes> =
+            state.remembered.encode_rows(state.last_entry()).into_iter().map(Into::into).collect();
+        let rows = state_rows(state, &id_rows).changes.into_iter().filter_map(|change| match change {
             RowChange::Put { family: FamilyKind::State, key, value } => Some((key, value)),
             _ => None,
         });
-        stator_format::encode(&StoredFinalState(plan.clone(), rows.collect()), 1_024)
+        stator_format::encode(
+            &StoredFinalState(plan.clone(), rows.collect()),
+            1_024 + id_rows.iter().map(Bytes::len).sum::<usize>(),
+        )
     }
 
     /// Decodes the value of the row at [`keys::final_state_key`]. Fails if it is corrupt.
     pub fn decode(partition: PartitionId, row: &[u8]) -> Result<FinalState, ReadError> {
         let StoredFinalState(plan, rows) = stored(row)?;
-        let mut loader = StateLoader::default();
-        rows.iter().try_for_each(|(key, value)| loader.load_row(partition, key, value))?;
+        let (mut loader, mut id_rows) = (StateLoader::default(), Vec::new());
+        for (key, value) in rows {
+            match keys::parse_state_key(partition, &key) {
+                Some((tag::DEDUP, _)) => id_rows.push(value),
+                _ => loader.load_row(partition, &key, &value)?,
+            }
+        }
         let state = loader.finish(partition)?.ok_or_else(|| ReadError::damaged("final state", "it has no rows"))?;
-        Ok(FinalState { plan, state })
+        Ok(FinalState { plan, state, id_rows })
     }
 }
 
-/// Returns the writes of all rows of a state, except for the sizes of its change log. For a successor, whose change log
-/// is empty, loading these rows gives the same state.
-pub fn state_rows(state: &PartitionState) -> RowWrites {
+/// Returns the writes of the first state rows of the plan's successors, given the final states of its sources in the
+/// plan's order.
+///
+/// # Panics
+/// Panics unless there are one source and two successors, or two sources and one successor.
+pub fn successor_rows(plan: &ResizePlan, sources: Vec<FinalState>) -> Vec<RowWrites> {
+    let (states, id_rows): (Vec<_>, Vec<_>) = sources.into_iter().map(|source| (source.state, source.id_rows)).unzip();
+    let id_rows = id_rows.concat();
+    let rows_of = |mut state: PartitionState| {
+        // The rows of later entries must follow the inherited rows.
+        state.progress.last_entry = state.last_entry().max(EntryNumber(id_rows.len() as u64));
+        state_rows(&state, &id_rows)
+    };
+    successor_states(plan, &states).into_iter().map(rows_of).collect()
+}
+
+/// Returns the writes of all rows of a state, except for the sizes of its change log. `id_rows` takes the place of the
+/// state's remembered ids.
+fn state_rows(state: &PartitionState, id_rows: &[Bytes]) -> RowWrites {
     let (partition, mut writes) = (state.partition, state.first_rows());
     if let Some(table) = state.description() {
         writes.put(
@@ -60,8 +88,8 @@ pub fn state_rows(state: &PartitionState) -> RowWrites {
         );
     }
     state.write_counts(&mut writes);
-    for (entry, ids) in state.remembered.to_rows(state.last_entry()) {
-        writes.put(FamilyKind::State, keys::dedup_key(partition, entry), stator_format::encode(&ids, ids.0.len() * 64));
+    for (number, ids) in (0..).zip(id_rows) {
+        writes.put(FamilyKind::State, keys::dedup_key(partition, EntryNumber(number)), ids.clone());
     }
     write_row(state, &mut writes);
     let (progress, now_ms) = (&state.progress, state.last_timestamp().physical_ms());
@@ -69,11 +97,8 @@ pub fn state_rows(state: &PartitionState) -> RowWrites {
     writes
 }
 
-/// Returns the first states of the plan's successors, given the final states of its sources in the plan's order.
-///
-/// # Panics
-/// Panics unless there are one source and two successors, or two sources and one successor.
-pub fn successor_states(plan: &ResizePlan, sources: &[PartitionState]) -> Vec<PartitionState> {
+/// Returns the first states of the plan's successors, without their remembered ids.
+pub(crate) fn successor_states(plan: &ResizePlan, sources: &[PartitionState]) -> Vec<PartitionState> {
     let now_ms = sources.iter().map(|source| source.last_timestamp().physical_ms()).max().unwrap_or(0);
     match (sources, plan.successors.as_slice()) {
         ([source], [left, right]) => {
@@ -115,8 +140,6 @@ fn successor(description: &PartitionDescription, sources: &[PartitionState], par
     }
     state.progress.first_change = state.progress.last_change.next();
     state.description = sources.first().and_then(|source| source.description.clone());
-    let remembered = sources.iter().map(|source| &source.remembered);
-    state.remembered = RememberedIds::union(remembered, state.last_entry(), state.progress.low_water_mark_ms);
     let predecessors = sources.iter().map(PartitionState::partition).collect();
     state.resize = ResizeState { predecessors, ..ResizeState::default() };
     state.parts = parts;

@@ -7,7 +7,7 @@ use crate::effects::DedupRecord;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_commands::{CommandId, EntryNumber};
-use stator_format::first_version;
+use stator_format::{Record, first_version};
 use stator_item::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -66,10 +66,7 @@ impl RememberedIds {
     /// Remembers a command id of the log entry that is being applied.
     pub(crate) fn insert(&mut self, remembered: DedupRecord) {
         self.open_row.push(remembered.clone());
-        self.keep(remembered);
-    }
-
-    fn keep(&mut self, DedupRecord { start_ts, id, outcome }: DedupRecord) {
+        let DedupRecord { start_ts, id, outcome } = remembered;
         self.outcomes_bytes += outcome.len();
         if let Some(replaced) = self.outcomes.insert((start_ts, id), outcome) {
             self.outcomes_bytes -= replaced.len();
@@ -85,40 +82,26 @@ impl RememberedIds {
         Some(IdsOfEntry(ids))
     }
 
-    /// Loads a stored row. Rows must be loaded in entry order.
-    pub(crate) fn load_row(&mut self, entry: EntryNumber, IdsOfEntry(ids): IdsOfEntry, low_water_mark_ms: u64) {
-        self.rows.extend(latest_start_ms(&ids).map(|latest| (entry, latest)));
+    /// Returns the ids of the stored rows, which must be in entry order.
+    pub(crate) fn load(stored: Vec<(EntryNumber, IdsOfEntry)>, low_water_mark_ms: u64) -> RememberedIds {
+        let rows = stored.iter().filter_map(|(entry, ids)| Some((*entry, latest_start_ms(&ids.0)?))).collect();
+        let mut kept = Vec::with_capacity(stored.iter().map(|(_, ids)| ids.0.len()).sum());
+        let ids = stored.into_iter().flat_map(|(_, ids)| ids.0);
         // A row is kept until its newest command id expires, so it may also contain ids that have already expired.
-        ids.into_iter()
-            .filter(|remembered| remembered.start_ts.wall_ms >= low_water_mark_ms)
-            .for_each(|id| self.keep(id));
-    }
-
-    /// Returns all ids as a few rows, numbered below `last_entry` so that the rows of later entries follow them.
-    pub(crate) fn to_rows(&self, last_entry: EntryNumber) -> Vec<(EntryNumber, IdsOfEntry)> {
-        let ids: Vec<DedupRecord> = (self.outcomes.iter())
-            .map(|(&(start_ts, id), outcome)| DedupRecord { id, start_ts, outcome: outcome.clone() })
-            .collect();
-        let ids_per_row = ids.len().div_ceil(last_entry.0.clamp(1, INHERITED_ROWS_MAX) as usize).max(1);
-        (0..)
-            .zip(ids.chunks(ids_per_row))
-            .map(|(number, ids)| (EntryNumber(number), IdsOfEntry(ids.to_vec())))
-            .collect()
-    }
-
-    /// Returns the ids that the successor of a split or merge inherits from its sources.
-    pub(crate) fn union<'a>(
-        sources: impl Iterator<Item = &'a RememberedIds>,
-        last_entry: EntryNumber,
-        low_water_mark_ms: u64,
-    ) -> RememberedIds {
-        let kept = sources.flat_map(|source| &source.outcomes).filter(|((at, _), _)| at.wall_ms >= low_water_mark_ms);
-        let outcomes: BTreeMap<_, _> = kept.map(|(key, outcome)| (*key, outcome.clone())).collect();
+        let unexpired = ids.filter(|record| record.start_ts.wall_ms >= low_water_mark_ms);
+        kept.extend(unexpired.map(|DedupRecord { start_ts, id, outcome }| ((start_ts, id), outcome)));
+        // Build the map at once, because clients wait while the successors of a split load their ids.
+        let outcomes = BTreeMap::from_iter(kept);
         let outcomes_bytes = outcomes.values().map(Bytes::len).sum();
-        let mut union = RememberedIds { outcomes, outcomes_bytes, ..RememberedIds::default() };
-        let rows = union.to_rows(last_entry).into_iter();
-        union.rows = rows.filter_map(|(entry, ids)| Some((entry, latest_start_ms(&ids.0)?))).collect();
-        union
+        RememberedIds { outcomes, outcomes_bytes, rows, open_row: Vec::new() }
+    }
+
+    /// Returns all ids as encoded [`IdsOfEntry`] rows, at most as many as there were entries up to `last_entry`.
+    pub(crate) fn encode_rows(&self, last_entry: EntryNumber) -> Vec<Vec<u8>> {
+        // These tuples are encoded like a `DedupRecord`, but need no copy of the outcomes.
+        let ids: Vec<_> = self.outcomes.iter().map(|((start_ts, id), outcome)| (id, start_ts, outcome)).collect();
+        let ids_per_row = ids.len().div_ceil(last_entry.0.clamp(1, INHERITED_ROWS_MAX) as usize).max(1);
+        ids.chunks(ids_per_row).map(|ids| stator_format::encode_as(IdsOfEntry::VERSION, &ids, ids.len() * 64)).collect()
     }
 
     /// Drops the ids of all commands that started before `start_ms`. The ids are stored in one row per Raft entry.

@@ -117,8 +117,7 @@ fn stored_batch_of_deduplication_ids_is_deleted_only_after_all_its_ids_expire() 
     assert_eq!(remembered.forget_below(30), None, "the first row still has an id above the low-water mark");
     assert_eq!(remembered.len(), 2);
 
-    let mut loaded = RememberedIds::default();
-    rows.into_iter().for_each(|(entry, ids)| loaded.load_row(entry, ids, 30));
+    let loaded = RememberedIds::load(rows, 30);
     assert_eq!(loaded, remembered, "loading must not restore ids below the low-water mark");
 
     assert_eq!(
