@@ -137,6 +137,24 @@ pub(crate) async fn purge(replica: &Replica, running: &Running) {
     }
 }
 
+/// Purges the first entry of a log that may be large, so that a new member gets a snapshot. Replaying the log would
+/// bypass the budget for background I/O, and the retained entries of a bulk load can take gigabytes.
+///
+/// Does nothing until the state has been flushed. Until then the log is no larger than the write buffers.
+pub(crate) async fn prevent_replay(replica: &Replica, running: &Running) {
+    let is_complete = running.with_metrics(|metrics| metrics.purged.is_none());
+    if is_complete
+        && replica.node.log.size() > replica.node.settings.replay_bytes_max
+        && let Ok(Some(durable)) = replica.state.durable()
+        && durable.index > 0
+        && report_durable(running, durable).await
+        && running.raft.trigger().purge_log(1).await.is_ok()
+    {
+        let wait = running.raft.wait(Some(REPORT_DURABLE_TIMEOUT));
+        drop(wait.metrics(|metrics| metrics.purged.is_some(), "the first entry is purged").await);
+    }
+}
+
 /// Returns the highest index that may be purged, or `None` if too few entries would be freed to justify a write.
 fn limit(metrics: &RaftMetrics<Types>, pressure: Pressure, now: Duration, kept: u64) -> Option<u64> {
     let applied = metrics.last_applied.as_ref()?.index;

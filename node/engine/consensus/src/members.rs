@@ -3,7 +3,7 @@
 use crate::{
     ConsensusError, LogPosition, Member,
     encoding::{VoteRecord, encode},
-    leader_search, quiescence,
+    leader_search, maintenance, quiescence,
     raft_types::{MembershipRecord, Types, member},
     replica::{Replica, Running, applied_of, fatal_error, leader_of, leadership},
     wire::{Request, RequestBody, Response},
@@ -91,6 +91,7 @@ pub(crate) async fn change(
         running.raft.change_membership_if(change, true, [in_term]).await.map(drop).map_err(write_error)
     };
     for (id, node) in desired.iter().filter(|(id, _)| !before.nodes.contains_key(*id)) {
+        maintenance::prevent_replay(replica, &running).await;
         propose(ChangeMembers::AddNodes([(*id, *node)].into())).await?;
     }
     let new_voters: Vec<u64> =

@@ -43,6 +43,8 @@ pub struct Settings {
     pub unsynced_bytes_max: usize,
     /// Number of applied entries that each group's log retains for slightly lagging followers.
     pub log_entries_kept: u64,
+    /// A new member gets a snapshot instead of the whole log if the node's log exceeds this many bytes.
+    pub replay_bytes_max: u64,
     /// Interval between purges of the Raft logs, in milliseconds.
     pub purge_interval_ms: u64,
     /// Approximate maximum size of one append message, in bytes.
@@ -71,6 +73,7 @@ impl Default for Settings {
             stalled_after_ms: 1_000,
             unsynced_bytes_max: 64 << 20,
             log_entries_kept: 10_000,
+            replay_bytes_max: 16 << 20,
             purge_interval_ms: 10_000,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 1 << 20,

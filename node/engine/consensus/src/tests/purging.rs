@@ -42,6 +42,21 @@ fn log_purge_always_keeps_unflushed_entries_and_keeps_recent_ones_unless_disk_sp
 }
 
 #[test]
+fn adding_a_member_purges_the_first_entry_only_of_a_large_log_with_a_flushed_state() {
+    for (replay_bytes_max, is_flushed, expected) in [(10, true, Some(1)), (10, false, None), (10_000, true, None)] {
+        run(async {
+            let fixture = Fixture::leader(Settings { replay_bytes_max, ..settings() }).await;
+            fixture.write(9).await;
+            if is_flushed {
+                fixture.cluster.state(1).flush();
+            }
+            fixture.change(&[1, 2, 3], &[4], DEADLINE).await.expect("the membership change should succeed");
+            assert_eq!(purged(&fixture).await, expected, "{replay_bytes_max} {is_flushed}");
+        });
+    }
+}
+
+#[test]
 fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
     for (cause, end) in [("silence", 32), ("space", 40), ("it asks for a snapshot", 40)] {
         run(async {
