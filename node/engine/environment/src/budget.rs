@@ -1,7 +1,8 @@
 //! A node's rate limit for background I/O, such as snapshots and restores. See `docs/design/ingestion.md`.
 //!
-//! The rate follows the Raft log's sync time, because every client write waits for that sync. As in TCP's congestion
-//! control, it is halved at a sign of overload and rises slowly otherwise.
+//! The rate follows the time that client writes wait: for the Raft log's sync, and for the commit of their entry, which
+//! also shows a shortage of CPU. As in TCP's congestion control, it is halved at a sign of overload and rises slowly
+//! otherwise.
 
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -19,8 +20,8 @@ const RATE_START: u64 = 32 * MIB;
 const WINDOW: Duration = Duration::from_secs(1);
 /// After this long without background work, the rate returns to `RATE_START`, because the load may have changed.
 const RESET_AFTER: Duration = Duration::from_secs(10);
-/// A window with fewer log writes has no client load to speak of, and its mean is too noisy to compare.
-const LOADED_WRITES_MIN: u32 = 10;
+/// A window with fewer samples has no client load to speak of, and its mean is too noisy to compare.
+const LOADED_SAMPLES_MIN: u32 = 10;
 /// In a window without client load, only a mean sync time above this value counts as overload.
 const UNLOADED_SYNC_MAX: Duration = Duration::from_millis(100);
 /// A lower baseline is rounded up to this value, because clients do not notice smaller changes.
@@ -64,26 +65,58 @@ struct State {
     rate_max: u64,
     /// The time at which all reserved bytes are paid for.
     paid_at: Duration,
-    /// The moving average of the sync time without background work, or `None` before the first window with load.
-    baseline: Option<Duration>,
+    syncs: Latency,
+    commits: Latency,
     window: Window,
 }
 
 impl Default for State {
     fn default() -> State {
-        let window = Window::default();
-        State { rate: RATE_START, rate_max: RATE_MAX_DEFAULT, paid_at: Duration::ZERO, baseline: None, window }
+        let (syncs, commits, window) = Default::default();
+        State { rate: RATE_START, rate_max: RATE_MAX_DEFAULT, paid_at: Duration::ZERO, syncs, commits, window }
     }
 }
 
-/// The measurements since the last adjustment of the rate.
+/// The background work since the last adjustment of the rate.
 #[derive(Default)]
 struct Window {
     start: Duration,
-    writes: u32,
-    /// The sum of the times that the log writes waited for their sync.
-    sync_time: Duration,
+    bytes: u64,
     has_background_work: bool,
+}
+
+/// One kind of wait of client writes.
+#[derive(Default)]
+struct Latency {
+    /// The number and the sum of the waits in the current window.
+    samples: u32,
+    total: Duration,
+    /// The moving average of the wait without background work, or `None` before the first window with load.
+    baseline: Option<Duration>,
+}
+
+impl Latency {
+    fn add(&mut self, took: Duration) {
+        self.samples += 1;
+        self.total += took;
+    }
+
+    fn mean(&self) -> Duration {
+        self.total / self.samples.max(1)
+    }
+
+    /// Ends the window. Returns whether its waits were too long, or `None` if it had no client load. Longer waits raise
+    /// the baseline only if `may_rise`.
+    fn finish(&mut self, may_rise: bool) -> Option<bool> {
+        let (mean, samples) = (self.mean(), self.samples);
+        (self.samples, self.total) = (0, Duration::ZERO);
+        if samples < LOADED_SAMPLES_MIN {
+            return None;
+        }
+        let baseline = self.baseline.unwrap_or(mean);
+        self.baseline = Some(if may_rise || mean <= baseline { (baseline * 7 + mean) / 8 } else { baseline });
+        Some(mean > baseline.max(BASELINE_MIN) * 3 / 2)
+    }
 }
 
 impl BackgroundBudget {
@@ -97,7 +130,7 @@ impl BackgroundBudget {
         let registry = registry.sub_registry_with_prefix("stator_background");
         registry.register("bytes", "Bytes of background I/O, such as snapshots and restores", self.bytes.clone());
         registry.register("limit_bytes_per_second", "Current rate limit of background I/O", self.rate.clone());
-        let help = "Times that the rate limit of background I/O was lowered because Raft log syncs became slow";
+        let help = "Times that the rate limit of background I/O was lowered because writes became slow";
         registry.register("slowdowns", help, self.slowdowns.clone());
     }
 
@@ -105,8 +138,14 @@ impl BackgroundBudget {
     pub fn record_sync(&self, took: Duration, now: Duration) {
         let mut state = self.state.lock();
         self.advance(&mut state, now);
-        state.window.writes += 1;
-        state.window.sync_time += took;
+        state.syncs.add(took);
+    }
+
+    /// Records that an entry of a partition that this node leads was applied at `now`, `took` after its proposal.
+    pub fn record_commit(&self, took: Duration, now: Duration) {
+        let mut state = self.state.lock();
+        self.advance(&mut state, now);
+        state.commits.add(took);
     }
 
     /// Reserves `bytes`, and returns how long the caller must wait for the earlier reservations to be paid for.
@@ -115,6 +154,7 @@ impl BackgroundBudget {
         let mut state = self.state.lock();
         self.advance(&mut state, now);
         state.window.has_background_work = true;
+        state.window.bytes += bytes;
         let rate = state.rate.max(priority.rate_min()).min(state.rate_max);
         let wait = state.paid_at.saturating_sub(now).min(WAIT_MAX);
         state.paid_at = now + wait + Duration::from_secs_f64(bytes as f64 / rate as f64);
@@ -126,9 +166,9 @@ impl BackgroundBudget {
         if now < state.window.start + WINDOW {
             return;
         }
-        let next = Window { start: now, has_background_work: now < state.paid_at, ..Window::default() };
+        let next = Window { start: now, bytes: 0, has_background_work: now < state.paid_at };
         let (window, before) = (std::mem::replace(&mut state.window, next), state.rate);
-        state.adjust(&window);
+        state.adjust(&window, now);
         if now > state.paid_at + RESET_AFTER {
             state.set_rate(RATE_START);
         } else if state.rate < before {
@@ -139,22 +179,19 @@ impl BackgroundBudget {
 }
 
 impl State {
-    fn adjust(&mut self, window: &Window) {
-        let mean = window.sync_time / window.writes.max(1);
-        if window.writes < LOADED_WRITES_MIN {
-            if window.has_background_work {
-                self.set_rate(if mean > UNLOADED_SYNC_MAX { self.rate / 2 } else { self.rate.saturating_mul(4) });
-            }
-            return;
-        }
-        let baseline = self.baseline.unwrap_or(mean);
-        // Background work must not raise the baseline that it is compared with. But if syncs are still slow at the
+    fn adjust(&mut self, window: &Window, now: Duration) {
+        // Background work must not raise the baselines that it is compared with. But if writes are still slow at the
         // lowest rate, the cause is the clients' own load.
-        let is_baseline = !window.has_background_work || mean <= baseline || self.rate <= Priority::Normal.rate_min();
-        self.baseline = Some(if is_baseline { (baseline * 7 + mean) / 8 } else { baseline });
-        if window.has_background_work {
-            let is_slow = mean > baseline.max(BASELINE_MIN) * 3 / 2;
-            self.set_rate(if is_slow { self.rate / 2 } else { self.rate.saturating_add(self.rate / 10) });
+        let may_rise = !window.has_background_work || self.rate <= Priority::Normal.rate_min();
+        let is_disk_slow = self.syncs.mean() > UNLOADED_SYNC_MAX;
+        let is_slow = self.syncs.finish(may_rise).max(self.commits.finish(may_rise));
+        // The work may not have reached the limit, and halving an unused limit would not slow it down.
+        let used = (window.bytes as f64 / (now - window.start).as_secs_f64()) as u64;
+        match is_slow {
+            _ if !window.has_background_work => {}
+            Some(true) => self.set_rate(self.rate.min(used) / 2),
+            Some(false) => self.set_rate(self.rate.saturating_add(self.rate / 10)),
+            None => self.set_rate(if is_disk_slow { self.rate / 2 } else { self.rate.saturating_mul(4) }),
         }
     }
 

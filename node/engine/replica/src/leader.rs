@@ -162,7 +162,9 @@ impl Leader {
             match event {
                 Event::Leadership | Event::Applied => {}
                 Event::Proposal(proposed, outcome) => {
-                    self.batch.record_entry_time(self.shared.environment.clock.elapsed().saturating_sub(proposed));
+                    let now = self.shared.environment.clock.elapsed();
+                    self.batch.record_entry_time(now.saturating_sub(proposed));
+                    self.shared.environment.budget.record_commit(now.saturating_sub(proposed), now);
                     self.on_proposal(outcome);
                 }
                 Event::Confirmed(answer, confirmed) => self.on_confirmed(*answer, confirmed),

@@ -25,7 +25,7 @@ impl Fixture {
     fn window(&mut self, writes: u32, took: Duration, has_background_work: bool) -> u64 {
         (0..writes).for_each(|_| self.budget.record_sync(took, self.now));
         if has_background_work {
-            self.budget.reserve(1, Priority::Normal, self.now);
+            self.budget.reserve(self.budget.rate.get() as u64, Priority::Normal, self.now);
         }
         self.now += WINDOW;
         self.budget.advance(&mut self.budget.state.lock(), self.now);
@@ -55,6 +55,19 @@ fn rate_halves_above_one_and_a_half_times_the_baseline_and_otherwise_rises_by_a_
     let rates = [3_000, 3_000, 3_001, 3_001, 2_000].map(|us| fixture.window(100, Duration::from_micros(us), true));
     assert_eq!(rates, [35, 38, 19, 9, 10]);
     assert_eq!(fixture.budget.slowdowns.get(), 2);
+}
+
+#[test]
+fn slow_commits_halve_the_rate_that_was_used_even_if_syncs_are_fast() {
+    let mut fixture = Fixture::with_baseline();
+    let rates = [(10, 0), (10, 20), (16, 20)].map(|(ms, mib)| {
+        (0..100).for_each(|_| fixture.budget.record_commit(ms * MS, fixture.now));
+        if mib > 0 {
+            fixture.budget.reserve(mib * MIB, Priority::Normal, fixture.now);
+        }
+        fixture.window(100, 2 * MS, false)
+    });
+    assert_eq!(rates, [32, 35, 10]);
 }
 
 #[test]
