@@ -33,6 +33,17 @@ def cpu_seconds(pid):
     return (int(fields[11]) + int(fields[12])) / TICKS
 
 
+def wait_idle(cluster):
+    """Waits for the compactions of earlier writes, which would distort the next measurement."""
+    before = None
+    while True:
+        used = sum(cpu_seconds(node.process.pid) for node in cluster.nodes)
+        if before is not None and used - before < 0.1 * len(cluster.nodes):
+            return os.sync()
+        before = used
+        time.sleep(2)
+
+
 def read_arguments(description, **numbers):
     """Parses the command line. Each keyword defines an option as (default, help). `--rounds` is always added."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)

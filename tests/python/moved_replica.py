@@ -4,28 +4,32 @@ Goal: with 2 GB, the p99 during the move is at most 1.5 times the p99 before it.
 
     STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/moved_replica.py --megabytes 2000
 
-Each round starts three nodes with a table of one partition, and adds an empty fourth node. It then removes a follower
-with `stator nodes remove`, which moves the follower's replica to the fourth node.
+Each round starts three nodes, fills a table of one partition with large items, and adds an empty fourth node. It then
+removes a follower with `stator nodes remove`, which moves the follower's replica to the fourth node. The measured
+writes put items of 1 KiB into the same table.
 """
 
 import subprocess
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import cluster as clusters
-from measuring import log, log_medians, read_arguments
+from measuring import log, log_medians, read_arguments, wait_idle
 
 TOP_RATE_SECONDS = 5
-TOP_RATE_ITEMS = 5000
-# Flushes and compactions from loading the table must end before the quiet period is measured.
-SETTLE_SECONDS = 20
+WARMUP_SECONDS = 3
+WRITES = ("--reuse", "--items", 5000, "--item-bytes", 1024)
+PROGRESS_SECONDS = 5
+RECEIVED = "stator_consensus_snapshot_received_bytes_total"
+LIMIT = "stator_background_limit_bytes_per_second"
 
 
 def bench(cluster, latencies, *more):
     """Starts `stator bench` against the first node."""
     signed = ["--access-key", cluster.access_key, "--secret-key", cluster.secret_key]
-    target = ["--endpoints", cluster.nodes[0].endpoint, "--no-discovery", *signed]
+    target = ["--endpoints", cluster.nodes[0].endpoint, "--no-discovery", "--keep", "--warmup", "0s", *signed]
     command = [clusters.binary(), "bench", *target, "--workloads", "put", "--latencies", latencies, *more]
     return subprocess.Popen(list(map(str, command)), stdout=subprocess.DEVNULL)
 
@@ -43,10 +47,8 @@ def p99(name, times):
     return result
 
 
-def top_rate(cluster, folder, args):
-    latencies = folder / "top-rate"
-    sizes = ["--items", TOP_RATE_ITEMS, "--item-bytes", args.item_bytes]
-    assert bench(cluster, latencies, *sizes, "--duration", TOP_RATE_SECONDS).wait() == 0
+def top_rate(cluster, latencies):
+    assert bench(cluster, latencies, *WRITES, "--duration", TOP_RATE_SECONDS).wait() == 0
     return len(read_latencies(latencies)) // TOP_RATE_SECONDS
 
 
@@ -55,9 +57,18 @@ def move(cluster, seconds_max):
     first = cluster.nodes[0]
     tables = [partition for partition in first.status()["partitions"] if partition["table"] == "stator-bench-items"]
     follower = 3 if tables[0]["leader"] == 2 else 2
+    leader = cluster.nodes[tables[0]["leader"] - 1]
     started_at = time.time()
     command = [clusters.binary(), "nodes", "remove", str(follower), "--data", first.data]
-    subprocess.run(command, check=True, timeout=seconds_max, stdout=subprocess.DEVNULL)
+    removal, new = subprocess.Popen(command, stdout=subprocess.DEVNULL), clusters.Cluster(cluster.nodes[3:], "", "")
+    while removal.poll() is None and time.time() < started_at + seconds_max:
+        with suppress(subprocess.TimeoutExpired):
+            removal.wait(PROGRESS_SECONDS)
+        limits = (clusters.Cluster([node], "", "").metric(LIMIT) / 10**6 for node in (leader, new.nodes[0]))
+        log("received {:.0f} MB; limits: {:.0f} MB/s out, {:.0f} MB/s in".format(new.metric(RECEIVED) / 10**6, *limits))
+    if removal.poll() != 0:
+        removal.kill()
+        log("the move has not ended, so the result covers only its first part: raise --seconds")
     return started_at, time.time()
 
 
@@ -68,24 +79,22 @@ def measure(folder, args):
     try:
         for node in cluster.nodes[:3]:
             node.start().wait_ready()
-        rate = args.rate or top_rate(cluster, folder, args) // 2
-        log(f"loading {items} items, and then writing {rate} a second")
-        duration = SETTLE_SECONDS + args.quiet_seconds + args.seconds + 15
-        sizes = ["--items", items, "--item-bytes", args.item_bytes, "--rate", rate]
-        load = bench(cluster, latencies, *sizes, "--keep", "--warmup", "0s", "--duration", duration)
-        while sum(table["items"] for table in cluster.nodes[0].status()["tables"]) < items:
-            assert load.poll() is None, "`stator bench` exited early"
-            time.sleep(2)
+        sizes = ["--items", items, "--item-bytes", args.item_bytes]
+        assert bench(cluster, latencies, *sizes, "--duration", "100ms").wait() == 0
         new = cluster.nodes[3].start().wait_ready()
-        time.sleep(SETTLE_SECONDS)
+        wait_idle(cluster)
+        rate = args.rate or top_rate(cluster, latencies) // 2
+        wait_idle(cluster)
+        log(f"writing {rate} items a second")
+        duration = WARMUP_SECONDS + args.quiet_seconds + args.seconds
+        load = bench(cluster, latencies, *WRITES, "--rate", rate, "--duration", duration)
+        time.sleep(WARMUP_SECONDS)
         quiet_from = time.time()
         time.sleep(args.quiet_seconds)
         quiet_until = time.time()
         started_at, ended_at = move(cluster, args.seconds)
-        moved = clusters.Cluster([new], "", "").metric("stator_consensus_snapshot_received_bytes_total") / 10**6
+        moved = clusters.Cluster([new], "", "").metric(RECEIVED) / 10**6
         log(f"moved {moved:.0f} MB in {ended_at - started_at:.1f} s")
-        if moved < args.megabytes / 2:
-            log("the table is so small that the new replica replayed the Raft log: raise --megabytes")
         assert load.wait() == 0, "`stator bench` failed"
         quiet = p99("before the move", read_latencies(latencies, quiet_from, quiet_until))
         moving = p99("during the move", read_latencies(latencies, started_at, ended_at))
@@ -100,11 +109,11 @@ def main():
     args = read_arguments(
         __doc__,
         megabytes=(2000, "size of the replica"),
-        item_bytes=(1024, "item size in bytes"),
+        item_bytes=(16_000, "size of the items that fill the table, in bytes"),
         rate=(0, "writes per second; 0 measures the top rate and takes half of it"),
         background_rate=("256MiB", "the nodes' --background-rate"),
         quiet_seconds=(30, "duration of the measurement before the move"),
-        seconds=(300, "timeout of the move; the writes always continue this long"),
+        seconds=(120, "how long the writes continue from the start of the move"),
     )
     rounds = []
     for _ in range(args.rounds):

@@ -5,7 +5,6 @@ With --baseline, each round measures that binary and then STATOR_BINARY, and the
 STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/timed_restores.py --baseline old/stator
 """
 
-import os
 import statistics
 import subprocess
 import tempfile
@@ -13,7 +12,7 @@ import time
 from pathlib import Path
 
 import cluster as clusters
-from measuring import cpu_seconds, log, log_medians, read_arguments
+from measuring import cpu_seconds, log, log_medians, read_arguments, wait_idle
 
 TABLE = "stator-bench-items"
 POLL_INTERVAL_SECONDS = 0.1
@@ -48,14 +47,6 @@ class Benchmark:
 
     def cpu_seconds(self):
         return sum(cpu_seconds(node.process.pid) for node in self.cluster.nodes)
-
-    def wait_idle(self):
-        """Waits for the compactions of earlier writes, which would distort the next measurement."""
-        before = -1
-        while self.cpu_seconds() - before > 0.2 * self.args.nodes:
-            before = self.cpu_seconds()
-            time.sleep(2)
-        os.sync()
 
     def back_up(self):
         assert self.bench("--items", self.args.items, "--duration", "100ms").wait() == 0
@@ -101,14 +92,14 @@ class Benchmark:
     def measure(self):
         """Returns the values of STATS."""
         self.back_up()
-        self.wait_idle()
+        wait_idle(self.cluster)
         cpu_before = self.cpu_seconds()
         started_at, ended_at = self.restore("alone")
         seconds, cpu = ended_at - started_at, self.cpu_seconds() - cpu_before
         log(f"restore: {seconds:.1f} s, and {cpu:.1f} s of CPU")
-        self.wait_idle()
+        wait_idle(self.cluster)
         rate = self.top_rate() / 2
-        self.wait_idle()
+        wait_idle(self.cluster)
         return seconds, cpu, *self.restore_beside_puts(rate, self.args.slowdown_max * seconds)
 
 
