@@ -213,10 +213,10 @@ fn names(all: &BTreeSet<String>) -> String {
 fn unresponsive_warning(node: &Node, has_majority: bool, command: FormatCommand<'_>) -> String {
     let text = format!("node {} ({}) does not answer: start it again", node.id, node.address);
     if has_majority && u128::from(node.last_seen_ms_ago) > NODE_DOWN_TIMEOUT.as_millis() {
-        return format!(
-            "{text}; if it is permanently lost, remove it with {}",
-            command(&format!("nodes remove {}", node.id))
-        );
+        let remove = command(&format!("nodes remove {}", node.id));
+        let is_replaced = node.replicas == 0 && !node.accelerator;
+        let replaced = if is_replaced { ". It has no replicas left, so no data depends on it" } else { "" };
+        return format!("{text}; if it is permanently lost, remove it with {remove}{replaced}");
     }
     text
 }
@@ -309,6 +309,18 @@ mod tests {
     #[track_caller]
     fn assert_health(health_status: &str, first: &str, later: &str) {
         assert!(health_status.starts_with(first) && health_status.contains(later), "{health_status}");
+    }
+
+    #[test]
+    fn warning_about_a_dead_node_reports_whether_its_replicas_were_replaced() {
+        let is_replaced = |replicas| {
+            let text = health_status(|status| {
+                kill(status, &[2]);
+                status.nodes[1].replicas = replicas;
+            });
+            text.contains("no replicas left")
+        };
+        assert_eq!([0, 1].map(is_replaced), [true, false]);
     }
 
     #[test]
