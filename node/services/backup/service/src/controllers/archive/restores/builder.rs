@@ -157,27 +157,41 @@ impl Consumer for Builder {
         0
     }
 
-    /// Returns the tables of the restores that the controller is running, if they have partitions left to build.
+    /// Returns the tables of the restores that the controller is running, if they build their partitions.
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<()>> {
-        let is_incomplete = |table: &TableId| {
-            loading::builds(catalog, *table).is_some_and(|builds| builds.values().any(|build| !build.is_complete))
-        };
         let running = self.restores.due(catalog).into_iter().take(Restores::CONCURRENCY);
-        running.filter(is_incomplete).map(|table| (table, vec![()])).collect()
+        running.filter(|table| loading::builds(catalog, *table).is_some()).map(|table| (table, vec![()])).collect()
     }
 
     async fn serve(self: &Arc<Builder>, leader: &mut PartitionLeader, (): ()) -> Result<(), ArchiveError> {
         let (replica, catalog) = (leader.replica.clone(), self.restores.0.node.catalog());
-        if !loading::is_building(&catalog, replica.description().id) {
-            leader.leadership_lost().await;
-            return Ok(());
-        }
-        let outcome = self.build(&replica, &catalog).await;
+        let is_building = loading::is_building(&catalog, replica.description().id);
+        let outcome =
+            if is_building { self.build(&replica, &catalog).await } else { check_built(&replica, &catalog).await };
         if let Err(error) = &outcome {
             // Only a permanent error ends the restore here. The controller detects a restore that has stalled.
             self.restores.failed(&replica.table_id(), error.clone(), Duration::ZERO).await;
+        } else if !is_building {
+            leader.leadership_lost().await;
         }
         outcome
+    }
+}
+
+/// Fails if the catalog lists the partition's build as complete, but the partition has lost it. Its only voter must
+/// then have gone back to older data.
+async fn check_built(replica: &Replica, catalog: &Catalog) -> Result<(), ArchiveError> {
+    let partition = replica.description().id;
+    if loading::builds(catalog, replica.table_id()).is_none_or(|builds| !builds.contains_key(&partition)) {
+        return Ok(());
+    }
+    // Once this entry is applied, so are all earlier ones.
+    replica.ask(Seal).await?;
+    match replica.applied(|state| state.description().is_none()) {
+        Some(true) => Err(ArchiveError::Lost(format!(
+            "partition {partition} has lost its items, because a node went back to older data: restore again"
+        ))),
+        Some(false) | None => Ok(()),
     }
 }
 
