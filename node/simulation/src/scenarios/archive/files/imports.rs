@@ -155,6 +155,28 @@ pub(crate) fn import_builder_fails(seed: u64) -> ScenarioResult {
     })
 }
 
+pub(crate) fn import_loses_runs(seed: u64) -> ScenarioResult {
+    let settings = stator_backup_service::Settings { batch_bytes: 32, ..super::small_settings() };
+    with_fixture(seed, settings, async |fixture| {
+        let expected = fixture.fill_bucket("pk,of\n", ",no key", |key, object| format!("in {key},{object}")).await;
+        let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
+        fixture.await_import_checkpoint(OBJECTS as usize / 2).await?;
+        let (catalog, cluster) = (fixture.catalog(), &fixture.ctx.cluster);
+        let table = catalog.table(&name).ok_or("the import has no table")?.id;
+        let partition = loading::unfinished_partitions(&catalog, table).next().ok_or("no partition is being built")?;
+        let replica = cluster.node(partition.members[0].node).and_then(|node| node.locator().replica(partition.id));
+        let runs = replica.ok_or("the builder has no replica")?.sorted_runs();
+        // Delete the runs again and again, because one that is being added may otherwise hide the gap.
+        let is_replaced = |fixture: &ArchiveFixture<'_>| {
+            drop(runs.clear());
+            fixture.catalog().partition(partition.id).is_none()
+        };
+        fixture.wait_until("the replacement of the partition", is_replaced).await?;
+        fixture.await_job_end((Api::DescribeImport, import), json!({"ImportedItemCount": OBJECTS * RECORDS})).await?;
+        fixture.check_contents(&name, &[&expected]).await
+    })
+}
+
 pub(crate) fn long_import(seed: u64) -> ScenarioResult {
     with_fixture(seed, super::small_settings(), async |fixture| {
         let bytes = fixture.fill_with_long_object().await;

@@ -1,15 +1,18 @@
 //! Builds the partitions of an imported table on their only voters: stores the sorted runs that the import's worker
 //! sends, merges them, and ingests the result.
 //!
-//! Guarantee: no request takes effect after a later one. A request is valid only for the import's current worker and
-//! checkpoint, which the builder confirms with the catalog leader while it holds the partition's lock.
+//! Guarantees:
+//! - No request takes effect after a later one. A request is valid only for the import's current worker and checkpoint,
+//!   which the builder confirms with the catalog leader while it holds the partition's lock.
+//! - No run is missing, even if the node went back to older data. Each run starts with a marker that has the import's
+//!   item count after the run. The last run's marker must match the checkpoint, or else the partition is replaced.
 
 use crate::{Archive, ArchiveError, controllers::builds::PurgedLogs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_backup_state::{
     BackupCatalog,
-    import::{ImportChange, Stage},
+    import::{ImportChange, Progress, Stage},
 };
 use stator_catalog::{
     JobId, TableDescription,
@@ -46,8 +49,13 @@ pub(super) struct BuildRequest {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Action {
-    /// Adds items to the run, each with its row key and in key order.
-    Add(Vec<(Bytes, Bytes)>),
+    /// Stores a run. It may have no items.
+    Add {
+        /// The items, each with its row key and in key order.
+        items: Vec<(Bytes, Bytes)>,
+        /// The number of items in the next checkpoint, for all partitions together.
+        items_total: u64,
+    },
     /// Starts to merge the runs. The builder reports the end of the build to the catalog.
     Merge,
 }
@@ -102,8 +110,10 @@ impl Builder {
         let build = self.admit(&request).await?;
         let environment = build.node.environment().clone();
         match request.action {
-            Action::Add(_) if build.is_finished() => {}
-            Action::Add(items) => {
+            Action::Add { .. } if build.is_finished() => {}
+            Action::Add { mut items, items_total } => {
+                // The empty row key sorts first.
+                items.insert(0, (Bytes::new(), marker(items_total)));
                 let bytes = items.iter().map(|(row_key, item)| row_key.len() + item.len()).sum();
                 environment.throttle(bytes, Priority::Normal).await;
                 // The blocking task holds the lock, because it goes on if this task is cancelled.
@@ -142,9 +152,14 @@ impl Builder {
         let build = PartitionBuild { node, archive, import: request.import, table, replica };
         if !build.is_finished() {
             self.purged.purge(&build.replica, &catalog).await?;
+            build.check_last_run(&import.progress).await?;
         }
         Ok(build)
     }
+}
+
+fn marker(items_total: u64) -> Bytes {
+    Bytes::copy_from_slice(&items_total.to_be_bytes())
 }
 
 struct PartitionBuild {
@@ -160,15 +175,31 @@ impl PartitionBuild {
         self.replica.applied(|state| state.description().is_some()) == Some(true)
     }
 
-    /// Completes the build, unless an earlier attempt has, and reports it to the catalog. A repeated attempt either
-    /// finds all runs and ingests the same rows again, or finds none because all rows are ingested.
+    /// Has the partition replaced, and fails, unless it has the run that ended with `checkpoint`.
+    async fn check_last_run(&self, checkpoint: &Progress) -> Result<(), ArchiveError> {
+        let (runs, last) = (self.replica.sorted_runs(), checkpoint.number.saturating_sub(1));
+        let read = move || match runs.merge(last, 1, 0)? {
+            Some(mut run) if run.next_run == last + 1 => run.next_item(),
+            Some(_) | None => Ok(None),
+        };
+        if checkpoint.items == 0 || self.archive.store.blocking(read).await?? == Some(marker(checkpoint.items)) {
+            return Ok(());
+        }
+        let partition = self.replica.description().id;
+        tracing::warn!(%partition, "this node has lost items of an import; the import will start again");
+        self.change_builds(BuildChange::Replace { partition, avoid: Vec::new() }).await?;
+        Err(ArchiveError::NotYet("the partition has lost items, and is being replaced"))
+    }
+
+    /// Completes the build, unless an earlier attempt has, and reports it to the catalog. A repeated attempt ingests
+    /// the same rows again.
     async fn finish(&self) -> Result<(), ArchiveError> {
         if !self.is_finished() {
             self.ingest_runs().await?;
-            let runs = self.replica.sorted_runs();
-            self.archive.store.blocking(move || runs.clear()).await??;
             // An imported table has no local indexes, so its items are all that there is to count.
             let counts = vec![self.replica.count_stored_items().await?];
+            let runs = self.replica.sorted_runs();
+            self.archive.store.blocking(move || runs.clear()).await??;
             self.replica.ask(FinishBuild { table: Box::new(TableDescription::clone(&self.table)), counts }).await?;
         }
         let counts = self.replica.applied(|state| state.counts()).unwrap_or_default();
@@ -185,9 +216,12 @@ impl PartitionBuild {
         let (mut first, mut progress, mut reported_at) = (0, Build::default(), environment.clock.elapsed());
         loop {
             let runs = self.replica.sorted_runs();
-            let Some(merge) = store.blocking(move || runs.merge(first, runs_max, batch_bytes / 16)).await?? else {
-                return Ok(());
+            let start = move || -> Result<Option<Merge>, Refusal> {
+                let Some(mut merge) = runs.merge(first, runs_max, batch_bytes / 16)? else { return Ok(None) };
+                // Skip the markers, which all have the same key.
+                merge.next_item().map(|_| Some(merge))
             };
+            let Some(merge) = store.blocking(start).await?? else { return Ok(()) };
             first = merge.next_run;
             let (rows, replica) = (BulkRows::new(self.table.clone(), self.replica.tokens()), self.replica.clone());
             let mut writer = MergeWriter { replica, merge, rows, load: None, file_bytes, is_done: false };
@@ -207,8 +241,12 @@ impl PartitionBuild {
     }
 
     async fn report(&self, build: Build) -> Result<(), ArchiveError> {
-        let report = BuildChange::Report { partition: self.replica.description().id, build, bytes_expected: 0 };
-        let change = ImportChange::Build(self.import, report).into();
+        let partition = self.replica.description().id;
+        self.change_builds(BuildChange::Report { partition, build, bytes_expected: 0 }).await
+    }
+
+    async fn change_builds(&self, change: BuildChange) -> Result<(), ArchiveError> {
+        let change = ImportChange::Build(self.import, change).into();
         let outcome = self.node.change(change, self.node.deadline(CATALOG_TIMEOUT)).await;
         outcome.map(drop).map_err(|error| Refusal::Unavailable(error.to_string()).into())
     }

@@ -12,16 +12,15 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
-use stator_backup_state::import::{Failure, Import, ImportChange};
+use stator_backup_state::import::{Failure, Import, ImportChange, Progress};
 use stator_catalog::{JobId, PartitionDescription, TableDescription, loading, voters};
 use stator_environment::Service;
 use stator_item::{Key, PartitionId};
 use stator_rows::items::item_row_key;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The size of a run, and of one request, as multiples of `Settings::batch_bytes`.
-const RUN_BATCHES: usize = 16;
-const REQUEST_BATCHES: usize = 4;
+/// The size of a run, as a multiple of `Settings::batch_bytes`. A partition's part of it must fit in one message.
+const RUN_BATCHES: usize = 12;
 /// Approximate memory overhead of one buffered item, in bytes.
 const ITEM_OVERHEAD_BYTES: usize = 100;
 /// Maximum number of partitions to which a run is sent concurrently.
@@ -66,43 +65,21 @@ impl RunWriter {
         self.bytes >= RUN_BATCHES * self.batch_bytes
     }
 
-    /// Sends the items as the run that follows `checkpoint`, and returns once they are durable.
-    pub async fn flush(&mut self, worker: &Worker, checkpoint: u64) -> Result<(), StopReason> {
+    /// Sends the items as the run that follows the last checkpoint, and returns once they are durable. `progress` has
+    /// that checkpoint's number, but already counts the items.
+    pub async fn flush(&mut self, worker: &Worker, progress: &Progress) -> Result<(), StopReason> {
+        let (catalog, mut items) = (worker.shared.node.catalog(), std::mem::take(&mut self.items));
         self.bytes = 0;
-        let runs = std::mem::take(&mut self.items).into_iter();
-        let sends: Vec<_> =
-            runs.map(|(partition, items)| self.send_run(worker, checkpoint, partition, items)).collect();
-        stream::iter(sends).buffer_unordered(CONCURRENT_MAX).try_collect().await
-    }
-
-    async fn send_run(
-        &self,
-        worker: &Worker,
-        checkpoint: u64,
-        partition: PartitionId,
-        items: BTreeMap<Bytes, Bytes>,
-    ) -> Result<(), StopReason> {
-        let catalog = worker.shared.node.catalog();
-        // A partition disappears only together with the worker's claim.
-        let partition = catalog.partition(partition).ok_or(StopReason::Superseded)?;
+        let builds = loading::builds(&catalog, self.table.id).ok_or(StopReason::Superseded)?;
         // An import that has started again finds the partitions complete that it did not have to replace.
-        let mut items = items.into_iter().filter(|_| loading::is_building(&catalog, partition.id)).peekable();
-        while items.peek().is_some() {
-            let (mut part, mut bytes) = (Vec::new(), 0);
-            while let Some((row_key, item)) = items.next_if(|_| bytes <= REQUEST_BATCHES * self.batch_bytes) {
-                bytes += row_key.len() + item.len();
-                part.push((row_key, item));
-            }
-            let request = self.request(worker, checkpoint, partition.id, Action::Add(part));
-            let add = || async {
-                match call(&worker.shared, partition, request.clone()).await? {
-                    BuildResponse::Accepted => Ok(()),
-                    BuildResponse::Busy => Err(RequestError::Throttled),
-                }
-            };
-            worker.with_retries(add).await?;
-        }
-        Ok(())
+        let building =
+            builds.iter().filter(|(_, build)| !build.is_complete).filter_map(|(id, _)| catalog.partition(*id));
+        let sends = building.map(|partition| {
+            let items = items.remove(&partition.id).unwrap_or_default().into_iter().collect();
+            let action = Action::Add { items, items_total: progress.items };
+            add(worker, partition, self.request(worker, progress.number, partition.id, action))
+        });
+        stream::iter(sends.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_MAX).try_collect().await
     }
 
     /// Has the runs merged, and waits until every partition has its voters and the global indexes are backfilled.
@@ -140,6 +117,16 @@ impl RunWriter {
         let request = BuildRequest { import: self.import, worker: worker.number, checkpoint, partition, action };
         stator_format::encode(&request, 64).into()
     }
+}
+
+async fn add(worker: &Worker, partition: &PartitionDescription, request: Bytes) -> Result<(), StopReason> {
+    let attempt = || async {
+        match call(&worker.shared, partition, request.clone()).await? {
+            BuildResponse::Accepted => Ok(()),
+            BuildResponse::Busy => Err(RequestError::Throttled),
+        }
+    };
+    worker.with_retries(attempt).await
 }
 
 /// Sends a request to the partition's builder.

@@ -137,7 +137,7 @@ impl Sink for ImportSink<'_> {
 
     async fn flush(&mut self, worker: &Worker, progress: &mut Progress) -> Result<(), StopReason> {
         if let Target::Runs(runs) = &mut self.target {
-            runs.flush(worker, progress.number).await?;
+            runs.flush(worker, progress).await?;
         }
         let stream = format!("{}/error", self.import.id);
         for lines in std::mem::take(&mut self.lines).chunks(WAITING_LINES_MAX) {
