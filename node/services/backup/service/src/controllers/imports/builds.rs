@@ -38,6 +38,8 @@ pub(super) struct RunWriter {
     items: BTreeMap<PartitionId, BTreeMap<Bytes, Bytes>>,
     bytes: usize,
     batch_bytes: usize,
+    /// The reason why a run was not stored. Its items are gone, so no later checkpoint may count them.
+    failure: Option<StopReason>,
 }
 
 impl RunWriter {
@@ -47,7 +49,8 @@ impl RunWriter {
         for index in &table.global_indexes {
             worker.with_retries(|| archive.ask_all(index.id, &*table)).await?;
         }
-        Ok(RunWriter { import, table, items: BTreeMap::new(), bytes: 0, batch_bytes: archive.settings.batch_bytes })
+        let batch_bytes = archive.settings.batch_bytes;
+        Ok(RunWriter { import, table, items: BTreeMap::new(), bytes: 0, batch_bytes, failure: None })
     }
 
     pub fn add(&mut self, worker: &Worker, items: Vec<(Key, Bytes)>) -> Result<(), StopReason> {
@@ -66,8 +69,15 @@ impl RunWriter {
     }
 
     /// Sends the items as the run that follows the last checkpoint, and returns once they are durable. `progress` has
-    /// that checkpoint's number, but already counts the items.
+    /// that checkpoint's number, but already counts the items. After an error, every later call fails too.
     pub async fn flush(&mut self, worker: &Worker, progress: &Progress) -> Result<(), StopReason> {
+        if self.failure.is_none() {
+            self.failure = self.send_run(worker, progress).await.err();
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    async fn send_run(&mut self, worker: &Worker, progress: &Progress) -> Result<(), StopReason> {
         let (catalog, mut items) = (worker.shared.node.catalog(), std::mem::take(&mut self.items));
         self.bytes = 0;
         let builds = loading::builds(&catalog, self.table.id).ok_or(StopReason::Superseded)?;
