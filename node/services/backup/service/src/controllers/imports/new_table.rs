@@ -69,6 +69,9 @@ async fn load(worker: &mut Worker, import: &Import) -> Result<(), StopReason> {
     if let Some(failure) = input.drain(worker, &mut sink, &mut progress).await? {
         return Err(StopReason::Failed(failure));
     }
+    // The catalog ignores the checkpoints of a superseded worker without an error. Such a worker must not seal
+    // partitions that have been replaced, because they would ignore the items of the next attempt.
+    worker.check()?;
     match &sink.target {
         Target::Runs(runs) => runs.finish(worker, progress.number).await?,
         Target::Log(loader) => worker.with_retries(|| loader.seal()).await.map(drop)?,
