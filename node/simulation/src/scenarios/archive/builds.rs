@@ -13,9 +13,9 @@ use crate::{
 use serde_json::{Value as Json, json};
 use stator_backup_service::Settings;
 use stator_catalog::{
-    PartitionDescription, TableStatus,
+    Change, PartitionDescription, TableStatus,
     archive::{ArchiveChange, RestoreChange},
-    loading,
+    loading::{self, Build, BuildChange},
 };
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Direction, Family, KeyRange};
@@ -208,6 +208,35 @@ pub(crate) fn cancelled_build(seed: u64) -> ScenarioResult {
         let is_deleted = fixture.ctx.wait_until(LONG_TIMEOUT, |_| node.catalog().table(TARGET).is_none()).await;
         ensure(is_deleted, || "the table was not deleted while its builder was down".to_owned())?;
         cluster.start(partition.members[0].node).await.map(drop)
+    })
+}
+
+/// Crashes the builder of an unfinished partition, reports the build as complete, and restarts the builder. The cluster
+/// is then in the same state as after a rollback of the builder's data.
+pub(super) async fn lose_complete_build(
+    fixture: &ArchiveFixture<'_>,
+    partition: &PartitionDescription,
+    to_change: impl FnOnce(BuildChange) -> Change,
+) -> StepResult {
+    let (cluster, builder) = (&fixture.ctx.cluster, partition.members[0].node);
+    cluster.crash(builder);
+    let node = cluster.nodes().into_iter().find_map(|id| cluster.node(id)).ok_or("no node is running")?;
+    let build = Build { is_complete: true, ..Build::default() };
+    change(&node, to_change(BuildChange::Report { partition: partition.id, build, bytes_expected: 0 })).await;
+    cluster.start(builder).await
+}
+
+pub(crate) fn restore_loses_build(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { builder_timeout: LONG_TIMEOUT, ..settings() }, async |fixture| {
+        let arn = back_up_indexed_table(fixture).await?;
+        let partition = restore_until(fixture, &arn, Step::Created).await?;
+        let table = partition.table;
+        let to_change = |report| Change::from(ArchiveChange::Restore(RestoreChange::Build { table, change: report }));
+        lose_complete_build(fixture, &partition, to_change).await?;
+        fixture.wait_until("the deletion of the table", |fixture| fixture.catalog().table(TARGET).is_none()).await?;
+        let failure = fixture.catalog().archive.restores.get(&table).and_then(|restore| restore.failure.clone());
+        let is_explained = failure.as_ref().is_some_and(|reason| reason.contains("older data"));
+        ensure(is_explained, || format!("the restore ended with {failure:?}"))
     })
 }
 

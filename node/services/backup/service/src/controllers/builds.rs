@@ -1,5 +1,6 @@
 //! The steps that restores and imports share when they build partitions from files (`docs/design/archive.md`).
 
+use crate::ArchiveError;
 use parking_lot::Mutex;
 use stator_catalog::{
     Catalog, Member, PartitionDescription,
@@ -7,18 +8,39 @@ use stator_catalog::{
     placement::configurations,
 };
 use stator_cluster::{Impairment, Node};
-use stator_commands::Refusal;
+use stator_commands::{Refusal, archive::Seal};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_mutants::{Mutant, is};
 use stator_replica::Replica;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 /// How often the catalog leader checks the builders while the catalog does not change.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the catalog leader's catalog. A node that has gone back to older data also has an older catalog, in which a
+/// complete build may still be running. Building it again would leave the other replicas without its rows.
+pub(super) async fn current_catalog(node: &Node) -> Result<Arc<Catalog>, ArchiveError> {
+    node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await.ok_or(ArchiveError::NotYet("the catalog has no leader"))
+}
+
+/// Returns whether the catalog lists the partition's build as complete, but the partition has lost it. Its only voter
+/// must then have gone back to older data. `replica` must be the leader.
+pub(super) async fn has_lost_build(replica: &Replica, catalog: &Catalog) -> Result<bool, Refusal> {
+    let partition = replica.description().id;
+    let build = loading::builds(catalog, replica.table_id()).and_then(|builds| builds.get(&partition));
+    if build.is_none_or(|build| !build.is_complete) {
+        return Ok(false);
+    }
+    // Once this entry is applied, so are all earlier ones.
+    replica.ask(Seal).await?;
+    Ok(replica.applied(|state| state.description().is_none()) == Some(true))
+}
 
 /// The partitions that this node builds and whose logs it has purged, so that retries do not flush again.
 #[derive(Default)]

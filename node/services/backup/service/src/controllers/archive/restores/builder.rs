@@ -5,7 +5,10 @@
 //! build simply starts again, over whatever rows the earlier attempt has ingested.
 
 use super::{IDLE_WAIT_TIMEOUT, Restores};
-use crate::{ArchiveError, RestorePoint, Settings, controllers::builds::PurgedLogs};
+use crate::{
+    ArchiveError, RestorePoint, Settings,
+    controllers::builds::{PurgedLogs, current_catalog, has_lost_build},
+};
 use bytes::Bytes;
 use futures::future::join;
 use parking_lot::Mutex;
@@ -164,7 +167,7 @@ impl Consumer for Builder {
     }
 
     async fn serve(self: &Arc<Builder>, leader: &mut PartitionLeader, (): ()) -> Result<(), ArchiveError> {
-        let (replica, catalog) = (leader.replica.clone(), self.restores.0.node.catalog());
+        let (replica, catalog) = (leader.replica.clone(), current_catalog(&self.restores.0.node).await?);
         let is_building = loading::is_building(&catalog, replica.description().id);
         let outcome =
             if is_building { self.build(&replica, &catalog).await } else { check_built(&replica, &catalog).await };
@@ -178,21 +181,15 @@ impl Consumer for Builder {
     }
 }
 
-/// Fails if the catalog lists the partition's build as complete, but the partition has lost it. Its only voter must
-/// then have gone back to older data.
+/// Fails if the partition has lost its complete build.
 async fn check_built(replica: &Replica, catalog: &Catalog) -> Result<(), ArchiveError> {
-    let partition = replica.description().id;
-    if loading::builds(catalog, replica.table_id()).is_none_or(|builds| !builds.contains_key(&partition)) {
+    if !has_lost_build(replica, catalog).await? {
         return Ok(());
     }
-    // Once this entry is applied, so are all earlier ones.
-    replica.ask(Seal).await?;
-    match replica.applied(|state| state.description().is_none()) {
-        Some(true) => Err(ArchiveError::Lost(format!(
-            "partition {partition} has lost its items, because a node went back to older data: restore again"
-        ))),
-        Some(false) | None => Ok(()),
-    }
+    let partition = replica.description().id;
+    Err(ArchiveError::Lost(format!(
+        "partition {partition} has lost its items, because a node went back to older data: restore again"
+    )))
 }
 
 /// Writes the rows of one partition to sorted files. All calls block on the disk.
