@@ -463,6 +463,8 @@ scenarios! {
     IMPORT_BUILDER_FAILS = "import-builder-fails", archive::files::imports::import_builder_fails;
     /// The node that builds an imported partition loses items that it has acknowledged, as after a rollback.
     IMPORT_LOSES_RUNS = "import-loses-runs", archive::files::imports::import_loses_runs;
+    /// The node that has built an imported partition restarts without the build, as after a rollback.
+    IMPORT_LOSES_BUILD = "import-loses-build", archive::files::imports::import_loses_build;
     /// The node that has built a restored partition restarts without the build, as after a rollback.
     RESTORE_LOSES_BUILD = "restore-loses-build", archive::builds::restore_loses_build;
     /// The disk of the node that builds a restored partition is nearly full, so another node must build it.

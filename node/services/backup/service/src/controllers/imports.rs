@@ -8,6 +8,7 @@ mod builder;
 mod builds;
 mod bulk;
 mod input;
+mod lost_builds;
 mod manifest;
 mod new_table;
 mod worker;
@@ -60,6 +61,7 @@ pub(crate) fn start(
     };
     network.serve(Service::Imports, Arc::new(builder::BuilderHandler::new(node, archive)));
     let shared = Arc::new(Shared { node: node.clone(), archive: archive.clone(), network, log, metrics });
+    jobs.run_consumer(Arc::new(lost_builds::LostBuilds(node.clone())));
     jobs.run_controller(Imports(shared.clone()));
     jobs.run_controller(BulkOperations(shared));
 }

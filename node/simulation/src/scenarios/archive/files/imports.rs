@@ -9,13 +9,20 @@ use crate::{
     scenarios::{
         ScenarioResult,
         api_client::{attributes, keys, number, request_ok, with},
-        archive::fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
+        archive::{
+            builds::lose_complete_build,
+            fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
+        },
+        context::LONG_TIMEOUT,
     },
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_state::{BackupCatalog, import::Progress};
-use stator_catalog::{TableStatus, loading};
+use stator_backup_state::{
+    BackupCatalog,
+    import::{ImportChange, Progress},
+};
+use stator_catalog::{Change, TableStatus, loading};
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Bucket, ObjectError, Objects, objects::LISTED_OBJECTS_MAX};
 use stator_import::report::gzip;
@@ -174,6 +181,25 @@ pub(crate) fn import_loses_runs(seed: u64) -> ScenarioResult {
         fixture.wait_until("the replacement of the partition", is_replaced).await?;
         fixture.await_job_end((Api::DescribeImport, import), json!({"ImportedItemCount": OBJECTS * RECORDS})).await?;
         fixture.check_contents(&name, &[&expected]).await
+    })
+}
+
+pub(crate) fn import_loses_build(seed: u64) -> ScenarioResult {
+    let settings = stator_backup_service::Settings { builder_timeout: LONG_TIMEOUT, ..super::small_settings() };
+    with_fixture(seed, settings, async |fixture| {
+        fixture.put_object("in/0", "pk\na\n").await;
+        // Keep the import from reading its input, so that no partition is really built.
+        fixture.stores.inject_faults(|call| (call.key == "in/0").then_some(StoreFault::Unavailable));
+        let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
+        let catalog = fixture.catalog();
+        let job = catalog.imports().in_progress().next().ok_or("no import is running")?;
+        let partition = loading::unfinished_partitions(&catalog, job.table).next().ok_or("no partition is built")?;
+        lose_complete_build(fixture, partition, |report| Change::from(ImportChange::Build(job.id, report))).await?;
+        fixture.stores.heal();
+        let failed = json!({"FailureCode": "InternalServerError"});
+        let ended = fixture.await_job_end((Api::DescribeImport, import), failed).await?;
+        ensure(ended.to_string().contains("older data"), || format!("the import ended with {ended}"))?;
+        ensure(fixture.catalog().table(&name).is_none(), || "the table still exists".to_owned())
     })
 }
 

@@ -7,7 +7,10 @@
 //! - No run is missing, even if the node went back to older data. Each run starts with a marker that has the import's
 //!   item count after the run. The last run's marker must match the checkpoint, or else the partition is replaced.
 
-use crate::{Archive, ArchiveError, controllers::builds::PurgedLogs};
+use crate::{
+    Archive, ArchiveError,
+    controllers::builds::{PurgedLogs, current_catalog},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_backup_state::{
@@ -16,7 +19,7 @@ use stator_backup_state::{
 };
 use stator_catalog::{
     JobId, TableDescription,
-    loading::{Build, BuildChange},
+    loading::{self, Build, BuildChange},
 };
 use stator_cluster::Node;
 use stator_commands::{
@@ -137,8 +140,7 @@ impl Builder {
     async fn admit(&self, request: &BuildRequest) -> Result<PartitionBuild, ArchiveError> {
         let stopping = ArchiveError::NotYet("the node is stopping");
         let (node, archive) = self.node.upgrade().zip(self.archive.upgrade()).ok_or(stopping)?;
-        let catalog = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await;
-        let catalog = catalog.ok_or(ArchiveError::NotYet("the catalog has no leader"))?;
+        let catalog = current_catalog(&node).await?;
         let import = catalog.imports().by_id(request.import).filter(|import| {
             (import.stage, import.worker, import.progress.number)
                 == (Stage::Reading, request.worker, request.checkpoint)
@@ -151,6 +153,10 @@ impl Builder {
         replica.ask(Seal).await?;
         let build = PartitionBuild { node, archive, import: request.import, table, replica };
         if !build.is_finished() {
+            // The partition may be getting its other replicas, which would miss the rows that are ingested from now on.
+            if !loading::is_building(&catalog, request.partition) {
+                return Err(ArchiveError::NotYet("the partition has lost its complete build"));
+            }
             self.purged.purge(&build.replica, &catalog).await?;
             build.check_last_run(&import.progress).await?;
         }

@@ -12,7 +12,10 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
-use stator_backup_state::import::{Failure, Import, ImportChange, Progress};
+use stator_backup_state::{
+    BackupCatalog,
+    import::{Failure, Import, ImportChange, Progress, Stage},
+};
 use stator_catalog::{JobId, PartitionDescription, TableDescription, loading, voters};
 use stator_environment::Service;
 use stator_item::{Key, PartitionId};
@@ -155,11 +158,15 @@ async fn call(
 }
 
 /// Waits until a partition of the import has been blocked for too long, and replaces it. This ends the attempt, because
-/// the import must then read its input again.
+/// the import must then read its input again. The attempt also ends once [a lost build](super::lost_builds) has failed
+/// the import.
 pub(super) async fn replace_blocked(shared: Arc<Shared>, import: &Import) -> StopReason {
     let (node, table, mut blocked) = (&shared.node, import.table, BlockedBuilds::default());
     loop {
         node.environment().sleep(POLL_INTERVAL).await;
+        if node.catalog().imports().by_id(import.id).is_none_or(|current| current.stage != Stage::Reading) {
+            return StopReason::Superseded;
+        }
         if let Some(replace) = blocked.replacement(node, table, shared.archive.settings.builder_timeout) {
             drop(node.change(ImportChange::Build(import.id, replace).into(), node.deadline(CATALOG_TIMEOUT)).await);
             return StopReason::Superseded;
