@@ -18,7 +18,7 @@ use stator_backup_state::{
 };
 use stator_catalog::{JobId, PartitionDescription, TableDescription, loading, voters};
 use stator_environment::Service;
-use stator_item::{Key, PartitionId};
+use stator_item::{Key, PartitionId, TableId};
 use stator_rows::items::item_row_key;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -31,7 +31,10 @@ const CONCURRENT_MAX: usize = 4;
 /// A builder may wait for its I/O budget and for compactions before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
-const STALLED: &str = "No partition could be built for too long. `stator status` shows failing nodes and full disks";
+/// A quarter of the lowest rate of background I/O, because merged rows are counted and then sent to two replicas.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+const STALLED: &str = "No partition was built or replicated for too long. `stator status` shows failing nodes and full \
+    disks";
 
 /// Collects the items of the next run.
 pub(super) struct RunWriter {
@@ -99,7 +102,7 @@ impl RunWriter {
     /// `checkpoint` must count all records.
     pub async fn finish(&self, worker: &Worker, checkpoint: u64) -> Result<(), StopReason> {
         let (Shared { node, archive, .. }, table) = (&*worker.shared, self.table.id);
-        let (mut changes, mut built, mut progressed_at) = (node.catalog_changes(), 0, worker.now());
+        let (mut changes, mut timer) = (node.catalog_changes(), StallTimer::default());
         loop {
             worker.check()?;
             let catalog = node.catalog();
@@ -111,15 +114,9 @@ impl RunWriter {
             let merges = building.filter_map(|(id, _)| catalog.partition(*id)).map(|partition| {
                 call(&worker.shared, partition, self.request(worker, checkpoint, partition.id, Action::Merge))
             });
-            let responses = join_all(merges.collect::<Vec<_>>()).await;
-            // A builder accepts the request again only if its last attempt has failed.
-            let is_failing = responses.iter().any(|response| !matches!(response, Ok(BuildResponse::Busy)));
-            let bytes: u64 = builds.values().map(|build| build.bytes).sum();
-            if std::mem::replace(&mut built, bytes) != bytes {
-                progressed_at = worker.now();
-            } else if is_failing && worker.now() >= progressed_at + archive.settings.stall_timeout {
-                return Err(StopReason::Failed(Failure::new(Failure::INTERNAL, STALLED)));
-            }
+            // Only the catalog shows progress, because a builder also accepts a merge that then fails.
+            join_all(merges.collect::<Vec<_>>()).await;
+            timer.check(worker, table)?;
             if let Some(Err(_)) = node.environment().timeout(POLL_INTERVAL, changes.changed()).await {
                 return Err(StopReason::Superseded);
             }
@@ -133,13 +130,43 @@ impl RunWriter {
 }
 
 async fn add(worker: &Worker, partition: &PartitionDescription, request: Bytes) -> Result<(), StopReason> {
-    let attempt = || async {
-        match call(&worker.shared, partition, request.clone()).await? {
-            BuildResponse::Accepted => Ok(()),
-            BuildResponse::Busy => Err(RequestError::Throttled),
+    let mut timer = StallTimer::default();
+    while worker.with_retries(|| call(&worker.shared, partition, request.clone())).await? == BuildResponse::Busy {
+        timer.check(worker, partition.table)?;
+        worker.shared.node.environment().sleep(POLL_INTERVAL).await;
+        worker.check()?;
+    }
+    Ok(())
+}
+
+/// Limits how long an import waits for builders and replicas that make no progress.
+#[derive(Default)]
+struct StallTimer {
+    /// The merged bytes of all imports, and the number of this import's unfinished partitions.
+    progress: Option<(u64, usize)>,
+    progressed_at: Duration,
+}
+
+impl StallTimer {
+    /// Fails if the builds have stalled. Those of other imports count too, because a node runs one merge at a time.
+    fn check(&mut self, worker: &Worker, table: TableId) -> Result<(), StopReason> {
+        let catalog = worker.shared.node.catalog();
+        let builds = catalog.imports().in_progress().filter_map(|import| loading::builds(&catalog, import.table));
+        let bytes: u64 = builds.flat_map(BTreeMap::values).map(|build| build.bytes).sum();
+        let unfinished = loading::unfinished_partitions(&catalog, table).count();
+        if self.is_expired((bytes, unfinished), worker.now(), worker.shared.archive.settings.stall_timeout) {
+            return Err(StopReason::Failed(Failure::new(Failure::INTERNAL, STALLED)));
         }
-    };
-    worker.with_retries(attempt).await
+        Ok(())
+    }
+
+    /// Extends `timeout` by the time for counting and replicating the merged bytes, which the catalog does not show.
+    fn is_expired(&mut self, (bytes, unfinished): (u64, usize), now: Duration, timeout: Duration) -> bool {
+        if self.progress.replace((bytes, unfinished)) != Some((bytes, unfinished)) {
+            self.progressed_at = now;
+        }
+        now >= self.progressed_at + timeout + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+    }
 }
 
 /// Sends a request to the partition's builder.
@@ -171,5 +198,30 @@ pub(super) async fn replace_blocked(shared: Arc<Shared>, import: &Import) -> Sto
             drop(node.change(ImportChange::Build(import.id, replace).into(), node.deadline(CATALOG_TIMEOUT)).await);
             return StopReason::Superseded;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn stall_timer_expires_only_after_the_timeout_without_progress() {
+        let mut timer = StallTimer::default();
+        assert!(!timer.is_expired((0, 2), 5 * HOUR, HOUR));
+        assert!(!timer.is_expired((1, 2), 6 * HOUR, HOUR));
+        assert!(!timer.is_expired((1, 1), 7 * HOUR, HOUR));
+        assert!(timer.is_expired((1, 1), 8 * HOUR, HOUR));
+    }
+
+    #[test]
+    fn stall_timer_allows_counting_and_two_snapshots_of_100_gb_at_the_lowest_rate() {
+        let (mut timer, bytes) = (StallTimer::default(), 100_u64 << 30);
+        let needed = Duration::from_secs(3 * bytes / (4 << 20));
+        assert!(!timer.is_expired((bytes, 1), Duration::ZERO, HOUR));
+        assert!(!timer.is_expired((bytes, 1), needed, HOUR));
+        assert!(timer.is_expired((bytes, 1), 2 * needed, HOUR));
     }
 }
