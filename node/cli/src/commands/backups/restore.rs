@@ -29,7 +29,7 @@ pub async fn run(
     let target = to.unwrap_or_else(|| table.clone());
     if cancel {
         node.cancel_restore(CancelRestoreRequest { target: target.clone() }).await.map_err(change_failed)?;
-        output::line(&format!("cancelled the restore and deleted {target}"));
+        output::line(&format!("cancelled the restore; {target} is being deleted"));
         return Ok(());
     }
     let is_from_files = location.is_some();
