@@ -47,12 +47,12 @@ pub enum RecoveryError {
     #[error("node {0} runs an older release: start this release on all surviving nodes")]
     OldRelease(NodeId),
     #[error(
-        "every surviving replica of the catalog has missed a split or merge, so a recovery would delete the items of \
-         partition {partition} on node {node}. Nothing was changed. Start another node that had a replica of the \
-         catalog, and try again. If there is none, keep the data directories, start a new cluster and fill it with \
-         `stator archive restore`, or copy the tables that this cluster still serves"
+        "every surviving replica of the catalog has missed a split or merge of table {table} that node {node} has \
+         applied, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another node \
+         that had a replica of the catalog, and try again. If there is none, keep the data directories, start a new \
+         cluster and fill it with `stator archive restore`, or copy the tables that this cluster still serves"
     )]
-    CatalogBehind { node: NodeId, partition: PartitionId },
+    CatalogBehind { node: NodeId, table: String, partition: PartitionId },
     #[error("recovery failed on node {node}: {reason}. Try again")]
     Failed { node: NodeId, reason: String },
     #[error("{0}. Try again")]
@@ -67,6 +67,19 @@ pub(crate) struct Inventory {
     catalog: Option<(ReplicaId, Vec<u8>)>,
     known_revision: u64,
     replicas: BTreeMap<ReplicaId, SurvivingState>,
+}
+
+/// The replicas that one node stores, as reported for a recovery during a split or merge. Since cluster format 8.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredReplicas {
+    /// Each partition that owns item rows, with its table or global index.
+    claims: BTreeMap<PartitionId, TableId>,
+    /// The partitions that have a state, and no partly installed snapshot.
+    complete: BTreeSet<PartitionId>,
+    /// The partitions whose state is retired.
+    retired: BTreeSet<PartitionId>,
+    /// The replicas that have a Raft log, even if it holds only a vote.
+    logs: BTreeSet<ReplicaId>,
 }
 
 /// How up to date a surviving replica is. The replica with the greatest value is the best one to recover from.
@@ -134,7 +147,8 @@ impl Plan {
         let inventories = inventories(node, &catalog).await?;
         let catalog = newest_catalog(&inventories)?;
         let alive: BTreeSet<NodeId> = inventories.keys().copied().collect();
-        check_knows_successors(node, &catalog, &alive).await?;
+        let stored = ask_for_stored_replicas(node, &catalog, &alive).await?;
+        check_knows_successors(&catalog, &stored)?;
         check_plans_are_pending(&catalog, &inventories)?;
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
@@ -149,11 +163,14 @@ impl Plan {
             stuck().flat_map(|partition| configurations(&catalog, partition).flatten()).map(|member| member.node);
         let unresponsive =
             catalog.joined_nodes().map(|other| other.id).chain(members).filter(|other| !alive.contains(other));
-        let change = Recover {
+        let mut change = Recover {
             lost: unresponsive.filter(|other| AcceleratorView(&catalog).is_storage_node(*other)).collect(),
-            groups: stuck().map(|partition| (partition.id, survivor(&catalog, partition, &inventories))).collect(),
+            groups: stuck()
+                .map(|partition| (partition.id, survivor(&catalog, partition, &inventories, &stored)))
+                .collect(),
             known_revision: inventories.values().map(|inventory| inventory.known_revision).max().unwrap_or(0),
         };
+        mark_lost_sources(&catalog, &stored, &mut change.groups)?;
         match change.groups.get(&PartitionId::CATALOG) {
             Some(None) => Err(RecoveryError::NoCatalog),
             _ if change.groups.is_empty() => Err(RecoveryError::NotNeeded),
@@ -237,26 +254,80 @@ async fn download_catalog(node: &Node, other: NodeId, first: &Piece) -> Result<C
     download.finish().map_err(invalid)
 }
 
-pub(crate) fn claims(host: &Host) -> Answer {
+/// Reads the claims and states of this node's replicas, including those that are not open.
+pub(crate) fn stored_replicas(host: &Host) -> Result<StoredReplicas, DiskError> {
     let claims = &host.deps.claims;
-    let partitions = claims.partitions(|_| true).into_iter();
-    Answer::Claims(partitions.filter_map(|id| Some((id, claims.of(id).range()?.table))).collect())
+    let claimed = claims.partitions(|_| true).into_iter().filter_map(|id| Some((id, claims.of(id).range()?.table)));
+    let mut stored = StoredReplicas { claims: claimed.collect(), ..StoredReplicas::default() };
+    // List the partitions again, so that the successors are included if a source has just passed its claim to them.
+    for id in claims.partitions(|_| true) {
+        let Some(is_retired) = stator_replica::is_stored_as_retired(&*host.deps.rows, id)? else { continue };
+        stored.complete.insert(id);
+        if is_retired {
+            stored.retired.insert(id);
+        }
+    }
+    stored.logs.extend(host.log.replicas());
+    Ok(stored)
+}
+
+/// Asks the live nodes for their stored replicas. Asks none in a cluster format without splits and merges.
+async fn ask_for_stored_replicas(
+    node: &Node,
+    catalog: &Catalog,
+    alive: &BTreeSet<NodeId>,
+) -> Result<BTreeMap<NodeId, StoredReplicas>, RecoveryError> {
+    let mut stored = BTreeMap::new();
+    for &other in alive.iter().filter(|_| catalog.format() >= SCALE_OUT_FORMAT) {
+        match node.ask(other, &Message::Claims, STEP_TIMEOUT).await {
+            Some(Answer::Claims(replicas)) => stored.insert(other, replicas),
+            answer => return Err(failed(other, answer)),
+        };
+    }
+    Ok(stored)
 }
 
 /// Fails if the surviving catalog has missed a split or merge. Nodes would remove the successors as unknown, although
-/// they hold all items of their range.
-async fn check_knows_successors(node: &Node, catalog: &Catalog, alive: &BTreeSet<NodeId>) -> Result<(), RecoveryError> {
-    let is_unknown = |(id, table): &(PartitionId, TableId)| {
-        *id > Resizes(catalog).last_partition_id() && catalog.routing().partitions(*table).next().is_some()
-    };
-    for &other in alive.iter().filter(|_| catalog.format() >= SCALE_OUT_FORMAT) {
-        let claims = match node.ask(other, &Message::Claims, STEP_TIMEOUT).await {
-            Some(Answer::Claims(claims)) => claims,
-            answer => return Err(failed(other, answer)),
-        };
-        if let Some((partition, _)) = claims.into_iter().find(is_unknown) {
-            return Err(RecoveryError::CatalogBehind { node: other, partition });
+/// they hold all items of their range, and requests would be routed to a retired partition.
+fn check_knows_successors(catalog: &Catalog, stored: &BTreeMap<NodeId, StoredReplicas>) -> Result<(), RecoveryError> {
+    let resizes = Resizes(catalog);
+    for (&node, replicas) in stored {
+        for (&id, &table) in &replicas.claims {
+            if id > resizes.last_partition_id() && catalog.routing().partitions(table).next().is_some() {
+                return Err(catalog_behind(catalog, node, table, id));
+            }
         }
+        for source in replicas.retired.iter().filter_map(|id| catalog.partition(*id)) {
+            if !resizes.is_retired(source.id) && resizes.plan_of(source.id).is_none() {
+                return Err(catalog_behind(catalog, node, source.table, source.id));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn catalog_behind(catalog: &Catalog, node: NodeId, table: TableId, partition: PartitionId) -> RecoveryError {
+    let table = catalog.owning_table(table).map(|table| table.name.clone()).unwrap_or_default();
+    RecoveryError::CatalogBehind { node, table, partition }
+}
+
+/// Marks the sources of a pending plan as lost if one of them has retired and no successor has survived. Such a plan
+/// can neither finish nor be cancelled. Fails if only one successor of a split has survived, because nodes would remove
+/// it together with the plan.
+fn mark_lost_sources(
+    catalog: &Catalog,
+    stored: &BTreeMap<NodeId, StoredReplicas>,
+    groups: &mut BTreeMap<PartitionId, Option<Survivor>>,
+) -> Result<(), RecoveryError> {
+    for plan in Resizes(catalog).plans() {
+        let (lost, kept): (Vec<&PartitionDescription>, Vec<&PartitionDescription>) =
+            plan.successors.iter().partition(|successor| matches!(groups.get(&successor.id), Some(None)));
+        let retired = stored.iter().find(|(_, replicas)| plan.sources.iter().any(|id| replicas.retired.contains(id)));
+        let Some((&node, _)) = retired.filter(|_| !lost.is_empty()) else { continue };
+        if let Some(successor) = kept.first() {
+            return Err(catalog_behind(catalog, node, successor.table, successor.id));
+        }
+        groups.extend(plan.sources.iter().map(|source| (*source, None)));
     }
     Ok(())
 }
@@ -273,7 +344,7 @@ fn check_plans_are_pending(catalog: &Catalog, inventories: &BTreeMap<NodeId, Inv
             if let Some(successor) = plan.successors.iter().find(|successor| is_stored(successor))
                 && !sources.all(|source| is_stored(source))
             {
-                return Err(RecoveryError::CatalogBehind { node, partition: successor.id });
+                return Err(catalog_behind(catalog, node, successor.table, successor.id));
             }
         }
     }
@@ -293,33 +364,51 @@ fn survivor(
     catalog: &Catalog,
     partition: &PartitionDescription,
     inventories: &BTreeMap<NodeId, Inventory>,
+    stored: &BTreeMap<NodeId, StoredReplicas>,
 ) -> Option<Survivor> {
     let members = configurations(catalog, partition).flatten();
     let left =
         members.filter_map(|member| Some((inventories.get(&member.node)?.replicas.get(&member.replica)?, *member)));
     let best = left.max_by_key(|(state, _)| **state);
     let own = best.map(|(state, member)| Survivor { member, written_ms: state.written_ms });
-    own.or_else(|| survivor_from_sources(catalog, partition, inventories))
+    own.or_else(|| survivor_from_sources(catalog, partition, inventories, stored))
 }
 
 /// Returns the replica that a node will build from its surviving replicas of a resize's sources, once it has applied
-/// their retirement.
+/// their retirement. Returns `None` if the node can no longer build it.
 fn survivor_from_sources(
     catalog: &Catalog,
     successor: &PartitionDescription,
     inventories: &BTreeMap<NodeId, Inventory>,
+    stored: &BTreeMap<NodeId, StoredReplicas>,
 ) -> Option<Survivor> {
     let resizes = Resizes(catalog);
     let is_source = |id: &PartitionId| {
         let planned = resizes.plan_of(*id).into_iter().flat_map(|plan| &plan.successors).map(|planned| planned.id);
         planned.chain(resizes.successors(*id).iter().copied()).any(|other| other == successor.id)
     };
-    let sources = resizes.ancestors(successor).into_iter().filter(is_source);
+    let ids = resizes.ancestors(successor).into_iter().filter(is_source);
+    let sources: Vec<&PartitionDescription> =
+        ids.filter_map(|id| catalog.partition(id)).map(|source| &**source).collect();
     let survivors: Vec<Survivor> =
-        sources.map(|id| survivor(catalog, catalog.partition(id)?, inventories)).collect::<Option<_>>()?;
+        sources.iter().map(|source| survivor(catalog, source, inventories, stored)).collect::<Option<_>>()?;
     let is_on_their_node = |member: &&Member| survivors.iter().all(|source| source.member.node == member.node);
     let written_ms = survivors.iter().map(|source| source.written_ms).min()?;
-    successor.members.iter().find(is_on_their_node).map(|member| Survivor { member: *member, written_ms })
+    let member = *successor.members.iter().find(is_on_their_node)?;
+    let replicas = stored.get(&member.node)?;
+    // A node creates the successor's log when it gets ready. If the plan is still pending, it can do that later.
+    let has_log = replicas.logs.contains(&member.replica);
+    let will_build = (has_log || resizes.planned(successor.id).is_some()) && has_rows(replicas, successor, &sources);
+    let has_built = has_log && replicas.complete.contains(&successor.id);
+    (will_build || has_built).then_some(Survivor { member, written_ms })
+}
+
+/// Returns whether a node's replicas of the sources still own all item rows of the successor. A replica that was retired
+/// by a snapshot owns none, and the catalog may already have deleted one source of a merge.
+fn has_rows(replicas: &StoredReplicas, successor: &PartitionDescription, sources: &[&PartitionDescription]) -> bool {
+    sources.iter().all(|source| replicas.claims.contains_key(&source.id) || !replicas.retired.contains(&source.id))
+        && sources.iter().any(|source| source.tokens.first <= successor.tokens.first)
+        && sources.iter().any(|source| source.tokens.last >= successor.tokens.last)
 }
 
 /// Restarts a replica as the only member of its Raft group. Retries until the replica is open or the step times out.

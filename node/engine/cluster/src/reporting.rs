@@ -43,7 +43,9 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::GetReadyToResize { source, plan } => resize::get_ready(host, source, plan).await,
         Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition),
-        Message::Claims => recovery::claims(host),
+        Message::Claims => {
+            recovery::stored_replicas(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Claims)
+        }
         Message::Heartbeat => heartbeat::answer(host),
         Message::Inventory => {
             recovery::answer_with_inventory(host).unwrap_or_else(|error| Answer::Failed(error.to_string()))

@@ -47,7 +47,7 @@ pub use metrics::Metrics;
 pub use region_clocks::RegionClocks;
 pub use replica::{CacheLease, Replica, ReplicaDeps};
 pub use request::{Consistency, Request};
-pub use resize::build_successors;
+pub use resize::{build_successors, is_stored_as_retired};
 pub use settings::Settings;
 pub use shared::ChangeFeedStatus;
 pub use stator_consensus::CACHE_LEASE_DURATION;

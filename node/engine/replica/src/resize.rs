@@ -194,6 +194,16 @@ pub fn build_successors(rows: &dyn Rows, claims: &Claims, node: NodeId) -> Resul
     Ok(built)
 }
 
+/// Returns whether the stored state of a partition is retired, whether or not its replica is open. Returns `None` if
+/// there is no state, or if a snapshot is only partly installed.
+pub fn is_stored_as_retired(rows: &dyn Rows, partition: PartitionId) -> Result<Option<bool>, DiskError> {
+    if rows.get(Family::State, &keys::installing_key(partition))?.is_some() {
+        return Ok(None);
+    }
+    let stored = resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)?;
+    Ok(stored.map(|(_, is_retired)| is_retired))
+}
+
 fn final_state(rows: &dyn Rows, source: PartitionId) -> Result<Option<FinalState>, DiskError> {
     let stored = rows.get(Family::State, &keys::final_state_key(source))?;
     stored.map(|stored| FinalState::decode(source, &stored).map_err(damaged)).transpose()

@@ -1,6 +1,9 @@
 //! The requests and responses that nodes exchange on `Service::Catalog`.
 
-use crate::{impairments::Impairment, recovery::Inventory};
+use crate::{
+    impairments::Impairment,
+    recovery::{Inventory, StoredReplicas},
+};
 use serde::{Deserialize, Serialize};
 use stator_balancer::{
     report::{LoadReport, LoadRequest},
@@ -72,7 +75,7 @@ pub(crate) enum Message {
     BalancerStatus,
     /// Requests the index of the last entry that the receiver's replica has applied. Since cluster format 8.
     AppliedIndex { partition: PartitionId },
-    /// Requests the partitions that own item rows on the receiver, for `stator recover`. Since cluster format 8.
+    /// Requests the claims and states of the receiver's replicas, for `stator recover`. Since cluster format 8.
     Claims,
 }
 
@@ -131,8 +134,7 @@ pub(crate) enum Answer {
     BalancerStatus(Option<Box<BalancerStatus>>),
     /// `None` if the replica is not running.
     AppliedIndex(Option<u64>),
-    /// Each partition that owns item rows, with its table or global index.
-    Claims(Vec<(PartitionId, TableId)>),
+    Claims(StoredReplicas),
     /// An inventory without the bytes of its large catalog, and the first piece of those. Since cluster format 8.
     InventoryWithPiece(Inventory, #[serde(with = "stator_format::versioned")] Piece),
 }

@@ -1,6 +1,8 @@
 use super::*;
 use crate::testing::*;
+use stator_catalog::{ResizeChange, ResizePlan};
 use stator_commands::{Reply, items::GetReply};
+use stator_item::Token;
 
 fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> SurvivingState {
     SurvivingState { has_lease, log_end: LogPosition { term, index }, written_ms }
@@ -8,11 +10,21 @@ fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> S
 
 /// Fakes a live node that reports these replicas to `stator recover`.
 fn fake_survivor(cluster: &TestCluster, id: u64, known_revision: u64, replicas: BTreeMap<ReplicaId, SurvivingState>) {
+    fake_survivor_with(cluster, id, known_revision, replicas, StoredReplicas::default());
+}
+
+fn fake_survivor_with(
+    cluster: &TestCluster,
+    id: u64,
+    known_revision: u64,
+    replicas: BTreeMap<ReplicaId, SurvivingState>,
+    stored: StoredReplicas,
+) {
     cluster.fake_heartbeats(id, 0, &[]);
     let inventory = move || Answer::Inventory(Inventory { catalog: None, known_revision, replicas: replicas.clone() });
     cluster.network.answer(id, move |message| match message {
         Message::Inventory => Some(inventory()),
-        Message::Claims => Some(Answer::Claims(Default::default())),
+        Message::Claims => Some(Answer::Claims(stored.clone())),
         _ => None,
     });
 }
@@ -196,4 +208,126 @@ fn recovery_fetches_a_large_catalog_in_pieces_from_format_8_on() {
             assert_eq!(fetched.encode(), first.catalog().encode());
         });
     }
+}
+
+/// Plans to split the only partition of a table, or to merge its two. Its nodes 2 to 4 do not run.
+async fn planned_resize(cluster: &mut TestCluster, partitions: u64) -> ResizePlan {
+    cluster.add(&[1]).await;
+    cluster.admit(&[2, 3, 4]).await;
+    let ids = cluster.partitions(cluster.catalog_only_table(spec("t"), partitions).await.id);
+    let change = match ids[..] {
+        [left, right] => ResizeChange::PlanMerge { left, right },
+        _ => ResizeChange::PlanSplit { partition: ids[0], epoch: 1, cut: Token(1 << 63) },
+    };
+    cluster.change(Change::Resize(change)).await;
+    let catalog = cluster.catalog();
+    Resizes(&catalog).plan_of(ids[0]).unwrap().clone()
+}
+
+/// Returns the stored replicas of a node that is ready for the plan, and has not retired its sources.
+fn ready_for(plan: &ResizePlan) -> StoredReplicas {
+    StoredReplicas {
+        claims: plan.sources.iter().map(|source| (*source, plan.successors[0].table)).collect(),
+        complete: plan.sources.iter().copied().collect(),
+        retired: BTreeSet::new(),
+        logs: plan.successors.iter().flat_map(|successor| &successor.members).map(|member| member.replica).collect(),
+    }
+}
+
+/// Returns the stored replicas of a node whose first source was retired by a snapshot, and so owns no rows.
+fn retired_by_snapshot(plan: &ResizePlan) -> StoredReplicas {
+    let mut stored = ready_for(plan);
+    stored.claims.remove(&plan.sources[0]);
+    stored.retired.insert(plan.sources[0]);
+    stored
+}
+
+/// Computes a recovery in which node 2 survives with log entries of the plan's sources, but none of its successors.
+async fn recovery_from(
+    cluster: &TestCluster,
+    plan: &ResizePlan,
+    stored: StoredReplicas,
+) -> Result<Plan, RecoveryError> {
+    let catalog = cluster.catalog();
+    let members = plan.sources.iter().filter_map(|source| catalog.member_on(*source, NodeId(2)));
+    cluster.network.heal();
+    fake_survivor_with(
+        cluster,
+        2,
+        0,
+        members.map(|member| (member.replica, surviving_state(false, 1, 1, 1))).collect(),
+        stored,
+    );
+    Plan::compute(&cluster.node(1)).await
+}
+
+/// Returns the numbers of partitions that this recovery would restart and empty.
+async fn restarted_and_emptied(cluster: &TestCluster, plan: &ResizePlan, stored: StoredReplicas) -> (u64, u64) {
+    let record = recovery_from(cluster, plan, stored).await.unwrap().record;
+    (record.losses["t"].restarted, record.losses["t"].emptied)
+}
+
+#[test]
+fn recovery_reports_successors_as_lost_if_the_survivor_cannot_build_them() {
+    for (partitions, successors) in [(1, 2), (2, 1)] {
+        run_test(async |cluster| {
+            let plan = planned_resize(cluster, partitions).await;
+            cluster.change(Change::Resize(ResizeChange::Finish { plan: plan.id() })).await;
+            let without_logs = StoredReplicas { logs: BTreeSet::new(), ..ready_for(&plan) };
+            let mut built = retired_by_snapshot(&plan);
+            built.complete.extend(plan.successors.iter().map(|successor| successor.id));
+            assert_eq!(restarted_and_emptied(cluster, &plan, ready_for(&plan)).await, (successors, 0));
+            assert_eq!(restarted_and_emptied(cluster, &plan, built).await, (successors, 0));
+            assert_eq!(restarted_and_emptied(cluster, &plan, retired_by_snapshot(&plan)).await, (0, successors));
+            assert_eq!(restarted_and_emptied(cluster, &plan, without_logs).await, (0, successors));
+            cluster.change(Change::Resize(ResizeChange::Delete { partition: plan.sources[0] })).await;
+            assert_eq!(restarted_and_emptied(cluster, &plan, ready_for(&plan)).await, (0, successors));
+        });
+    }
+}
+
+#[test]
+fn recovery_reports_sources_as_lost_if_a_pending_plan_can_neither_finish_nor_be_cancelled() {
+    for partitions in [1, 2] {
+        run_test(async |cluster| {
+            let plan = planned_resize(cluster, partitions).await;
+            let not_ready = StoredReplicas { logs: BTreeSet::new(), ..ready_for(&plan) };
+            assert_eq!(restarted_and_emptied(cluster, &plan, not_ready).await, (partitions, 0));
+            assert_eq!(restarted_and_emptied(cluster, &plan, retired_by_snapshot(&plan)).await, (0, partitions));
+        });
+    }
+}
+
+#[test]
+fn recovery_is_refused_with_the_table_name_if_the_catalog_has_missed_a_retirement() {
+    run_test(async |cluster| {
+        let plan = planned_resize(cluster, 1).await;
+        let is_refused = |outcome: Result<Plan, RecoveryError>| matches!(outcome, Err(RecoveryError::CatalogBehind { node: NodeId(2), table, .. }) if table == "t");
+        let mut with_one_successor = retired_by_snapshot(&plan);
+        with_one_successor.complete.insert(plan.id());
+        assert!(is_refused(recovery_from(cluster, &plan, with_one_successor).await));
+        // Drop the plan, so that the catalog looks like one that never had it.
+        cluster.change(Change::Resize(ResizeChange::Cancel { plan: plan.id() })).await;
+        assert!(is_refused(recovery_from(cluster, &plan, retired_by_snapshot(&plan)).await));
+    });
+}
+
+#[test]
+fn stored_replicas_list_a_split_source_as_retired_and_its_successors_as_complete() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
+        let source = cluster.partitions(table)[0];
+        cluster.change(Change::Resize(ResizeChange::PlanSplit { partition: source, epoch: 1, cut: Token(1) })).await;
+        let plan = Resizes(&cluster.catalog()).plan_of(source).unwrap().clone();
+        assert!(stored_replicas(&node.host).unwrap().retired.is_empty());
+        while crate::resize::execute(&node, &plan).await.is_err() {
+            sleep(ms(100)).await;
+        }
+        let stored = stored_replicas(&node.host).unwrap();
+        assert!(stored.retired.contains(&source) && !stored.claims.contains_key(&source), "{stored:?}");
+        for successor in &plan.successors {
+            assert!(stored.complete.contains(&successor.id) && stored.logs.contains(&successor.members[0].replica));
+        }
+    });
 }
