@@ -39,7 +39,7 @@ pub enum Ended {
 /// Finishes or cancels a plan, and records that in the catalog. After an error, call it again.
 pub async fn execute(node: &Node, plan: &ResizePlan) -> Result<Ended, Refusal> {
     match retire_first_source(node, plan).await {
-        Ok(()) => retire_other_sources(node, plan).await?,
+        Ok(()) => retire_sources(node, plan, 1).await?,
         Err(reason) if stator_mutants::is(Mutant::CancelInCatalogOnly) || !cancel_or_complete(node, plan).await? => {
             record(node, ResizeChange::Cancel { plan: plan.id() }).await?;
             return Ok(Ended::Cancelled(reason));
@@ -63,7 +63,10 @@ async fn retire_first_source(node: &Node, plan: &ResizePlan) -> Result<(), Strin
     let mut settings = Vec::new();
     for &source in &plan.sources {
         match ask(node, source, Resize::Prepare(plan.clone())).await.map_err(failed(source))? {
-            Phase::Retired(retired) if retired.id() == plan.id() => return Ok(()),
+            Phase::Retired(retired) if retired.id() == plan.id() && plan.sources.first() == Some(&source) => {
+                return Ok(());
+            }
+            // If only the second source has retired, `cancel_or_complete` retires the first.
             phase if phase.is_prepared_for(plan.id()) => {}
             _ => return Err(cancelled()),
         }
@@ -94,8 +97,9 @@ async fn retire_first_source(node: &Node, plan: &ResizePlan) -> Result<(), Strin
     if phase.is_retired() { Ok(()) } else { Err(cancelled()) }
 }
 
-async fn retire_other_sources(node: &Node, plan: &ResizePlan) -> Result<(), Refusal> {
-    for &source in plan.sources.iter().skip(1) {
+/// Retires the sources of a decided plan, from the index `start` on.
+async fn retire_sources(node: &Node, plan: &ResizePlan, start: usize) -> Result<(), Refusal> {
+    for &source in plan.sources.iter().skip(start) {
         if !ask(node, source, Resize::Retire(plan.id())).await?.is_retired() {
             return Err(Refusal::Unavailable(format!("partition {source} has not retired")));
         }
@@ -103,13 +107,24 @@ async fn retire_other_sources(node: &Node, plan: &ResizePlan) -> Result<(), Refu
     Ok(())
 }
 
-/// Cancels a plan in all its sources, unless the first has retired; in that case, retires the others too. Returns
+/// Cancels a plan in all its sources, unless one has retired; in that case, retires the others too. Returns
 /// whether the sources are retired. Needs no catalog leader.
 pub async fn cancel_or_complete(node: &Node, plan: &ResizePlan) -> Result<bool, Refusal> {
+    // `stator recover` may have restarted the first source of a merge from a replica that had missed its retirement,
+    // while the second has retired. Cancelling the first would leave the range of the second unavailable for good.
+    if let Some(&second) = plan.sources.get(1) {
+        match ask(node, second, DescribeResize).await.map(|status| status.phase) {
+            Ok(Phase::Retired(retired)) if retired.id() == plan.id() => {
+                return retire_sources(node, plan, 0).await.map(|()| true);
+            }
+            Ok(_) | Err(Refusal::Retired { .. } | Refusal::NoSuchTable) => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
     for &source in &plan.sources {
         match ask(node, source, Resize::Cancel(plan.id())).await {
             Ok(Phase::Retired(retired)) if retired.id() == plan.id() => {
-                return retire_other_sources(node, plan).await.map(|()| true);
+                return retire_sources(node, plan, 1).await.map(|()| true);
             }
             // `Retired` means here that the source is already deleted.
             Ok(_) | Err(Refusal::Retired { .. }) => {}

@@ -287,6 +287,24 @@ fn recovery_from_one_replica_keeps_all_items_at_every_step_of_a_resize() {
 }
 
 #[test]
+fn merge_is_finished_if_only_its_right_source_has_retired() {
+    for is_overdue in [false, true] {
+        run_test(async |cluster| {
+            let table = filled_table(cluster, 2).await;
+            let (plan, node) = (plan_resize(cluster, table).await, cluster.node(1));
+            prepare(cluster, &plan).await;
+            // `stator recover` leaves this state if the survivor has missed only the left source's retirement.
+            assert!(ask(&node, plan.sources[1], Resize::Retire(plan.id())).await.unwrap().is_retired());
+            if is_overdue {
+                assert_eq!(cancel_or_complete(&node, &plan).await, Ok(true));
+            }
+            assert_eq!(execute_to_end(&node, &plan).await, Ended::Finished);
+            assert_has_all_items(cluster, table).await;
+        });
+    }
+}
+
+#[test]
 fn recovery_is_refused_if_the_surviving_catalog_has_missed_a_split() {
     for has_plan in [false, true] {
         run_test(async |cluster| {
