@@ -403,8 +403,8 @@ fn survivor_from_sources(
     (will_build || has_built).then_some(Survivor { member, written_ms })
 }
 
-/// Returns whether a node's replicas of the sources still own all item rows of the successor. A replica that was retired
-/// by a snapshot owns none, and the catalog may already have deleted one source of a merge.
+/// Returns whether a node's replicas of the sources still own all item rows of the successor. A replica that a snapshot
+/// has retired owns none, and the catalog may already have deleted one source of a merge.
 fn has_rows(replicas: &StoredReplicas, successor: &PartitionDescription, sources: &[&PartitionDescription]) -> bool {
     sources.iter().all(|source| replicas.claims.contains_key(&source.id) || !replicas.retired.contains(&source.id))
         && sources.iter().any(|source| source.tokens.first <= successor.tokens.first)

@@ -302,7 +302,10 @@ fn recovery_reports_sources_as_lost_if_a_pending_plan_can_neither_finish_nor_be_
 fn recovery_is_refused_with_the_table_name_if_the_catalog_has_missed_a_retirement() {
     run_test(async |cluster| {
         let plan = planned_resize(cluster, 1).await;
-        let is_refused = |outcome: Result<Plan, RecoveryError>| matches!(outcome, Err(RecoveryError::CatalogBehind { node: NodeId(2), table, .. }) if table == "t");
+        let is_refused = |outcome: Result<Plan, RecoveryError>| match outcome {
+            Err(RecoveryError::CatalogBehind { node, table, .. }) => node == NodeId(2) && table == "t",
+            _ => false,
+        };
         let mut with_one_successor = retired_by_snapshot(&plan);
         with_one_successor.complete.insert(plan.id());
         assert!(is_refused(recovery_from(cluster, &plan, with_one_successor).await));
