@@ -145,8 +145,8 @@ impl ResizeCall {
         if successors.iter().any(|successor| sources.iter().any(|source| source.id == successor.id)) {
             return Err(Status::aborted(format!(
                 "the {verb} of {old} was cancelled, and no data was changed. A {verb} is cancelled if a replica does \
-                 not get ready in time: check `stator status` and the log of the catalog's leader, then repeat the \
-                 command for the remaining partitions"
+                 not get ready in time: the catalog's leader logs the reason as \"cancelled a {verb}\". Check \
+                 `stator status`, then repeat the command for the remaining partitions"
             )));
         }
         let done = if sources.len() == 1 { "split" } else { "merged" };
