@@ -89,6 +89,9 @@ pub(super) struct Worker {
     id: JobId,
     table: TableId,
     pub number: u64,
+    /// The job's count of attempts when this worker claimed it. A delayed duplicate of the claim can return the job to
+    /// this worker after its progress was reset, and only this count shows that.
+    attempt: u64,
     /// Whether the job has finished reading. From then on, neither cancellation nor the table's deletion stops it.
     pub is_finalizing: bool,
 }
@@ -104,11 +107,11 @@ impl Worker {
         let is_due = |job: &Arc<Job<S>>| job.ended_ms().is_none() && shared.node.leads_catalog();
         let table = find(&shared.node.catalog()).filter(is_due).ok_or(StopReason::Superseded)?.table;
         let number = shared.node.environment().random.next_u64();
-        let mut worker = Worker { shared, kind, id, table, number, is_finalizing: false };
+        let mut worker = Worker { shared, kind, id, table, number, attempt: 0, is_finalizing: false };
         worker.record_step(Step::Claim { worker: number }).await?;
         let job =
             find(&worker.shared.node.catalog()).filter(|job| job.worker == number).ok_or(StopReason::Superseded)?;
-        worker.is_finalizing = job.stage != Stage::Reading;
+        (worker.attempt, worker.is_finalizing) = (job.attempts, job.stage != Stage::Reading);
         tracing::info!(?kind, %id, table = job.request.table, attempt = job.attempts, "loading files into a table");
         Ok((worker, job))
     }
@@ -117,16 +120,21 @@ impl Worker {
     pub fn check(&self) -> Result<(), StopReason> {
         let catalog = self.shared.node.catalog();
         let job = match self.kind {
-            Kind::Import => catalog.imports().by_id(self.id).map(|job| (job.worker, job.stage, false)),
-            Kind::Bulk => catalog.bulk_operations().by_id(self.id).map(|job| (job.worker, job.stage, job.is_cancelled)),
+            Kind::Import => catalog.imports().by_id(self.id).and_then(|job| self.own_stage(job)),
+            Kind::Bulk => catalog.bulk_operations().by_id(self.id).and_then(|job| self.own_stage(job)),
         };
-        let is_own = |(worker, ..): &(u64, Stage, bool)| *worker == self.number && self.shared.node.leads_catalog();
-        match job.filter(is_own).ok_or(StopReason::Superseded)? {
+        match job.ok_or(StopReason::Superseded)? {
             _ if self.is_finalizing => Ok(()),
-            (_, Stage::Finalizing | Stage::Ended { .. }, _) => Err(StopReason::Superseded),
-            (_, Stage::Reading, true) => Err(StopReason::Cancelled),
-            (_, Stage::Reading, false) => self.table().map(drop),
+            (Stage::Finalizing | Stage::Ended { .. }, _) => Err(StopReason::Superseded),
+            (Stage::Reading, true) => Err(StopReason::Cancelled),
+            (Stage::Reading, false) => self.table().map(drop),
         }
+    }
+
+    /// Returns the job's stage and whether it is cancelled, unless this worker has lost the job.
+    fn own_stage<S>(&self, job: &Job<S>) -> Option<(Stage, bool)> {
+        let is_own = (job.worker, job.attempts) == (self.number, self.attempt) && self.shared.node.leads_catalog();
+        is_own.then_some((job.stage, job.is_cancelled))
     }
 
     pub fn table(&self) -> Result<Arc<TableDescription>, StopReason> {
