@@ -42,7 +42,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::CatalogPiece { digest, offset } => updates::answer_with_piece(client, digest, offset),
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::GetReadyToResize { source, plan } => resize::get_ready(host, source, plan).await,
-        Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition),
+        Message::HasReleasedRows { partition } => resize::has_released_rows(host, partition).await,
         Message::Claims => {
             recovery::stored_replicas(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Claims)
         }

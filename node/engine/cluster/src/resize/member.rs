@@ -49,7 +49,9 @@ fn prepared_plan(host: &Host, source: PartitionId, id: PartitionId) -> Option<Re
     Resizes(&host.client.copy.catalog()).plan_of(source).filter(|plan| is_prepared && plan.id() == id).cloned()
 }
 
-pub(crate) fn has_released_rows(host: &Host, partition: PartitionId) -> Answer {
+pub(crate) async fn has_released_rows(host: &Host, partition: PartitionId) -> Answer {
+    // Wait for a running build, because it releases the claim before the successors are durable.
+    let _guard = host.reconcile_lock.lock().await;
     match host.deps.claims.of(partition) {
         Claim::None => Answer::Done,
         Claim::Active(_) | Claim::Final(_) => Answer::Failed("the successors are not built yet".to_owned()),
