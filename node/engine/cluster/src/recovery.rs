@@ -48,7 +48,7 @@ pub enum RecoveryError {
     OldRelease(NodeId),
     #[error(
         "every surviving replica of the catalog has missed a split or merge of table {table} that node {node} has \
-         applied, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another node \
+         received, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another node \
          that had a replica of the catalog, and try again. If there is none, keep the data directories, start a new \
          cluster and fill it with `stator archive restore`, or copy the tables that this cluster still serves"
     )]
@@ -78,6 +78,8 @@ pub(crate) struct StoredReplicas {
     complete: BTreeSet<PartitionId>,
     /// The partitions whose state is retired.
     retired: BTreeSet<PartitionId>,
+    /// The partitions whose log has a retirement that a recovery would apply.
+    retiring: BTreeSet<PartitionId>,
     /// The replicas that have a Raft log, even if it holds only a vote.
     logs: BTreeSet<ReplicaId>,
 }
@@ -261,6 +263,10 @@ pub(crate) fn stored_replicas(host: &Host) -> Result<StoredReplicas, DiskError> 
     let mut stored = StoredReplicas { claims: claimed.collect(), ..StoredReplicas::default() };
     // List the partitions again, so that the successors are included if a source has just passed its claim to them.
     for id in claims.partitions(|_| true) {
+        // Read the log before the state, so that a retirement that is applied meanwhile is found in one of them.
+        if host.replica(id).map(|replica| replica.has_unapplied_retirement()).transpose()? == Some(true) {
+            stored.retiring.insert(id);
+        }
         let Some(is_retired) = stator_replica::is_stored_as_retired(&*host.deps.rows, id)? else { continue };
         stored.complete.insert(id);
         if is_retired {
@@ -297,7 +303,7 @@ fn check_knows_successors(catalog: &Catalog, stored: &BTreeMap<NodeId, StoredRep
                 return Err(catalog_behind(catalog, node, table, id));
             }
         }
-        for source in replicas.retired.iter().filter_map(|id| catalog.partition(*id)) {
+        for source in replicas.retired.union(&replicas.retiring).filter_map(|id| catalog.partition(*id)) {
             if !resizes.is_retired(source.id) && resizes.plan_of(source.id).is_none() {
                 return Err(catalog_behind(catalog, node, source.table, source.id));
             }

@@ -12,14 +12,17 @@ use stator_catalog::{PartitionDescription, ResizePlan, learners, voters};
 use stator_commands::{
     Command, Refusal,
     items::IndexCount,
-    resize::{CorrectCounts, Phase},
+    resize::{CorrectCounts, Phase, Resize},
 };
 use stator_consensus::{ConsensusError, Group, first_applied};
 use stator_environment::{DiskError, Family, Priority, Rows, WriteBatch};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
 use stator_partition::{
-    PartitionState, keys,
+    PartitionState,
+    codec::decode_entry,
+    effects::StateChange,
+    keys,
     resize::{self, FinalState, Recount},
 };
 use std::{
@@ -114,6 +117,17 @@ impl Replica {
     /// Returns whether this replica has applied the partition's retirement.
     pub fn is_retired(&self) -> bool {
         self.shared.retirement.is_retired()
+    }
+
+    /// Returns whether the Raft log has a `Retire` that this replica has not applied, and that may be uncommitted.
+    pub fn has_unapplied_retirement(&self) -> Result<bool, DiskError> {
+        if self.applied(|state| matches!(resize::phase(state), Phase::Prepared(_))) != Some(true) {
+            return Ok(false);
+        }
+        let payloads = self.group().proposals_after(self.shared.applied().position)?;
+        let effects = payloads.iter().filter_map(|payload| decode_entry(payload).ok()).flat_map(|entry| entry.effects);
+        let mut changes = effects.filter_map(|effects| effects.state);
+        Ok(changes.any(|change| matches!(change, StateChange::Resize(step) if matches!(*step, Resize::Retire(_)))))
     }
 
     /// Allows the Raft log to be purged again. Call this once the catalog lists the partition as retired.

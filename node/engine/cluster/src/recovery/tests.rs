@@ -230,6 +230,7 @@ fn ready_for(plan: &ResizePlan) -> StoredReplicas {
         claims: plan.sources.iter().map(|source| (*source, plan.successors[0].table)).collect(),
         complete: plan.sources.iter().copied().collect(),
         retired: BTreeSet::new(),
+        retiring: BTreeSet::new(),
         logs: plan.successors.iter().flat_map(|successor| &successor.members).map(|member| member.replica).collect(),
     }
 }
@@ -312,6 +313,8 @@ fn recovery_is_refused_with_the_table_name_if_the_catalog_has_missed_a_retiremen
         // Drop the plan, so that the catalog looks like one that never had it.
         cluster.change(Change::Resize(ResizeChange::Cancel { plan: plan.id() })).await;
         assert!(is_refused(recovery_from(cluster, &plan, retired_by_snapshot(&plan)).await));
+        let retiring = StoredReplicas { retiring: plan.sources.iter().copied().collect(), ..ready_for(&plan) };
+        assert!(is_refused(recovery_from(cluster, &plan, retiring).await));
     });
 }
 

@@ -287,6 +287,21 @@ fn recovery_from_one_replica_keeps_all_items_at_every_step_of_a_resize() {
 }
 
 #[test]
+fn replica_reports_an_unapplied_retirement_if_it_lost_its_majority_before_the_commit() {
+    run_test(async |cluster| {
+        let table = filled_table(cluster, 1).await;
+        let plan = plan_resize(cluster, table).await;
+        prepare(cluster, &plan).await;
+        let leader = cluster.leader(plan.sources[0]).unwrap();
+        let replica = cluster.node(leader).host.replica(plan.sources[0]).unwrap();
+        assert!(!replica.has_unapplied_retirement().unwrap());
+        (2..=4).filter(|id| *id != leader).for_each(|id| cluster.kill(id));
+        assert!(ask(&cluster.node(leader), plan.sources[0], Resize::Retire(plan.id())).await.is_err());
+        assert!(!replica.is_retired() && replica.has_unapplied_retirement().unwrap());
+    });
+}
+
+#[test]
 fn merge_is_finished_if_only_its_right_source_has_retired() {
     for is_overdue in [false, true] {
         run_test(async |cluster| {
