@@ -17,14 +17,13 @@ use super::{
     writer::Writer,
 };
 use stator_environment::DiskError;
-use std::path::PathBuf;
 
 /// Approximate limit on the bytes of entries that are copied out of an old segment per batch.
 const MOVE_BYTES_MAX: usize = 1 << 20;
 
 enum ReclaimStep {
     Nothing,
-    Drop(u32, PathBuf),
+    Drop(u32),
     Move(u32, Vec<(EntryRun, Vec<(u64, EntrySource)>)>),
 }
 
@@ -35,12 +34,13 @@ impl Writer {
         while self.written >= self.reclaim_after {
             match self.next_step() {
                 ReclaimStep::Nothing => return Ok(()),
-                ReclaimStep::Drop(number, path) => {
+                ReclaimStep::Drop(number) => {
                     // The records that made the segment obsolete must be durable before it is deleted.
                     self.sync()?;
-                    self.shared.state.lock().index.segments.remove(&number);
                     self.moved_up_to = None;
-                    self.file_worker.remove(path);
+                    if let Some(segment) = self.shared.state.lock().index.segments.remove(&number) {
+                        self.file_worker.remove(segment);
+                    }
                 }
                 ReclaimStep::Move(number, runs) if runs.is_empty() => {
                     tracing::error!(
@@ -81,10 +81,9 @@ impl Writer {
         if oldest.released_at > self.written {
             return ReclaimStep::Nothing;
         }
-        let path = oldest.path.clone();
         let kept = state.index.metadata_records_in(number);
         if kept.is_empty() {
-            return ReclaimStep::Drop(number, path);
+            return ReclaimStep::Drop(number);
         }
         for (replica, change) in kept {
             self.reclaim_after = state.enqueue_rewrite(replica, change, None);

@@ -321,7 +321,7 @@ fn drop_empty(shared: &Shared, file_worker: &FileWorker, active: u32) {
     let is_empty =
         |number: &u32, segment: &mut Segment| *number != active && segment.bytes <= SEGMENT_HEADER_BYTES as u64;
     for (_, segment) in state.index.segments.extract_if(.., is_empty) {
-        file_worker.remove(segment.path);
+        file_worker.remove(segment);
     }
 }
 
