@@ -3,7 +3,7 @@
 use crate::{
     Move, Reason,
     replicas::{can_leave, can_receive, exchange},
-    round::{Band, Group, Measure, Round},
+    round::{BAND, Band, Group, Measure, Round},
 };
 use stator_catalog::{Billing, Throughput, partitions_needed, placement::requested_throughput, resize::Resizes};
 use stator_item::{NodeId, PartitionId, TableId};
@@ -18,6 +18,8 @@ pub(crate) struct LoadLimits {
     band: Option<Band>,
     /// The healthy nodes below the band.
     underloaded: Vec<NodeId>,
+    /// The top of the band around the healthy nodes' CPU use, in percent, if all of them measure it.
+    cpu_high: Option<f64>,
     /// The load below which two partitions together may merge.
     merge_load: f64,
 }
@@ -29,7 +31,9 @@ impl LoadLimits {
         // Stay well below a quarter of any node's fair share, or the merged partition would soon split again.
         let shares = nodes.healthy().filter_map(|id| Some(band?.mean * nodes[id].capacities[Measure::Load as usize]));
         let merge_load = shares.map(|share| share / 8.0).fold(round.settings.split_load as f64 / 10.0, f64::min);
-        LoadLimits { band, underloaded: nodes.healthy().filter(is_low).collect(), merge_load }
+        let cpu_sum: Option<f64> = nodes.healthy().map(|id| cpu_percent(round, id)).sum();
+        let cpu_high = cpu_sum.map(|sum| (1.0 + BAND) * sum / nodes.healthy().count().max(1) as f64);
+        LoadLimits { band, underloaded: nodes.healthy().filter(is_low).collect(), cpu_high, merge_load }
     }
 
     /// Returns whether the partition is too busy for one leader, or too large a part of its leader's load to be
@@ -43,7 +47,10 @@ impl LoadLimits {
         let node = &round.nodes[leader];
         // Every replica applies every write, so splitting writes helps only if a part can move to another node.
         let would_help = || !load.is_mostly_writes() || self.underloaded.iter().any(|other| !group.is_on(*other));
+        // Each split makes the batches of writes smaller, which pays only while other nodes have CPU to spare.
+        let is_cpu_uneven = self.cpu_high.zip(cpu_percent(round, leader)).is_none_or(|(high, used)| used > high);
         node.is_healthy
+            && is_cpu_uneven
             && node.level(Measure::Load) > band.high
             && 4.0 * load.of_leader() > node.amounts[Measure::Load as usize]
             && would_help()
@@ -55,6 +62,10 @@ impl LoadLimits {
             && groups.iter().map(|group| group.stats.bytes).sum::<u64>() < round.settings.merge_bytes()
             && groups.iter().map(|group| group.stats.load.of_leader()).sum::<f64>() < self.merge_load
     }
+}
+
+fn cpu_percent(round: &Round<'_>, node: NodeId) -> Option<f64> {
+    round.view.resources.get(&node)?.cpu_percent.map(f64::from)
 }
 
 fn has_lasted(round: &Round<'_>, since: Option<Duration>, period: Duration) -> bool {

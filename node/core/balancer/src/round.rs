@@ -23,7 +23,7 @@ const SNAPSHOT_SLOTS: u32 = 8;
 /// The slots that a large partition takes, so that a node sends two and receives two at a time.
 const LARGE_SNAPSHOT_SLOTS: u32 = 4;
 /// A node is out of balance if it differs from the mean by more than this fraction.
-const BAND: f64 = 0.1;
+pub(crate) const BAND: f64 = 0.1;
 
 /// A quantity that is balanced over the nodes, in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

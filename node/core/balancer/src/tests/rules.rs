@@ -164,6 +164,17 @@ fn partition_is_hot_if_it_is_over_the_limit_or_too_large_a_part_of_a_busy_node()
 }
 
 #[test]
+fn partition_on_a_busy_node_is_hot_only_while_other_nodes_have_cpu_to_spare() {
+    for (percents, expected) in [([100, 100, 70], true), ([100, 100, 75], false)] {
+        let mut cluster = given("aaa", "123 213").with_reads(&[100.0; 2]);
+        for (id, percent) in (1..).zip(percents) {
+            cluster.view.resources.entry(NodeId(id)).or_default().cpu_percent = Some(percent);
+        }
+        assert_eq!(cluster.is_hot(1), expected, "{percents:?}");
+    }
+}
+
+#[test]
 fn hot_partition_splits_after_two_minutes() {
     for (seconds, expected) in [(119, &NONE[..]), (120, &["split 1 Load"])] {
         let mut cluster = given("aaa", "123");
