@@ -48,9 +48,9 @@ pub enum RecoveryError {
     OldRelease(NodeId),
     #[error(
         "every surviving replica of the catalog has missed a split or merge of table {table} that node {node} has \
-         received, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another node \
-         that had a replica of the catalog, and try again. If there is none, keep the data directories, start a new \
-         cluster and fill it with `stator archive restore`, or copy the tables that this cluster still serves"
+         received, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another \
+         node that had a replica of the catalog, and try again. If there is none, keep the data directories, start a \
+         new cluster and fill it with `stator archive restore`, or copy the tables that this cluster still serves"
     )]
     CatalogBehind { node: NodeId, table: String, partition: PartitionId },
     #[error("recovery failed on node {node}: {reason}. Try again")]
