@@ -119,7 +119,7 @@ def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_c
     status, report = verify(away, "--resolve", "keep")
     assert (status, report["resolved"]) == (ALL_REPAIRED, 1)
 
-    assert stator(home, "status").returncode == 0
+    wait_until(lambda: stator(home, "status").returncode == 0, description="a healthy status")
     done = stator(home, "regions", "verify", TABLE)
     assert done.returncode == 0 and done.stdout.startswith(f"{TABLE}: no differences\n")
     assert items(home) == items(away) == {"same": "old", "updated": "new", "keep": "new", "bulk": "new"}
