@@ -115,7 +115,7 @@ pub(super) fn effect_interval(history: &[Event], (at, call): &(usize, Call), all
         history[at].ended_us.filter(|_| !matches!(call, Call::Write { outcome: WriteOutcome::Unknown, .. }))
     };
     let (event, own_us) = (&history[*at], by_us(*at, call));
-    let (Operation::Get { .. } | Operation::BatchGet { .. }, Call::Read(seen)) = (&event.operation, call) else {
+    let (Operation::Get { .. } | Operation::BatchGet { .. }, Call::Read(seen)) = (event.operation.plain(), call) else {
         return (event.started_us, own_us);
     };
     let may_be_seen = |(at, call): &&(usize, Call)| {

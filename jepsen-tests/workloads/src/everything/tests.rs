@@ -122,6 +122,22 @@ fn checker_rejects_a_cancellation_reason_reported_for_the_wrong_transaction_item
 }
 
 #[test]
+fn read_by_key_may_see_a_transaction_before_a_query_does_but_not_after_its_response() {
+    let written = new(1, LONG_AGO_S);
+    let writes = vec![TransactItem::Put { table: "t".to_owned(), item: written.clone(), condition: None }];
+    let transaction = event(0, 50, done(Operation::TransactWrite { writes, token: None }));
+    let (get, seen) = read(Some(written));
+    let (table, of) = ("t".to_owned(), query(ITEM.0, None));
+    let page = Operation::Page { table, of, consistency: Consistency::Strong, limit: None, after: None };
+    let missed = |from, to| event(from, to, (page.clone(), Answer::Page { items: Vec::new(), next: None }));
+    for get in [get.clone(), Operation::Statement(Box::new(get))] {
+        let early = event(10, 19, (get, seen.clone()));
+        assert_validity(&[transaction.clone(), early.clone(), missed(20, 29)], true);
+        assert_validity(&[transaction.clone(), early, missed(60, 69)], false);
+    }
+}
+
+#[test]
 fn recreated_table_must_be_empty() {
     let table = || workload().tables[1].clone();
     let put = Operation::Put { table: table(), item: new_item(OTHER_ITEM, 1, []), condition: None };
