@@ -108,7 +108,7 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         | Mutant::KeepCacheAfterGap
         | Mutant::AcknowledgeBeforeInvalidation
         | Mutant::FillCacheFromFollower => swarm(&["cached"], 15, 1),
-        Mutant::CacheIgnoresIntent => accelerated(&["transact-append"], 15, 37),
+        Mutant::CacheIgnoresIntent => accelerated(&["transact-append"], 15, 83),
         Mutant::KeepStaleQueryPages => accelerated(&["set"], 15, 1),
         Mutant::ReadIgnoresIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteIgnoresIntent
@@ -135,7 +135,7 @@ fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
         Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
         Mutant::ResumeCopyAtNextToken => 15,
         Mutant::IgnoreCacheConsistencyLevel => 18,
-        Mutant::MisnumberBusyItems => 92,
+        Mutant::MisnumberBusyItems => 396,
         _ => return None,
     })
 }
