@@ -33,6 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stator/backups.proto",
         "stator/anti_entropy.proto",
         "stator/scale_out.proto",
+        "stator/console.proto",
     ];
     println!("cargo:rerun-if-changed=stator");
     let descriptors = protox::compile(files, ["."])?;

@@ -29,6 +29,26 @@ pub mod backups {
     tonic::include_proto!("stator.backups.v1");
 }
 
+pub use packages::console::v1 as console;
+
+/// Mirrors the hierarchy of the packages, because generated code finds another package's messages by relative paths.
+mod packages {
+    mod admin {
+        pub(super) use crate::admin as v1;
+    }
+
+    mod backups {
+        pub(super) use crate::backups as v1;
+    }
+
+    pub mod console {
+        /// The admin calls that the web console adds.
+        pub mod v1 {
+            tonic::include_proto!("stator.console.v1");
+        }
+    }
+}
+
 /// Returns the name that the `.proto` files give to the method at a gRPC path.
 pub fn method_name(path: &str) -> &str {
     let wire_name = path.rsplit('/').next().unwrap_or_default();
