@@ -1,9 +1,9 @@
 //! Decides which browser requests are allowed, and adds the CORS headers that let a page read the replies.
 //!
 //! A web page can make the browser send requests to any address, including this machine. Pages have no access key, so
-//! authentication normally stops them. With authentication disabled, `Origin` must be local or explicitly allowed, and
-//! `Host` must be a name of this node. The second rule prevents DNS rebinding, where a page points its own host name at
-//! this machine so that the browser treats page and node as the same origin.
+//! authentication normally stops them. With authentication disabled, `Origin` must be local, the node itself or
+//! explicitly allowed, and `Host` must be a name of this node. The second rule prevents DNS rebinding, where a page
+//! points its own host name at this machine so that the browser treats page and node as the same origin.
 
 use crate::settings::{Authentication, Settings};
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request};
@@ -21,6 +21,9 @@ const EXPOSED: HeaderValue = HeaderValue::from_static("x-amzn-RequestId,x-amzn-E
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const POST: HeaderValue = HeaderValue::from_static("POST");
 const ORIGIN: HeaderValue = HeaderValue::from_static("origin");
+/// A content security policy under which a document runs no script, loads nothing, and has an origin of its own.
+const SANDBOX: HeaderValue = HeaderValue::from_static("default-src 'none'; sandbox");
+const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 /// Paths exempt from the `Host` check, because load balancers use their own names for the node. Their replies contain
 /// no secrets.
 const PROBES: [&str; 2] = ["/healthz", "/readyz"];
@@ -76,7 +79,7 @@ impl BrowserPolicy {
 
     /// Returns the error message if the request's `Origin` or `Host` is not allowed.
     fn refusal_reason(&self, head: &request::Parts, origin: Option<&HeaderValue>) -> Option<String> {
-        if let Some(origin) = origin.filter(|origin| !self.allows(origin)) {
+        if let Some(origin) = origin.filter(|origin| !self.allows(origin) && !is_same_origin(head, origin)) {
             let origin = String::from_utf8_lossy(origin.as_bytes());
             return Some(format!(
                 "Authentication is disabled on this node, so it only accepts web pages from this machine, not from \
@@ -118,7 +121,7 @@ impl BrowserPolicy {
         reply.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
         reply.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
         // Prevent browsers from reusing a cached reply for a different origin.
-        reply.insert(header::VARY, ORIGIN);
+        reply.append(header::VARY, ORIGIN);
         if request.method == Method::OPTIONS {
             let method = requested.get(header::ACCESS_CONTROL_REQUEST_METHOD).cloned().unwrap_or(POST);
             reply.insert(header::ACCESS_CONTROL_ALLOW_METHODS, method);
@@ -128,6 +131,28 @@ impl BrowserPolicy {
             }
         }
     }
+}
+
+/// Keeps a browser from running a reply as a page or script of the node's origin, where the web console stores a secret
+/// key. A function's reply, for example, has arbitrary content and no content type. A reply that has its own content
+/// security policy keeps it.
+pub(crate) fn forbid_rendering(request: &request::Parts, reply: &mut HeaderMap) {
+    // Other clients get exactly AWS's headers. A browser always sends `Accept` (see the Fetch Standard), and no link,
+    // form or element can set `X-Amz-Target`.
+    if !request.headers.contains_key(header::ACCEPT) || request.headers.contains_key("x-amz-target") {
+        return;
+    }
+    reply.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
+    reply.entry(header::CONTENT_SECURITY_POLICY).or_insert(SANDBOX);
+}
+
+/// Returns whether the request comes from a page at the host and port to which it is addressed.
+fn is_same_origin(head: &request::Parts, origin: &HeaderValue) -> bool {
+    let origin = origin.as_bytes();
+    let page = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
+    let host = head.headers.get(header::HOST).map(HeaderValue::as_bytes);
+    let host = host.or_else(|| head.uri.authority().map(|authority| authority.as_str().as_bytes()));
+    page.zip(host).is_some_and(|(page, host)| page.eq_ignore_ascii_case(host))
 }
 
 /// Returns whether the origin is `localhost` or a loopback address, with scheme `http` or `https` and any port.
@@ -267,6 +292,16 @@ mod tests {
         for host in ["db.test", "db.test:27012", "db.test:8000"] {
             assert_eq!(refusal(&open, "/", &[("host", host)]), "", "{host}");
         }
+    }
+
+    #[test]
+    fn without_auth_page_of_the_node_itself_is_allowed_only_under_an_allowed_host_name() {
+        let open = browsers(Authentication::Anyone, &[]);
+        let from = |origin: &str, host: &str| refusal(&open, "/", &[("origin", origin), ("host", host)]);
+        assert_eq!(from("http://db.test:8000", "db.test:8000"), "");
+        assert_eq!(refusal(&open, "https://db.test/", &[("origin", "https://db.test")]), "");
+        assert!(from("http://db.test:3000", "db.test:8000").contains("--allow-origin"));
+        assert!(from("http://a.example:8000", "a.example:8000").contains("--allow-host"));
     }
 
     #[test]

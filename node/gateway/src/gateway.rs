@@ -4,7 +4,7 @@ use crate::{
     admission::Budget,
     authentication::Authenticator,
     authorization::PolicyCache,
-    browsers::{BrowserPolicy, Verdict},
+    browsers::{BrowserPolicy, Verdict, forbid_rendering},
     metrics::Metrics,
     probes::Probes,
     reply,
@@ -106,6 +106,7 @@ impl Gateway {
             Verdict::Refuse(error) => self.refuse(&head, client.peer, error),
         };
         self.browsers.add_headers(&head, response.headers_mut());
+        forbid_rendering(&head, response.headers_mut());
         if head.method == Method::HEAD {
             response = reply::without_body(response);
         }
@@ -113,7 +114,7 @@ impl Gateway {
             self.slow_readers.watch(pending, &client.abort, &self.environment);
         }
         if !client.is_authenticated() {
-            let unsent = client.reserve_reply(response.body().len()).ok_or(CloseConnection)?;
+            let unsent = client.reserve_reply(response.body().allocated_bytes()).ok_or(CloseConnection)?;
             response = response.map(|body| body.guarded(unsent));
         }
         Ok(response)

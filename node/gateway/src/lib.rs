@@ -45,7 +45,7 @@ pub use body::BODY_BYTES_MAX;
 pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayDeps};
 pub use pipeline::Call;
-pub use probes::{LiveNodes, Probes, ReadinessCheck};
+pub use probes::{LiveNodes, Probes, ReadinessCheck, StaticFiles};
 pub use regions::Forwarder;
 pub use reply_body::ReplyBody;
 pub use reply_memory::{PAGE_BYTES_MAX, PendingReply, ReplyMemory, wait_for_end_of_overdraft};

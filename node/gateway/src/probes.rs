@@ -1,6 +1,8 @@
-//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery and the services' downloads.
+//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery, static files and the services'
+//! downloads.
 
 use crate::{authorization::Peer, gateway::Gateway, reply, reply_body::ReplyBody};
+use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
@@ -24,7 +26,12 @@ pub type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 /// A callback that returns the nodes seen recently, including this node.
 pub type LiveNodes = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// The sources of the node's health and metrics.
+/// A callback that answers a GET or HEAD request for a file, or returns `None` if the request is for something else.
+///
+/// A body of more than a few hundred bytes must refer to static memory, because it counts towards no memory limit.
+pub type StaticFiles = Arc<dyn Fn(&request::Parts) -> Option<Response<Bytes>> + Send + Sync>;
+
+/// The sources of the node's unauthenticated endpoints.
 pub struct Probes {
     /// The readiness check behind `/readyz`.
     pub ready: ReadinessCheck,
@@ -34,12 +41,14 @@ pub struct Probes {
     pub no_majority: Option<Box<dyn Fn() -> Option<NoMajority> + Send + Sync>>,
     /// The metrics served at `/metrics`. The gateway registers its own metrics here too.
     pub registry: Mutex<Registry>,
+    /// The files that the client port serves. They take precedence over the other endpoints, but not over services.
+    pub static_files: Option<StaticFiles>,
 }
 
 impl Probes {
     /// Returns a configuration that serves only readiness and metrics.
     pub fn new(ready: ReadinessCheck, registry: Registry) -> Probes {
-        Probes { ready, alive: None, no_majority: None, registry: Mutex::new(registry) }
+        Probes { ready, alive: None, no_majority: None, registry: Mutex::new(registry), static_files: None }
     }
 }
 
@@ -49,6 +58,11 @@ impl Gateway {
         let refuse = || self.refuse(head, peer, Error::UnknownOperation);
         if !matches!(head.method, Method::GET | Method::HEAD) {
             return refuse();
+        }
+        if !peer.is_operator
+            && let Some(response) = self.probes.static_files.as_ref().and_then(|respond| respond(head))
+        {
+            return response.map(ReplyBody::from_static);
         }
         let id = &self.ids.next();
         let not_ready = |reason| reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id);

@@ -20,11 +20,23 @@ pub struct ReplyBody {
     pub pending: Option<Arc<PendingReply>>,
     /// The source of a streamed reply, whose `chunks` are empty.
     stream: Option<mpsc::Receiver<Bytes>>,
+    /// Whether the chunks refer to static memory.
+    is_static: bool,
 }
 
 impl ReplyBody {
     pub(crate) fn streamed(stream: mpsc::Receiver<Bytes>) -> ReplyBody {
         ReplyBody { stream: Some(stream), ..ReplyBody::default() }
+    }
+
+    /// Creates a body from bytes that refer to static memory.
+    pub(crate) fn from_static(bytes: Bytes) -> ReplyBody {
+        ReplyBody { is_static: true, ..ReplyBody::from(bytes) }
+    }
+
+    /// Returns the memory that the unsent bytes occupy.
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        if self.is_static { 0 } else { self.len() }
     }
 
     /// Returns the number of bytes not yet sent, or 0 for a streamed reply.
@@ -47,7 +59,7 @@ impl ReplyBody {
         let guard = Arc::new(guard);
         let chunks =
             self.chunks.into_iter().map(|bytes| Bytes::from_owner(GuardedChunk { bytes, _guard: guard.clone() }));
-        ReplyBody { chunks: chunks.collect(), pending: self.pending, stream: self.stream }
+        ReplyBody { chunks: chunks.collect(), pending: self.pending, stream: self.stream, is_static: self.is_static }
     }
 
     /// Returns the next chunk to send. A large reply is split into small chunks, so that the client's read progress can
@@ -84,6 +96,7 @@ impl FromIterator<Bytes> for ReplyBody {
             chunks: chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect(),
             pending: None,
             stream: None,
+            is_static: false,
         }
     }
 }

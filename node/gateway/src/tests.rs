@@ -3,11 +3,15 @@
 
 use crate::{
     Action, Allowlist, Call, Category, ErrorReply, Gateway, GatewayDeps, Handler, Port, Probes, ReplyBody, Resource,
-    Service, Services, Settings,
+    Service, Services, Settings, StaticFiles,
     reply::{self, JSON_1_1},
     target,
 };
-use http::{Response, request};
+use bytes::Bytes;
+use http::{Request, Response, request};
+use http_body_util::Empty;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use stator_audit::{Audit, SealKey};
@@ -36,6 +40,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 const BODY: &str = r#"{"BellName":"front","Password":"secret"}"#;
+/// The content of the static file `/file`.
+static FILE: [u8; 150 << 10] = [0; 150 << 10];
 
 /// A toy service with one resource, whose policy denies `bell:Melt`. Its operation `Forget` omits the authorization
 /// check.
@@ -124,10 +130,13 @@ impl Fixture {
             stator_audit::Settings { folder: folder.path().into(), bytes_max: 1 << 20, ..Default::default() };
         let key = SealKey::from_seed(&[7; 32]).unwrap();
         let audit = Audit::start(settings, key, environment.clone(), &mut Registry::default()).unwrap();
+        let files: StaticFiles = Arc::new(|head: &request::Parts| {
+            (head.uri.path() == "/file").then(|| Response::new(Bytes::from_static(&FILE)))
+        });
         let deps = GatewayDeps {
             environment,
             tables: FakeCluster::new(),
-            probes: Probes::new(Arc::new(|| Ok(())), Registry::default()),
+            probes: Probes { static_files: Some(files), ..Probes::new(Arc::new(|| Ok(())), Registry::default()) },
             settings: Settings::default(),
             audit: Some(audit.clone()),
         };
@@ -216,6 +225,36 @@ async fn request_that_repeats_a_resource_name_field_more_than_16_times_is_reject
 async fn request_that_succeeds_without_an_authorization_decision_fails_in_debug_builds() {
     let response = Fixture::start().await.call("Bell.Forget").await;
     assert!(response.starts_with("HTTP/1.1 500"), "{response}");
+}
+
+#[tokio::test]
+async fn unauthenticated_connection_may_have_many_unread_static_files_but_not_unlimited() {
+    let fixture = Fixture::start().await;
+    let stream = TcpStream::connect(fixture.address).await.unwrap();
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    // A flow-control window of one byte keeps every reply from being sent in full.
+    builder.initial_stream_window_size(1);
+    let (mut sender, connection) = builder.handshake::<_, Empty<Bytes>>(TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    let get_file = || Request::get("http://localhost/file").body(Empty::<Bytes>::new()).unwrap();
+    let mut unread = Vec::new();
+    while let Ok(response) = sender.send_request(get_file()).await {
+        assert_eq!(response.status().as_u16(), 200);
+        unread.push(response);
+        assert!(unread.len() < 80, "the number of unread replies should be limited");
+    }
+    assert!(unread.len() >= 60, "only {} files were served", unread.len());
+}
+
+#[tokio::test]
+async fn reply_that_a_browser_could_render_is_sandboxed() {
+    let fixture = Fixture::start().await;
+    let form = fixture.send("POST / HTTP/1.1\r\naccept: */*", "a=b").await;
+    for line in ["content-security-policy: default-src 'none'; sandbox", "x-content-type-options: nosniff"] {
+        assert!(form.contains(line), "{form}");
+    }
+    let call = fixture.send("POST / HTTP/1.1\r\naccept: */*\r\nx-amz-target: Bell.Ring", BODY).await;
+    assert!(!call.contains("content-security-policy"), "{call}");
 }
 
 #[test]

@@ -212,8 +212,8 @@ impl ClientConnection {
         UnauthenticatedMemory { connection: self, bytes: 0 }
     }
 
-    /// Counts a reply body of `length` bytes as unsent until the guard is dropped. Returns `None` if the client has too
-    /// many unread replies.
+    /// Counts a reply whose body occupies `length` bytes of memory as unsent until the guard is dropped. Returns `None`
+    /// if the client has too many unread replies.
     pub fn reserve_reply(self: &Arc<Self>, length: usize) -> Option<UnsentReply> {
         let bytes = length + REPLY_OVERHEAD_BYTES;
         let before = self.unsent_bytes.fetch_add(bytes, Ordering::Relaxed);
