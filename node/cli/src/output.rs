@@ -112,12 +112,17 @@ fn state(node: &Node) -> &'static str {
     }
 }
 
-/// Prints the node's startup message, with its URL on the first line.
+/// Prints the node's version and URL.
 pub fn welcome(url: &str) {
     announce(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
     if cfg!(debug_assertions) {
         announce("This is a debug build, several times slower than a release (`make release`)");
     }
+}
+
+/// Prints the URL of the web console.
+pub fn console(url: &str) {
+    announce(&format!("Console: {url}"));
 }
 
 /// Prints the URL at which the node serves DAX clients.

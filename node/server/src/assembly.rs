@@ -2,7 +2,7 @@
 
 use crate::{
     access_key::{self, RootKey, aws_env_commands},
-    audit, ca_rotation,
+    audit, ca_rotation, console,
     error::ServerError,
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
@@ -51,6 +51,8 @@ pub struct RunningNode {
     pub url: String,
     /// The URL advertised to clients, which may differ from the listen address.
     pub endpoint_url: String,
+    /// The URL of the web console, if the node serves it.
+    pub console_url: Option<String>,
     pub region: String,
     /// The URL for DAX clients, if the node serves them.
     pub accelerator_url: Option<String>,
@@ -173,7 +175,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let (network, rollback_guard) = membership.network(&node_settings, &opened.environment, &mut opened.registry)?;
     let mut gateway = node_settings.gateway();
     files.limit_connections(&mut gateway);
-    let waiting = StartupResponder::new(&node_settings.data, (&sockets, &tls), &gateway, &membership.member)?;
+    let waiting = StartupResponder::new(&node_settings, (&sockets, &tls), &gateway, &membership.member)?;
     let audit = audit::open(&node_settings, &membership.member, &opened.environment, &mut opened.registry)?;
     let join_policy = Arc::new(JoinPolicy::new(audit.clone()));
     if let Some(listener) = sockets.peers {
@@ -198,11 +200,13 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let (administration, functions) =
         start_services(&node_settings, &mut opened, &links, &network, &audit, plain_address)?;
     let socket = Socket::serve(admin_path, administration.clone())?;
-    let (gateway, others) = ((gateway, node_settings.clients.localnodes), (plain, sockets.operators, accelerator));
+    let gateway = (gateway, node_settings.clients.localnodes, console::files(&node_settings.clients, &region));
+    let others = (plain, sockets.operators, accelerator);
     let listeners =
         serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
     Ok(RunningNode {
         url,
+        console_url: console::url(&node_settings.clients, &endpoint_url),
         endpoint_url,
         region,
         accelerator_url,

@@ -8,7 +8,7 @@ use stator_dax_service::{
     RequestSource,
     server::{DaxServer, ListLimits},
 };
-use stator_gateway::{GatewayDeps, LiveNodes, Port, Probes, ReadinessCheck, Settings, Tls};
+use stator_gateway::{GatewayDeps, LiveNodes, Port, Probes, ReadinessCheck, Settings, StaticFiles, Tls};
 use stator_lambda_service::Functions;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{net::TcpListener, task::JoinHandle};
@@ -26,7 +26,7 @@ pub struct Listeners {
 /// Starts serving clients. `plain` is a listener without TLS for functions on this machine. `operators` is the separate
 /// listener for metrics.
 pub fn serve(
-    (settings, has_local_nodes): (Settings, bool),
+    (settings, has_local_nodes, static_files): (Settings, bool, Option<StaticFiles>),
     (listener, tls): (TcpListener, Option<Tls>),
     (plain, operators, accelerator): (Option<TcpListener>, Option<TcpListener>, Option<DaxPort>),
     administration: &Arc<Administration>,
@@ -44,6 +44,7 @@ pub fn serve(
     let probes = Probes {
         alive: has_local_nodes.then_some(alive),
         no_majority: Some(Box::new(move || NoMajority::seen_by(&probed_node))),
+        static_files,
         ..Probes::new(ready, registry)
     };
     let audit = Some(administration.audit.clone());

@@ -51,6 +51,8 @@ pub struct ClientSettings {
     pub allowed_hosts: Vec<String>,
     /// Whether the `/localnodes` endpoint is served.
     pub localnodes: bool,
+    /// Whether the web console is served.
+    pub console: bool,
     pub tls: Option<TlsSettings>,
 }
 

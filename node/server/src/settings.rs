@@ -152,6 +152,9 @@ pub struct ClientArgs {
     /// List live nodes at /localnodes, unauthenticated, for Alternator client libraries; use the same port on all nodes
     #[arg(long, env = "STATOR_LOCALNODES", help_heading = "Clients")]
     pub localnodes: bool,
+    /// Do not serve the web console at /console/
+    #[arg(long, env = "STATOR_NO_CONSOLE", help_heading = "Clients")]
+    pub no_console: bool,
 }
 
 /// Settings for communication with other nodes.

@@ -1,7 +1,7 @@
 //! Until its cluster accepts a starting node, the node rejects all requests with an explanation, on its ports and its
-//! admin socket.
+//! admin socket. It already serves the web console, so that the explanation can be read there.
 
-use crate::{error::ServerError, identity::Membership, sockets::Sockets};
+use crate::{console, error::ServerError, identity::Membership, node_settings::NodeSettings, sockets::Sockets};
 use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use stator_admin::RemoteCalls;
@@ -9,17 +9,9 @@ use stator_admin::{HealthMetrics, Socket, socket_path};
 use stator_assembly::gateway::{Backends, build};
 use stator_audit::Audit;
 use stator_cluster::{NoMajority, Node};
-use stator_gateway::{GatewayDeps, Port, Probes, ReadinessCheck, Settings, Tls};
+use stator_gateway::{GatewayDeps, Port, Probes, ReadinessCheck, Settings, StaticFiles, Tls};
 use stator_item::NodeId;
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    io,
-    os::fd::AsFd,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, io, os::fd::AsFd, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +23,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct StartupResponder {
     ports: Vec<(TcpListener, Port)>,
     settings: Settings,
+    static_files: Option<StaticFiles>,
     data: PathBuf,
     /// Peer addresses saved before this start. They are needed because the catalog may be unavailable without a
     /// majority.
@@ -39,7 +32,7 @@ pub struct StartupResponder {
 
 impl StartupResponder {
     pub fn new(
-        data: &Path,
+        node_settings: &NodeSettings,
         (sockets, tls): (&Sockets, &Option<Tls>),
         settings: &Settings,
         member: &Membership,
@@ -52,7 +45,8 @@ impl StartupResponder {
         Ok(StartupResponder {
             ports: ports.collect::<Result<_, _>>().map_err(ServerError::io("cannot listen for clients"))?,
             settings: Settings { is_starting: true, ..settings.clone() },
-            data: data.to_owned(),
+            static_files: console::files(&node_settings.clients, &member.region),
+            data: node_settings.data.clone(),
             contacts: member.contacts().map(|(node, address)| (node, address.to_owned())).collect(),
         })
     }
@@ -60,7 +54,7 @@ impl StartupResponder {
     /// Rejects requests with the reason why the node is still waiting, until the future is dropped.
     pub async fn serve(self, node: Arc<Node>, audit: Arc<Audit>) -> Result<Infallible, ServerError> {
         sleep(GRACE_PERIOD).await;
-        let StartupResponder { ports, settings, data, contacts } = self;
+        let StartupResponder { ports, settings, static_files, data, contacts } = self;
         let (unresponsive_sender, unresponsive) = watch::channel(unresponsive_peers(&contacts, &node).await);
         let (for_readiness, started) = (unresponsive.clone(), CancellationToken::new());
         let _cancel_on_drop = started.clone().drop_guard();
@@ -68,7 +62,8 @@ impl StartupResponder {
         let mut registry = Registry::default();
         let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
         registry.register_collector(Box::new(metrics));
-        let (environment, probes) = (node.environment().clone(), Probes::new(ready, registry));
+        let (environment, probes) =
+            (node.environment().clone(), Probes { static_files, ..Probes::new(ready, registry) });
         let deps = GatewayDeps { environment, tables: node.clone(), probes, settings, audit: None };
         let backends = Backends::new(node.partition_client(), node.accelerators.clone());
         let gateway = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(None)))).gateway;

@@ -50,6 +50,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
             allowed_origins: settings.browsers.allow_origin,
             allowed_hosts: settings.allow_host,
             localnodes: false,
+            console: true,
             tls: None,
         },
         accelerator: settings.accelerator,
@@ -80,6 +81,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
 
 fn print_startup_banner(running: &RunningNode, is_ephemeral: bool) {
     let data_note = if is_ephemeral { "data is deleted on exit".to_owned() } else { running.data() };
+    running.console_url.iter().for_each(|url| output::console(url));
     output::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| output::accelerator(url));
     output::announce(&format!("Press Ctrl-C to stop; {data_note}"));

@@ -73,6 +73,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
             allowed_origins: settings.browsers.allow_origin,
             allowed_hosts: Vec::new(),
             localnodes: settings.clients.localnodes,
+            console: !settings.clients.no_console,
             tls,
         },
         accelerator: settings.accelerator,
@@ -117,6 +118,7 @@ fn tls(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<TlsS
 
 fn print_startup_banner(running: &RunningNode) {
     output::welcome(&running.url);
+    running.console_url.iter().for_each(|url| output::console(url));
     running.accelerator_url.iter().for_each(|url| output::accelerator(url));
     output::announce(&running.data());
     if let Some(peers) = &running.peer_address {

@@ -67,8 +67,8 @@ impl Stator {
 
     /// Spawns the command and waits until the node prints the address that it serves.
     pub fn spawn(command: Command) -> Stator {
-        let (mut stator, mut line) = (Stator::launch(command), String::new());
-        stator.stdout.read_line(&mut line).expect("the read succeeds");
+        let mut stator = Stator::launch(command);
+        let line = stator.line_with("serves DynamoDB's API");
         let address = line.split_whitespace().find_map(|word| word.split_once("://"));
         stator.endpoint = address.unwrap_or_else(|| panic!("no address in {line:?}")).1.to_owned();
         stator
