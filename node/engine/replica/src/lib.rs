@@ -41,7 +41,7 @@ pub use claims::{Claim, Claims, ItemRange, StoredReplica};
 pub use effects_memory::EffectsMemory;
 pub use expiry_pass::ExpiryPass;
 pub use ingestion::compact_removed;
-pub use load::CountedLoad;
+pub use load::{CountedLoad, HEAT_MAP_RANGES, LoadByToken};
 pub use metering::{CapacityRequest, ConsumedHalfUnits, Meters, Throttling};
 pub use metrics::Metrics;
 pub use region_clocks::RegionClocks;

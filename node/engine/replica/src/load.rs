@@ -1,10 +1,15 @@
-//! Counts a replica's reads and writes for the balancer, and samples the keys that they access.
+//! Counts a replica's reads and writes for the balancer and the heat map, and samples the keys that they access.
 //!
 //! A command costs one atomic addition. Only one in 16 takes a lock, to record its key.
 
+mod distribution;
+
+pub use distribution::{HEAT_MAP_RANGES, LoadByToken};
+
+use distribution::Distribution;
 use parking_lot::Mutex;
 use stator_capacity::insights::AccessedKey;
-use stator_catalog::CapacityKind;
+use stator_catalog::{CapacityKind, TokenRange};
 use stator_commands::{Command, capacity::Units};
 use stator_item::{KeyPart, Token, key::row_key_token};
 use std::{
@@ -19,6 +24,8 @@ const SAMPLES_MAX: usize = 64;
 const SCATTER: u64 = 0x9E37_79B9_7F4A_7C15;
 /// The write capacity units of 4 KiB, the size that counts as one request.
 const WRITE_UNITS_PER_REQUEST: u64 = 4;
+/// The load of a write in the heat map, where a read counts 1.
+const WRITE_WEIGHT: u64 = 3;
 
 /// The work that a replica has done since it was last asked. A request counts once for each 4 KiB.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -49,6 +56,9 @@ struct Samples {
     lead: usize,
     /// The counters at the last [`LoadCounter::take`]. They are never reset, because they also select the samples.
     taken: (u64, u64),
+    distribution: Distribution,
+    /// The weighted sum of the counters at the last [`LoadCounter::take_by_token`].
+    taken_by_token: u64,
 }
 
 impl Samples {
@@ -71,15 +81,21 @@ impl Samples {
 impl LoadCounter {
     /// Counts a client's command that consumed `units` of capacity.
     pub fn count(&self, command: &Command, kind: CapacityKind, units: Units) {
-        let picked = match kind {
-            CapacityKind::Read => add(&self.reads, units.halves().div_ceil(2)),
-            CapacityKind::Write => add(&self.writes, units.halves().div_ceil(2 * WRITE_UNITS_PER_REQUEST)),
+        let (counter, amount, weight) = match kind {
+            CapacityKind::Read => (&self.reads, units.halves().div_ceil(2), 1),
+            CapacityKind::Write => (&self.writes, units.halves().div_ceil(2 * WRITE_UNITS_PER_REQUEST), WRITE_WEIGHT),
         };
-        let Some(picked) = picked else { return };
+        let Some(picked) = add(counter, amount) else { return };
+        let load = amount.saturating_mul(weight);
         let mut keys = AccessedKey::of(command);
         if let Some(at) = picked.checked_rem(keys.len()) {
             let key = keys.swap_remove(at).hash;
-            self.samples.lock().add(Token::of_all(&key), key);
+            let token = Token::of_all(&key);
+            let mut samples = self.samples.lock();
+            samples.distribution.add(Some(token), load);
+            samples.add(token, key);
+        } else {
+            self.samples.lock().distribution.add(None, load);
         }
     }
 
@@ -87,7 +103,9 @@ impl LoadCounter {
     pub fn count_index_writes<'a>(&self, row_keys: impl Iterator<Item = &'a [u8]>) {
         for row_key in row_keys.filter(|_| add(&self.writes, 1).is_some()) {
             if let Ok((_, token)) = row_key_token(row_key) {
-                self.samples.lock().add(token, Vec::new());
+                let mut samples = self.samples.lock();
+                samples.distribution.add(Some(token), WRITE_WEIGHT);
+                samples.add(token, Vec::new());
             }
         }
     }
@@ -113,6 +131,16 @@ impl LoadCounter {
             frequent_key: samples.frequent_key.clone(),
         }
     }
+
+    /// Returns the load since the last call, or `None` if there was none. `tokens` is the partition's range. Does not
+    /// affect [`LoadCounter::take`].
+    pub fn take_by_token(&self, tokens: TokenRange) -> Option<LoadByToken> {
+        let mut samples = self.samples.lock();
+        let (reads, writes) = (self.reads.load(Ordering::Relaxed), self.writes.load(Ordering::Relaxed));
+        let counted = reads.wrapping_add(writes.wrapping_mul(WRITE_WEIGHT));
+        let load = counted.wrapping_sub(std::mem::replace(&mut samples.taken_by_token, counted));
+        (load > 0).then(|| samples.distribution.take(load, tokens))
+    }
 }
 
 /// Adds to a counter. For one call in 16, returns an arbitrary number with which to choose a key to sample.
@@ -133,6 +161,18 @@ mod tests {
             sampled[number % 16] += add(&counter, 1).map_or(0, |_| 1);
         }
         assert!(sampled.iter().all(|count| (16..=24).contains(count)), "{sampled:?}");
+    }
+
+    #[test]
+    fn take_and_take_by_token_each_return_the_whole_load_once() {
+        let counter = LoadCounter::default();
+        let by_token = || counter.take_by_token(TokenRange::ALL).map(|load| load.iter().sum::<f32>());
+        add(&counter.reads, 34);
+        add(&counter.writes, 10);
+        assert_eq!((by_token(), by_token()), (Some(64.0), None));
+        add(&counter.reads, 128);
+        let load = counter.take();
+        assert_eq!((load.reads, load.writes, by_token()), (162, 10, Some(128.0)));
     }
 
     #[test]

@@ -182,6 +182,11 @@ impl Replica {
         self.shared.metering.load.take()
     }
 
+    /// Returns the load that this replica has served since the last call, by token range, or `None` if there was none.
+    pub fn take_load_by_token(&self) -> Option<crate::LoadByToken> {
+        self.shared.metering.load.take_by_token(self.description().tokens)
+    }
+
     /// Executes a command and waits for its reply until the request's deadline.
     pub async fn submit(&self, request: Request) -> Result<Reply, Refusal> {
         if let Some(reason) = self.shared.unusable() {
