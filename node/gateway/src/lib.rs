@@ -44,6 +44,7 @@ pub use authorization::{ANY_RESOURCE, Action, Peer, Resource};
 pub use body::BODY_BYTES_MAX;
 pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayDeps};
+pub use metrics::OperationTotals;
 pub use pipeline::Call;
 pub use probes::{LiveNodes, Probes, ReadinessCheck, StaticFiles};
 pub use regions::Forwarder;

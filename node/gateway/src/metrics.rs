@@ -11,7 +11,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_environment::Register;
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 /// Metric labels, as pairs of name and value.
 type Labels<const N: usize> = [(&'static str, Cow<'static, str>); N];
@@ -42,6 +42,19 @@ impl ConnectionMetrics {
     }
 }
 
+/// The requests of one operation since the node started.
+pub struct OperationTotals {
+    /// The latency of all requests, including those that failed.
+    pub seconds: Histogram,
+    /// The requests that failed with status 5xx.
+    pub server_errors: u64,
+    pub throttles: u64,
+}
+
+/// The names of the errors that tell a client to slow down.
+const THROTTLING_ERRORS: [&str; 3] =
+    ["ProvisionedThroughputExceededException", "RequestLimitExceeded", "ThrottlingException"];
+
 /// All metrics of the gateway.
 pub struct Metrics {
     requests: Family<Labels<1>, Counter>,
@@ -49,6 +62,13 @@ pub struct Metrics {
     /// The `requests` and `seconds` series of the preregistered operations, cached to avoid a label lookup.
     by_operation: BTreeMap<&'static str, (Counter, Histogram)>,
     errors: Family<Labels<2>, Counter>,
+    /// The replies with status 5xx, by operation. Not registered, because `errors` has them by name.
+    server_errors: Family<Labels<1>, Counter>,
+    /// The latency in seconds of the requests that a service has classified as reads. Not registered, because `seconds`
+    /// has them by operation.
+    pub classified_reads: Histogram,
+    /// Like `classified_reads`, for writes.
+    pub classified_writes: Histogram,
     pub(crate) connections: ConnectionMetrics,
     pub accepted_connections: Counter,
     pub requests_in_flight: Gauge,
@@ -83,6 +103,9 @@ impl Metrics {
             requests,
             seconds,
             errors: registry.metric("errors", "Requests answered with an error, by operation and error type"),
+            server_errors: Family::default(),
+            classified_reads: new(),
+            classified_writes: new(),
             connections: ConnectionMetrics {
                 connections: registry.metric("connections", "Open connections that have sent an authenticated request"),
                 unauthenticated: registry.metric(
@@ -112,6 +135,24 @@ impl Metrics {
         }
     }
 
+    /// Returns the totals of the operation with this `operation` label, or `None` if it has no series yet.
+    pub fn totals(&self, operation: &'static str) -> Option<OperationTotals> {
+        let label: Labels<1> = [("operation", operation.into())];
+        let seconds = self.seconds.get(&label)?.clone();
+        let server_errors = self.server_errors.get(&label).map_or(0, |counter| counter.get());
+        let errors_named = |error: &'static str| {
+            let labels: Labels<2> = [("operation", operation.into()), ("error", error.into())];
+            self.errors.get(&labels).map_or(0, |counter| counter.get())
+        };
+        let throttles = THROTTLING_ERRORS.into_iter().map(errors_named).sum();
+        Some(OperationTotals { seconds, server_errors, throttles })
+    }
+
+    pub(crate) fn completed_classified(&self, is_write: bool, took: Duration) {
+        let seconds = if is_write { &self.classified_writes } else { &self.classified_reads };
+        seconds.observe(took.as_secs_f64());
+    }
+
     /// Updates the metrics for a completed request.
     pub(crate) fn completed(&self, request: &CompletedRequest<'_>) {
         self.sent_bytes.inc_by(request.sent_bytes as u64);
@@ -128,8 +169,31 @@ impl Metrics {
             self.requests.get_or_create(&label).inc();
             self.seconds.get_or_create(&label).observe(took);
         }
+        if request.status >= 500 {
+            self.server_errors.get_or_create(&[("operation", operation.clone())]).inc();
+        }
         if let Some(error) = &request.error {
             self.errors.get_or_create(&[("operation", operation), ("error", error.clone())]).inc();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn totals_count_only_the_throttling_errors_of_the_operation() {
+        let metrics = Metrics::new(&mut Registry::default(), &["GetItem"]);
+        for (operation, error) in [
+            ("GetItem", "ThrottlingException"),
+            ("GetItem", "ProvisionedThroughputExceededException"),
+            ("GetItem", "ValidationException"),
+            ("PutItem", "ThrottlingException"),
+        ] {
+            metrics.errors.get_or_create(&[("operation", operation.into()), ("error", error.into())]).inc();
+        }
+        assert_eq!(metrics.totals("GetItem").map(|totals| (totals.throttles, totals.server_errors)), Some((2, 0)));
+        assert!(metrics.totals("Query").is_none());
     }
 }

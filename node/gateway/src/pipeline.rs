@@ -25,7 +25,7 @@ use std::{
     borrow::Cow,
     panic::AssertUnwindSafe,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -45,6 +45,8 @@ pub struct Call<'c> {
     pub reply_memory: ReplyMemory<'c>,
     /// Whether an authorization decision was made for the request.
     pub(crate) is_decided: AtomicBool,
+    /// Whether the request writes, if the service has called [`Call::classify`].
+    pub(crate) is_write: OnceLock<bool>,
     /// The connection on which the request arrived, if it came from an HTTP listener.
     pub(crate) connection: Option<&'c Arc<ClientConnection>>,
 }
@@ -66,9 +68,16 @@ impl<'c> Call<'c> {
             received,
             trail,
             reply_memory,
+            is_write: OnceLock::new(),
             is_decided: AtomicBool::new(false),
             connection: None,
         }
+    }
+
+    /// Counts the request in `classified_writes` or `classified_reads` of the gateway's metrics. This is for operations
+    /// that can do either, such as ExecuteStatement. A second call has no effect.
+    pub fn classify(&self, is_write: bool) {
+        self.is_write.get_or_init(|| is_write);
     }
 
     /// Returns the admitted request with its body, or the error with which it was rejected.
@@ -290,6 +299,9 @@ fn complete<S: Service>(
     response.body_mut().pending = call.reply_memory.finish(response.body().len());
     // For a forwarded request, the specific error name is in the other region's audit log.
     audit_guard.end(error.clone().or_else(|| (!response.status().is_success()).then(|| "RemoteRegionError".into())));
+    if let Some(is_write) = call.is_write.get() {
+        gateway.metrics.completed_classified(*is_write, took);
+    }
     gateway.record(&CompletedRequest {
         id: call.id,
         caller: call.caller().map(|caller| caller.access_key.as_str()),

@@ -44,6 +44,7 @@ async fn execute(
 ) -> Result<(), ApiError> {
     match input.execution(table)? {
         Execution::Write(routed) => {
+            handler.call.classify(true);
             let (token, mut command) = (routed.token, routed.command);
             if write_returns_item(&command) {
                 wait_before_write(handler).await?;
@@ -55,6 +56,7 @@ async fn execute(
             input.render_written(table, outcome, &mut handler.out)
         }
         Execution::Read(mut pages) => {
+            handler.call.classify(false);
             pages.set_cluster_format(handler.gateway.tables.catalog().format());
             let (client, memory, deadline) = (handler.partition_client, &handler.call.reply_memory, handler.deadline);
             let read = input.consistency();
@@ -76,6 +78,7 @@ pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) 
     }
     input.authorize(|action| handler.authorize(action));
     let (mut batch, commands) = input.commands(&tables);
+    handler.call.classify(commands.iter().any(|one| one.command.is_write()));
     if commands.iter().any(|one| write_returns_item(&one.command)) {
         wait_before_write(handler).await?;
     }
