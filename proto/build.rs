@@ -34,6 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stator/anti_entropy.proto",
         "stator/scale_out.proto",
         "stator/console.proto",
+        "stator/history.proto",
     ];
     println!("cargo:rerun-if-changed=stator");
     let descriptors = protox::compile(files, ["."])?;

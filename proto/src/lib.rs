@@ -49,6 +49,11 @@ mod packages {
     }
 }
 
+/// The samples that nodes fetch from each other for the web console.
+pub mod history {
+    tonic::include_proto!("stator.history.v1");
+}
+
 /// Returns the name that the `.proto` files give to the method at a gRPC path.
 pub fn method_name(path: &str) -> &str {
     let wire_name = path.rsplit('/').next().unwrap_or_default();

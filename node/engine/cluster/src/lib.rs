@@ -18,6 +18,7 @@ mod error;
 mod forward;
 pub mod health;
 mod heartbeat;
+pub mod history;
 mod host;
 mod impairments;
 mod intents;

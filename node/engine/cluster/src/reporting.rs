@@ -56,6 +56,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         },
         Message::Report => Answer::Report(report(client, host)),
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
+        Message::History(request) => Answer::History(crate::history::read_own(host, &request)),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
         Message::LedPartitions => Answer::LedPartitions(led_partitions(client, host)),
         Message::Load(request) => Answer::Load(balance::report(host, request).await),

@@ -77,6 +77,8 @@ pub(crate) enum Message {
     AppliedIndex { partition: PartitionId },
     /// Requests the claims and states of the receiver's replicas, for `stator recover`. Since cluster format 8.
     Claims,
+    /// Requests samples of the receiver's history for the web console. Since cluster format 8.
+    History(bytes::Bytes),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -137,6 +139,8 @@ pub(crate) enum Answer {
     Claims(StoredReplicas),
     /// An inventory without the bytes of its large catalog, and the first piece of those. Since cluster format 8.
     InventoryWithPiece(Inventory, #[serde(with = "stator_format::versioned")] Piece),
+    /// The encoded samples, or `None` if the node is still starting or cannot decode the request.
+    History(Option<bytes::Bytes>),
 }
 
 /// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].
