@@ -11,6 +11,7 @@ mod balance;
 mod ca;
 pub mod client;
 mod health;
+mod history;
 mod join_secrets;
 mod keys;
 mod nodes;
@@ -27,6 +28,7 @@ mod work;
 pub use admission::JoinPolicy;
 pub use ca::{cluster_name, new_authority, signing_authority};
 pub use health::serve_health;
+pub use history::{History, serve_history};
 pub use keys::KeyPair;
 pub use readiness::{HealthMetrics, readiness};
 pub use remote::{ADMIN_TARGET_PREFIX, RemoteCalls};
@@ -79,6 +81,7 @@ pub struct Administration {
     pub logs: Arc<Logs>,
     pub audit: Arc<stator_audit::Audit>,
     pub runner: Arc<Runner>,
+    pub history: Arc<History>,
     pub environment: Environment,
     pub data: PathBuf,
     pub rows: Arc<RocksRows>,

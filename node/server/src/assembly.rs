@@ -20,7 +20,7 @@ use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
 use stator_admin::{
-    Administration, JoinPolicy, KeyPair, Socket,
+    Administration, History, JoinPolicy, KeyPair, Socket,
     client::{connect, endpoint},
     socket_path,
 };
@@ -80,6 +80,7 @@ struct NodeResources {
     directory: DataDirectory,
     failure: Arc<watch::Sender<Option<String>>>,
     log: Arc<FileLog>,
+    log_metrics: LogMetrics,
     rows: Arc<RocksRows>,
 }
 
@@ -92,18 +93,19 @@ impl NodeResources {
         node_settings.stores.create_folders();
         let mut registry = Registry::default();
         let failure = Arc::new(watch::Sender::new(None));
-        let metrics = LogMetrics::new(&mut registry);
+        let log_metrics = LogMetrics::new(&mut registry);
         let memory_bytes = node_settings.memory_budget().storage;
         let storage = stator_storage::Settings { memory_bytes, ..node_settings.storage.clone() };
         let storage = storage.for_disk(directory.path());
-        let log = FileLog::open(&directory.log_path(), &storage, metrics)?;
+        let log = FileLog::open(&directory.log_path(), &storage, log_metrics.clone())?;
         let log_failure = failure.clone();
         log.on_failure(Box::new(move |error| {
             log_failure.send_replace(Some(format!("cannot write the Raft log: {error}")));
         }));
         let rows = RocksRows::open(&directory.rows_path(), &storage)?;
         rows.register(&mut registry);
-        Ok(NodeResources { environment, registry, directory, failure, log: Arc::new(log), rows: Arc::new(rows) })
+        let (log, rows) = (Arc::new(log), Arc::new(rows));
+        Ok(NodeResources { environment, registry, directory, failure, log, log_metrics, rows })
     }
 
     fn node_deps(
@@ -254,6 +256,7 @@ fn start_services(
         logs: functions.logs.clone(),
         audit: audit.clone(),
         runner: functions.runner.clone(),
+        history: History::new(&opened.log_metrics),
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         rows: opened.rows.clone(),

@@ -1,7 +1,7 @@
 //! Starts and stops the node's client-facing servers (HTTP and DAX).
 
 use prometheus_client::registry::Registry;
-use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health};
+use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health, serve_history};
 use stator_assembly::gateway::{Backends, ForwardedRequests, build};
 use stator_cluster::NoMajority;
 use stator_dax_service::{
@@ -61,6 +61,7 @@ pub fn serve(
     let dynamodb = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(Some(administration.clone())))));
     let gateway = dynamodb.gateway.clone();
     serve_health(administration);
+    serve_history(administration, &gateway);
     links.serve_clients(Arc::new(ForwardedRequests(gateway.clone())));
     let shutdown = CancellationToken::new();
     if let Some(tls) = tls.clone() {

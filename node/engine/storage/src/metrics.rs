@@ -12,7 +12,7 @@ stator_environment::metrics! {
     /// The Raft log's metrics. Clones share the same underlying values.
     #[derive(Clone, Debug)]
     pub struct LogMetrics in "stator_storage" {
-        pub(crate) sync_seconds: Histogram as "log_sync_seconds"
+        pub sync_seconds: Histogram as "log_sync_seconds"
             = Histogram::new(exponential_buckets(0.000_05, 2.0, 18)) =>
             "Time taken to sync a batch of Raft log writes to disk, in seconds",
         pub(crate) batch_bytes: Histogram as "log_batch_bytes" = Histogram::new(exponential_buckets(64.0, 4.0, 10)) =>
