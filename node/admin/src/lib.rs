@@ -23,6 +23,7 @@ mod resize;
 mod socket;
 mod status;
 mod token;
+mod verdict;
 mod work;
 
 pub use admission::JoinPolicy;
@@ -34,6 +35,7 @@ pub use readiness::{HealthMetrics, readiness};
 pub use remote::{ADMIN_TARGET_PREFIX, RemoteCalls};
 pub use socket::{Socket, SocketError, socket_path};
 pub use status::NODE_DOWN_TIMEOUT;
+pub use verdict::{Health, HealthStatus};
 
 use futures::StreamExt;
 use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_catalog, change_error_status};

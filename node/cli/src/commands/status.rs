@@ -3,7 +3,6 @@
 
 mod balance;
 mod frame;
-pub mod health;
 mod work;
 
 use super::connection::{call_failed, connect_any};
@@ -11,8 +10,8 @@ use crate::{
     args::{AnyTarget, status::StatusSettings},
     output,
 };
-use health::HealthStatus;
 use serde_json::{Value, json};
+use stator_admin::HealthStatus;
 use stator_admin_common::{Size, text};
 use stator_environment::Environment;
 use stator_proto::admin::{

@@ -5,7 +5,7 @@ use super::{
     faults::Fault,
     shop::{self, CUSTOMERS},
 };
-use crate::commands::status::health::HealthStatus;
+use stator_admin::HealthStatus;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},

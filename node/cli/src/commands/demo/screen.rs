@@ -1,7 +1,7 @@
 //! Renders the demo's state as text. The screen fits 80 columns and 24 rows, even with two regions.
 
 use super::board::{Board, Node, OrderStats, Region};
-use crate::commands::status::health::Health;
+use stator_admin::Health;
 use stator_admin_common::text;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use super::{
     cluster::{Cluster, Node, POLL_INTERVAL, START_TIMEOUT},
     faults::Fault,
 };
-use crate::commands::status::health::{Health, HealthStatus};
+use stator_admin::{Health, HealthStatus};
 use stator_proto::admin::StatusReply;
 use std::{cell::RefCell, time::Duration};
 use tokio::time::{Instant, sleep, timeout};

@@ -1,6 +1,6 @@
 //! Evaluates the cluster's health and produces advice for the operator, as a pure function of the status reply.
 
-use stator_admin::NODE_DOWN_TIMEOUT;
+use crate::NODE_DOWN_TIMEOUT;
 use stator_admin_common::text;
 use stator_cluster::NoMajority;
 use stator_item::{NodeId, PartitionId};
@@ -138,6 +138,7 @@ impl GroupProblems {
         let changing: BTreeSet<u64> = changing.map(|table| table.id).collect();
         let retired = status.partitions.iter().filter(|partition| partition.retired).map(|partition| partition.id);
         let retired: BTreeSet<u64> = retired.collect();
+        let without_majority: BTreeSet<u64> = status.without_majority.iter().copied().collect();
         let served = status
             .partitions
             .iter()
@@ -154,7 +155,7 @@ impl GroupProblems {
             let is_voting = |replica: &&Replica| alive.contains(&replica.node);
             let members = voters().filter(|replica| status.nodes.iter().any(|node| node.id == replica.node));
             let lacks_majority =
-                2 * voters().filter(is_voting).count() <= voters().count() || status.without_majority.contains(&id);
+                2 * voters().filter(is_voting).count() <= voters().count() || without_majority.contains(&id);
             let lacks_replica = storing_nodes >= VOTERS && members.count() < VOTERS;
             if retired.contains(&id) {
                 // A retired partition may be deleted at any moment, so a missing leader or report is no problem.
