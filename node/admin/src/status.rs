@@ -55,10 +55,6 @@ impl Administration {
             &self.data,
         );
         let (streams, unfinished) = (node_health.streams(&catalog), node_health.work());
-        let table = |description: &TableDescription, partitions: &[Partition]| Table {
-            stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
-            ..snapshot.table(&catalog, description, partitions)
-        };
         let answering = snapshot.reports.keys().copied().collect();
         let cluster = catalog.identity();
         let own = snapshot.reports.get(&self.node.id());
@@ -68,6 +64,11 @@ impl Administration {
             .filter(|partition| partition.id != PartitionId::CATALOG)
             .map(|partition| snapshot.partition(&catalog, partition))
             .collect();
+        let totals = totals_by_table(&partitions);
+        let table = |description: &TableDescription| Table {
+            stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
+            ..snapshot.table(&catalog, description, totals.get(&description.id).copied().unwrap_or_default())
+        };
         let verifications = anti_entropy::verifications(&catalog, self.environment.clock.wall_ms());
         let region_warnings = anti_entropy::warnings(&verifications, &self.data);
         StatusReply {
@@ -84,7 +85,7 @@ impl Administration {
                 .map_or_else(Vec::new, |group| snapshot.replicas(group)),
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
             nodes: catalog.joined_nodes().map(|node| snapshot.node(&catalog, node, &self.node.impairments)).collect(),
-            tables: catalog.tables().map(|description| table(description, &partitions)).collect(),
+            tables: catalog.tables().map(|description| table(description)).collect(),
             warnings: [
                 region_warnings,
                 archive_warnings,
@@ -215,10 +216,10 @@ impl ClusterSnapshot {
         inherited.or_else(|| own(partition)).unwrap_or_default()
     }
 
-    fn table(&self, catalog: &Catalog, description: &TableDescription, partitions: &[Partition]) -> Table {
+    fn table(&self, catalog: &Catalog, description: &TableDescription, totals: TableTotals) -> Table {
         // The consumers of a retired partition keep running until they have processed its last change.
         let sources = catalog.routing().partitions(description.id).chain(Resizes(catalog).retired(description.id));
-        let mut summary = table(description, partitions);
+        let mut summary = table(description, totals);
         for partition in sources {
             let reports: Vec<_> = self.reports_of(partition.id).collect();
             let Some((_, report)) = leader(&reports) else { continue };
@@ -271,15 +272,33 @@ fn leader<'a>(reports: &[&'a (NodeId, ReplicaReport)]) -> Option<&'a (NodeId, Re
     reports.iter().copied().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
 }
 
-fn table(table: &TableDescription, partitions: &[Partition]) -> Table {
-    let own = || partitions.iter().filter(|partition| partition.table_id == table.id.0 && !partition.retired);
+/// The sums over a table's partitions, without the retired ones.
+#[derive(Clone, Copy, Default)]
+struct TableTotals {
+    partitions: u64,
+    items: u64,
+    bytes: u64,
+}
+
+fn totals_by_table(partitions: &[Partition]) -> BTreeMap<TableId, TableTotals> {
+    let mut tables: BTreeMap<TableId, TableTotals> = BTreeMap::new();
+    for partition in partitions.iter().filter(|partition| !partition.retired) {
+        let totals = tables.entry(TableId(partition.table_id)).or_default();
+        totals.partitions += 1;
+        totals.items += partition.items;
+        totals.bytes += partition.bytes;
+    }
+    tables
+}
+
+fn table(table: &TableDescription, TableTotals { partitions, items, bytes }: TableTotals) -> Table {
     Table {
         id: table.id.0,
         name: table.name.clone(),
         status: table.status.name().to_owned(),
-        partitions: own().count() as u64,
-        items: own().map(|partition| partition.items).sum(),
-        bytes: own().map(|partition| partition.bytes).sum(),
+        partitions,
+        items,
+        bytes,
         lags_ms: Default::default(),
         stream_bytes: 0,
     }
