@@ -33,6 +33,9 @@ pub enum Category {
     /// Always recorded, but never waits for a mandatory audit log to catch up, because operators use such operations to
     /// find out that the log is stuck.
     Diagnostic,
+    /// A read that reveals no items and that dashboards repeat every few seconds. Recorded only if access is denied,
+    /// because it would otherwise push other events out of the log. Like `Diagnostic`, it never waits for the log.
+    Monitoring,
 }
 
 /// Records a request in the audit log when dropped, so that a caller cannot avoid the log by disconnecting.
@@ -62,7 +65,8 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
         let gateway = self.call.gateway;
         let Some(audit) = gateway.audit.as_ref().filter(|audit| audit.blocks_requests()) else { return Ok(()) };
         let is_unrecorded = self.category == Category::Data && !audit.settings.records_items();
-        if self.call.admitted().is_err() || self.category == Category::Diagnostic || is_unrecorded {
+        let never_waits = matches!(self.category, Category::Diagnostic | Category::Monitoring);
+        if self.call.admitted().is_err() || never_waits || is_unrecorded {
             return Ok(());
         }
         let (environment, operation) = (&gateway.environment, self.operation.take());
@@ -89,6 +93,9 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
             Ok(admitted) => &*admitted.body.bytes,
             Err(error) => return self.unauthenticated_event(error),
         };
+        if self.category == Category::Monitoring && self.error.as_deref() != Some(ACCESS_DENIED) {
+            return None;
+        }
         let (name, accesses) = (self.operation.as_deref()?, call.trail.take());
         let is_data = self.category == Category::Data;
         if is_data && accesses.tables.is_empty() && accesses.denial.is_none() {
