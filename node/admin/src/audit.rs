@@ -14,6 +14,7 @@ use stator_cluster::Node;
 use stator_proto::{
     admin as calls,
     backups::{self, restore_table_request::RestorePoint},
+    console,
 };
 use std::{convert::Infallible, mem, sync::Arc, time::Duration};
 use tonic::{Code, Status, body::Body};
@@ -55,9 +56,6 @@ pub(super) async fn serve_audited(
 }
 
 pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
-    fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
-        read(body).map_or(Value::Null, to_json)
-    }
     // Log the ID of an access key or join secret only if it exists, because the caller may have passed a secret instead
     // of its ID.
     let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
@@ -113,7 +111,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "CancelRestore" => of(body, |call: backups::CancelRestoreRequest| json!({ "targetTableName": call.target })),
         "StartTestRestore" => of(body, |call: backups::StartTestRestoreRequest| json!({ "tableName": call.table })),
         "EndTestRestore" => of(body, |call: backups::EndTestRestoreRequest| json!({ "tableName": call.table })),
-        _ => Value::Null,
+        _ => console_parameters(name, body),
     };
     for member in fields.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
         if let Value::String(text) = member {
@@ -121,6 +119,23 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         }
     }
     fields
+}
+
+fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
+    read(body).map_or(Value::Null, to_json)
+}
+
+fn console_parameters(name: &str, body: &[u8]) -> Value {
+    let table = |name: String| json!({ "tableName": name });
+    match name {
+        "DescribeCluster" => of(body, |call: console::DescribeClusterRequest| table(call.table)),
+        "DescribeTableBackups" => of(body, |call: console::DescribeTableBackupsRequest| table(call.table)),
+        "DescribeTableRestore" => of(body, |call: console::DescribeTableRestoreRequest| table(call.table)),
+        "GetHeatMap" => of(body, |call: console::GetHeatMapRequest| table(call.table)),
+        "GetMetrics" => of(body, |call: console::GetMetricsRequest| json!({ "node": call.node })),
+        "ListMappingLags" => of(body, |call: console::ListMappingLagsRequest| json!({ "functionName": call.function })),
+        _ => Value::Null,
+    }
 }
 
 /// Leaves out the value of a key, because it is part of an item.

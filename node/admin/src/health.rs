@@ -20,7 +20,7 @@ use stator_cluster::{
 use stator_environment::Environment;
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_partition::streams::stream_bytes;
-use stator_proto::admin::{NodeHealth, Streams};
+use stator_proto::admin::{MappingLag, NodeHealth, Streams};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
@@ -102,6 +102,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         stream_quota_bytes: health::stream_quota_bytes(&admin.node),
         work: work::encode(&admin.node.progress.reports()),
         queued_invocations: admin.runner.queued_invocations() as u64,
+        mapping_lags: stator_lambda_service::admin::own_mapping_lags(&admin.node),
         archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
     }
 }
@@ -191,6 +192,11 @@ impl ClusterHealth {
     /// Returns the id of each node on which invocations are waiting for a function instance, and their number.
     pub fn queued_invocations(&self) -> impl Iterator<Item = (u64, u64)> {
         self.reports.iter().map(|(node, report)| (node.0, report.queued_invocations)).filter(|(_, count)| *count > 0)
+    }
+
+    /// Returns the lags of event source mappings that the nodes have reported.
+    pub fn mapping_lags(&self) -> Vec<&MappingLag> {
+        self.reports.values().flat_map(|report| &report.mapping_lags).collect()
     }
 
     /// Returns the unfinished background work of all nodes.

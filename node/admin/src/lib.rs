@@ -32,7 +32,7 @@ pub use health::serve_health;
 pub use history::{History, serve_history};
 pub use keys::KeyPair;
 pub use readiness::{HealthMetrics, readiness};
-pub use remote::{ADMIN_TARGET_PREFIX, RemoteCalls};
+pub use remote::{ADMIN_TARGET_PREFIX, RemoteCalls, RemoteState};
 pub use socket::{Socket, SocketError, socket_path};
 pub use status::NODE_DOWN_TIMEOUT;
 pub use verdict::{Health, HealthStatus};
@@ -84,6 +84,7 @@ pub struct Administration {
     pub audit: Arc<stator_audit::Audit>,
     pub runner: Arc<Runner>,
     pub history: Arc<History>,
+    pub remote: RemoteState,
     pub environment: Environment,
     pub data: PathBuf,
     pub rows: Arc<RocksRows>,

@@ -5,11 +5,21 @@
 //! and errors use DynamoDB's format, so calls pass through any proxy in front of the client port. Calls that create or
 //! reveal secrets, or need access to a node's machine, are not served here.
 
-use super::Administration;
+mod cache;
+mod cluster;
+mod operations;
+mod policies;
+mod reads;
+mod resizes;
+
+use crate::{Administration, health::ClusterHealth, resize};
+use cache::Cached;
+use cluster::Overview;
 use http::{HeaderValue, request};
+use operations::{OPERATIONS, Operation};
 use prost::Message;
+use resizes::RunningResizes;
 use stator_aws::Error;
-use stator_cluster::NoMajority;
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_service::handler::Rights;
 use stator_gateway::{
@@ -17,8 +27,8 @@ use stator_gateway::{
     reply::{JSON_1_0, json_error, typed},
     target,
 };
-use stator_proto::admin::{InsightsRequest, StatusReply, TailReply, TailRequest, admin_server::Admin};
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use stator_proto::admin::{ListRegionsReply, MergeTableRequest, SplitTableRequest, admin_server::Admin};
+use std::{borrow::Cow, sync::Arc};
 use tonic::{Code, Request, Response, Status};
 
 /// Prefix of the `X-Amz-Target` header of admin requests. The operation's name follows it.
@@ -29,27 +39,14 @@ pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Size of a gRPC frame header: a one-byte compression flag (always 0) and a four-byte length.
 const FRAME_HEADER_BYTES: usize = 5;
 
-/// An admin operation that is available on the client port.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Operation {
-    FindLogs,
-    HoldNodes,
-    Insights,
-    ListNodes,
-    RemoveNode,
-    Status,
-    Tail,
+/// The state that the admin calls on the client port share.
+#[derive(Default)]
+pub struct RemoteState {
+    overview: Cached<Arc<Overview>>,
+    health: Cached<Arc<ClusterHealth>>,
+    regions: Cached<Result<ListRegionsReply, Status>>,
+    resizes: RunningResizes,
 }
-
-const OPERATIONS: [(&str, Operation); 7] = [
-    ("FindLogs", Operation::FindLogs),
-    ("HoldNodes", Operation::HoldNodes),
-    ("Insights", Operation::Insights),
-    ("ListNodes", Operation::ListNodes),
-    ("RemoveNode", Operation::RemoveNode),
-    ("Status", Operation::Status),
-    ("Tail", Operation::Tail),
-];
 
 /// The admin API as a service of the gateway. Holds `None` while the node is starting.
 pub struct RemoteCalls(pub Option<Arc<Administration>>);
@@ -66,19 +63,19 @@ impl Handler for RemoteCalls {
     }
 
     fn category(request: &Self::Request) -> Category {
-        if matches!(request, Some((_, Operation::Status))) { Category::Diagnostic } else { Category::Management }
+        request.map_or(Category::Management, |(_, operation)| operation.category())
     }
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         let (name, operation) = request.ok_or(Error::UnknownOperation)?;
-        let changes_cluster = matches!(operation, Operation::RemoveNode | Operation::HoldNodes);
-        call.authorize_administration(Action { service: Self::NAME, name }, changes_cluster)
+        call.authorize_administration(Action { service: Self::NAME, name }, operation.changes_cluster())
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
+        // A starting node admits no request, and this error names the reason.
         let body = &call.admitted()?.body.bytes;
-        let ((_, operation), admin) = request.zip(self.0.as_deref()).ok_or(ApiError::UnknownOperation)?;
-        let reply = execute(admin, operation, body, Rights(call)).await?;
+        let ((_, operation), admin) = request.zip(self.0.as_ref()).ok_or(ApiError::UnknownOperation)?;
+        let reply = execute(admin, operation, body, call).await?;
         Ok(typed(200, reply, HeaderValue::from_static("application/octet-stream")))
     }
 
@@ -104,74 +101,54 @@ impl Service for RemoteCalls {
     }
 }
 
-/// Executes an admin operation and returns the reply body. `rights` determine which tables the caller may see.
+/// Executes an admin operation and returns the reply body.
 async fn execute(
-    admin: &Administration,
+    admin: &Arc<Administration>,
     operation: Operation,
     body: &[u8],
-    rights: Rights<'_>,
+    call: &Call<'_>,
 ) -> Result<Vec<u8>, ApiError> {
+    let rights = Rights(call);
     match operation {
+        Operation::AccelerateTable => reply(admin.accelerate_table(Request::new(read(body)?)).await),
+        Operation::DescribeCluster => Ok(frame(&cluster::describe(admin, read(body)?, rights).await)),
+        Operation::DescribeTableBackups => Ok(frame(&reads::table_backups(admin, read(body)?, rights).await?)),
+        Operation::DescribeTableRestore => Ok(frame(&reads::table_restore(admin, read(body)?, rights).await?)),
         Operation::FindLogs => reply(admin.find_logs(Request::new(read(body)?)).await),
+        Operation::GetHeatMap => Ok(frame(&reads::heat_map(admin, read(body)?, rights).await?)),
+        Operation::GetMetrics => reply(crate::history::metrics(admin, read(body)?).await.map(Response::new)),
         Operation::HoldNodes => reply(admin.hold_nodes(Request::new(read(body)?)).await),
+        Operation::Insights => Ok(frame(&reads::insights(admin, read(body)?, rights).await?)),
+        Operation::ListConflicts => Ok(frame(&reads::list_conflicts(admin, read(body)?, rights).await?)),
+        Operation::ListMappingLags => Ok(frame(&reads::mapping_lags(admin, read(body)?, rights).await?)),
         Operation::ListNodes => reply(admin.list_nodes(Request::new(read(body)?)).await),
+        Operation::ListRegions => Ok(frame(&reads::regions(admin).await?)),
+        Operation::ListTables => Ok(frame(&reads::list_tables(admin, rights))),
+        Operation::MergeTable => {
+            let request: MergeTableRequest = read(body)?;
+            run_resize(admin, request.table.clone(), resize::merge(admin, request), call).await
+        }
         Operation::RemoveNode => reply(admin.remove_node(Request::new(read(body)?)).await),
-        Operation::Status => Ok(frame(&without_denied(admin.report(read(body)?).await, rights))),
-        Operation::Tail => Ok(tail(admin, read(body)?, rights).await?.iter().flat_map(frame).collect()),
-        Operation::Insights => {
-            let request: InsightsRequest = read(body)?;
-            // Fetch the Contributor Insights data before checking permissions, because fetching refreshes this node's
-            // copy of the catalog and thus loads the resource policy of a new table.
-            let insights = admin.insights(Request::new(request.clone())).await;
-            let index = Some(&*request.index).filter(|index| !index.is_empty());
-            rights.check_table("DescribeContributorInsights", &request.table, index)?;
-            check_read_access(rights, &request.table, None)?;
-            check_read_access(rights, &request.table, index)?;
-            reply(insights)
+        Operation::SplitTable => {
+            let request: SplitTableRequest = read(body)?;
+            run_resize(admin, request.table.clone(), resize::split(admin, request), call).await
         }
+        Operation::Status => Ok(frame(&reads::status(admin, read(body)?, rights).await)),
+        Operation::Tail => Ok(reads::tail(admin, read(body)?, rights).await?.iter().flat_map(frame).collect()),
     }
 }
 
-async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) -> Result<Vec<TailReply>, ApiError> {
-    let session = admin.open_tail(request).await.map_err(status_to_api_error)?;
-    let (catalog, position) = (admin.node.catalog(), session.tail.position());
-    let (table, _) = catalog.stream_of(position.table, position.stream, 0).ok_or_else(ApiError::no_such_table)?;
-    for action in ["DescribeStream", "GetShardIterator", "GetRecords"] {
-        rights.check_stream(action, table, position.stream)?;
-    }
-    check_read_access(rights, &table.name, None)?;
-    let replies = session.long_poll().await.map_err(status_to_api_error)?;
-    // If the long poll returned no stream records, fail if a partition of the table has no Raft majority. The poll
-    // returns before its reads time out, so an unavailable table would otherwise look idle.
-    match NoMajority::of(&admin.node, |group| group.table == table.id) {
-        Some(missing) if replies.iter().all(|reply| reply.records.is_empty()) => {
-            Err(ApiError::Unavailable(missing.to_string()))
-        }
-        _ => Ok(replies),
-    }
-}
-
-/// Requires permission for every DynamoDB read action. Policies cannot name admin calls, so a caller who is denied any
-/// read action is also denied the admin calls that reveal items.
-fn check_read_access(rights: Rights<'_>, table: &str, index: Option<&str>) -> Result<(), ApiError> {
-    let actions = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
-    actions.into_iter().try_for_each(|action| rights.check_table(action, table, index))
-}
-
-/// Removes from the cluster status the tables for which the caller is denied `DescribeTable`. Their partitions stay,
-/// with zeroed sizes, because the cluster's health depends on them.
-fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
-    let denied = status.tables.extract_if(.., |table| rights.check_table("DescribeTable", &table.name, None).is_err());
-    let denied: BTreeSet<String> = denied.map(|table| table.name).collect();
-    let is_denied = |name: &str| name.split('/').next().is_some_and(|table| denied.contains(table));
-    for partition in status.partitions.iter_mut().filter(|partition| is_denied(&partition.table)) {
-        (partition.items, partition.bytes) = (0, 0);
-    }
-    let changes = status.balance.iter_mut().flat_map(|balance| &mut balance.changes);
-    for change in changes.filter(|change| is_denied(&change.table)) {
-        (change.bytes_done, change.bytes_total) = (0, 0);
-    }
-    status
+/// Starts a split or merge, and returns its progress when it ends or shortly before the request's deadline.
+async fn run_resize(
+    admin: &Administration,
+    table: String,
+    start: impl Future<Output = Result<resize::Replies, Status>>,
+    call: &Call<'_>,
+) -> Result<Vec<u8>, ApiError> {
+    let until = admin.environment.clock.elapsed() + call.gateway.settings.request_timeout * 4 / 5;
+    let steps = start.await.map_err(status_to_api_error)?;
+    let progress = admin.remote.resizes.run(&admin.environment, table, steps, until).await;
+    Ok(progress.map_err(status_to_api_error)?.iter().flat_map(frame).collect())
 }
 
 /// Decodes the message from a request body that consists of one gRPC frame.

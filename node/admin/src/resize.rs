@@ -223,6 +223,6 @@ impl ResizeCall {
 
     async fn report(&mut self, message: String) {
         // Sending fails only if the caller has disconnected.
-        let _ = self.progress.send(Ok(ResizeProgress { message })).await;
+        let _ = self.progress.send(Ok(ResizeProgress { message, is_running: false })).await;
     }
 }

@@ -66,7 +66,7 @@ pub fn socket_path(data: &Path) -> Result<PathBuf, SocketError> {
     Ok(path)
 }
 
-fn backups(admin: Arc<Administration>) -> Backups {
+pub(super) fn backups(admin: Arc<Administration>) -> Backups {
     let (node, archive) = (admin.node.clone(), admin.archive.clone());
     let archive_failures = move || {
         let admin = admin.clone();

@@ -257,6 +257,7 @@ fn start_services(
         audit: audit.clone(),
         runner: functions.runner.clone(),
         history: History::new(&opened.log_metrics),
+        remote: Default::default(),
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         rows: opened.rows.clone(),

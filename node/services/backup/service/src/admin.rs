@@ -4,6 +4,7 @@ mod clocks;
 pub mod export;
 pub mod health;
 mod restores;
+pub mod tables;
 
 use crate::{Archive, ArchiveError, resizes::ask_routed};
 use futures::{StreamExt, stream};
@@ -88,14 +89,8 @@ impl backups_server::Backups for Backups {
         let backups = inventory.backups.values().filter(|one| one.state != BackupState::Deleted);
         let backups =
             backups.filter(|one| matches_filter(&one.table.name)).map(|one| backup_to_proto(&catalog, one)).collect();
-        let schedules =
-            inventory.schedules.iter().filter(|(table, _)| matches_filter(table)).map(|(table, one)| Schedule {
-                table: table.clone(),
-                interval_ms: one.interval_ms,
-                keep_ms: one.retention_ms,
-                overdue_ms: inventory.overdue_ms(table, now_ms),
-            });
-        let schedules = schedules.collect();
+        let scheduled = inventory.schedules.keys().filter(|table| matches_filter(table));
+        let schedules = scheduled.filter_map(|table| schedule_to_proto(&catalog, table, now_ms)).collect();
         let tables = inventory.recovery_days.keys().filter_map(|table| catalog.table_by_id(*table));
         let windows: Vec<_> =
             tables.filter(|table| matches_filter(&table.name)).map(|table| self.window(table)).collect();
@@ -194,6 +189,15 @@ fn schedule_advice(interval_ms: u64, keep_ms: u64, count: u64) -> String {
         text::count(count),
         text::count(SCHEDULED_MAX)
     )
+}
+
+fn schedule_to_proto(catalog: &Catalog, table: &str, now_ms: u64) -> Option<Schedule> {
+    catalog.archive.schedules.get(table).map(|schedule| Schedule {
+        table: table.to_owned(),
+        interval_ms: schedule.interval_ms,
+        keep_ms: schedule.retention_ms,
+        overdue_ms: catalog.archive.overdue_ms(table, now_ms),
+    })
 }
 
 fn backup_to_proto(catalog: &Catalog, backup: &Backup) -> calls::Backup {

@@ -1,4 +1,8 @@
-//! Serves the log output of functions to `stator logs`.
+//! Serves the log output of functions to `stator logs`, and the lags of event source mappings to the web console.
+
+mod lags;
+
+pub use lags::{list_mapping_lags, own_mapping_lags};
 
 use crate::log_group;
 use stator_admin_common::{newest_catalog, unavailable};

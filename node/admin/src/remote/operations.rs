@@ -1,0 +1,81 @@
+//! The admin operations that are available on the client port, with their audit categories and required keys.
+
+use stator_gateway::Category;
+
+/// An admin operation that is available on the client port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operation {
+    AccelerateTable,
+    DescribeCluster,
+    DescribeTableBackups,
+    DescribeTableRestore,
+    FindLogs,
+    GetHeatMap,
+    GetMetrics,
+    HoldNodes,
+    Insights,
+    ListConflicts,
+    ListMappingLags,
+    ListNodes,
+    ListRegions,
+    ListTables,
+    MergeTable,
+    RemoveNode,
+    SplitTable,
+    Status,
+    Tail,
+}
+
+pub(super) const OPERATIONS: [(&str, Operation); 19] = [
+    ("AccelerateTable", Operation::AccelerateTable),
+    ("DescribeCluster", Operation::DescribeCluster),
+    ("DescribeTableBackups", Operation::DescribeTableBackups),
+    ("DescribeTableRestore", Operation::DescribeTableRestore),
+    ("FindLogs", Operation::FindLogs),
+    ("GetHeatMap", Operation::GetHeatMap),
+    ("GetMetrics", Operation::GetMetrics),
+    ("HoldNodes", Operation::HoldNodes),
+    ("Insights", Operation::Insights),
+    ("ListConflicts", Operation::ListConflicts),
+    ("ListMappingLags", Operation::ListMappingLags),
+    ("ListNodes", Operation::ListNodes),
+    ("ListRegions", Operation::ListRegions),
+    ("ListTables", Operation::ListTables),
+    ("MergeTable", Operation::MergeTable),
+    ("RemoveNode", Operation::RemoveNode),
+    ("SplitTable", Operation::SplitTable),
+    ("Status", Operation::Status),
+    ("Tail", Operation::Tail),
+];
+
+impl Operation {
+    /// Returns whether the operation changes the cluster, and therefore needs the root key.
+    pub(super) fn changes_cluster(self) -> bool {
+        // List the reads, so that a new operation needs the root key until it is added here.
+        let is_read = matches!(
+            self,
+            Operation::FindLogs
+                | Operation::Insights
+                | Operation::ListConflicts
+                | Operation::ListNodes
+                | Operation::ListTables
+                | Operation::Status
+                | Operation::Tail
+        );
+        !is_read && self.category() != Category::Monitoring
+    }
+
+    pub(super) fn category(self) -> Category {
+        match self {
+            Operation::DescribeCluster
+            | Operation::DescribeTableBackups
+            | Operation::DescribeTableRestore
+            | Operation::GetHeatMap
+            | Operation::GetMetrics
+            | Operation::ListMappingLags
+            | Operation::ListRegions => Category::Monitoring,
+            Operation::Status => Category::Diagnostic,
+            _ => Category::Management,
+        }
+    }
+}
