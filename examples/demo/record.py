@@ -27,6 +27,7 @@ COLORS = {
 }
 BARS = "▁▂▃▄▅▆▇█"
 FRAME = re.compile(r"\x1b\[H(.*?)\x1b\[J", re.S)
+TOKEN = re.compile(r"(?<=#token=)\w+")
 
 
 class Screen:
@@ -66,6 +67,7 @@ class Screen:
 
 
 def record(binary):
+    """Returns the frames of one run, without the console's token."""
     screen, frames = Screen([binary, "demo"]), []
     while "HEALTHY" not in screen.text():
         screen.read(0.1)
@@ -74,7 +76,7 @@ def record(binary):
     for second, key in KEYS:
         while len(frames) * FRAME_SECONDS < second:
             screen.read(FRAME_SECONDS)
-            frames.append(screen.rows())
+            frames.append([tuple((style, TOKEN.sub("...", text)) for style, text in row) for row in screen.rows()])
         screen.press(key)
     screen.read(90)
     if screen.process.wait(1) != 0:
