@@ -36,9 +36,13 @@ pub async fn create_tables(cluster: &Cluster<'_>) -> Result<(), ServerError> {
         let schema = keys.iter().map(|(name, _, role)| json!({"AttributeName": name, "KeyType": role}));
         let types = keys.iter().map(|(name, kind, _)| json!({"AttributeName": name, "AttributeType": kind}));
         let (schema, types): (Value, Value) = (schema.collect(), types.collect());
-        let request = json!({
+        let mut request = json!({
             "TableName": table, "KeySchema": schema, "AttributeDefinitions": types, "BillingMode": "PAY_PER_REQUEST",
         });
+        if table == ORDERS {
+            // Give the console's live tail something to show.
+            request["StreamSpecification"] = json!({"StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES"});
+        }
         change_table(cluster, "CreateTable", &request, |description| description["TableStatus"] == "ACTIVE").await
     });
     try_join_all(creations).await.map(drop)
