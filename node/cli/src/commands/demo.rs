@@ -1,37 +1,43 @@
 //! `stator demo`: runs three nodes and a simulated shop that places orders continuously, while the user injects faults
-//! from the keyboard.
+//! from the keyboard or the web console.
 //!
 //! Nothing is mocked: the nodes are `stator start` processes, the shop sends signed requests, and the screen shows the
-//! real responses. The whole demo runs in one task, so its parts share the [`Board`] without locks.
+//! real responses. The demo runs in one task, so its parts share the [`Board`] without locks. Only the console's HTTP
+//! server has a thread of its own.
 
 mod board;
 mod check;
 mod client;
 mod cluster;
+mod console;
+mod control;
 mod faults;
 mod json;
 mod regions;
 mod screen;
 mod shop;
 mod terminal;
+mod timeline;
 mod watch;
 
 use super::temporary::TemporaryDirectory;
 use crate::output;
-use board::Board;
+use board::{Board, Phase};
 use check::Findings;
 use clap::Args;
-use cluster::{Cluster, SharedResources};
-use faults::{Fault, Faults};
+use cluster::{Cluster, POLL_INTERVAL, SharedResources};
+use console::Console;
+use control::Command;
+use faults::Faults;
 use futures::future::{join_all, try_join_all};
 use stator_admin::KeyPair;
 use stator_admin_common::text;
 use stator_environment::Environment;
 use stator_links::Links;
 use stator_server::{access_key::aws_env_commands, error::ServerError, shutdown::Signals};
-use std::{cell::RefCell, fs, process::ExitCode, time::Duration};
+use std::{cell::RefCell, fs, net::SocketAddr, process::ExitCode, time::Duration};
 use terminal::{Keys, Terminal};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// The name and node count of each region. Node faults are injected only in the first region.
 const REGIONS: [(&str, usize); 2] = [("us-east-1", 3), ("eu-west-1", 1)];
@@ -61,6 +67,9 @@ pub struct DemoArgs {
     #[arg(long, default_value = "80", value_name = "MILLISECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=2_000))]
     delay: u64,
+    /// Loopback address of the web console [default: 127.0.0.1:8080, or a free port if that one is taken]
+    #[arg(long, value_name = "ADDRESS", value_parser = console::loopback_address)]
+    listen: Option<SocketAddr>,
     /// Print one JSON object per line instead of drawing the screen. Keys are read from standard input
     #[arg(long)]
     json: bool,
@@ -74,12 +83,14 @@ pub async fn run(arguments: DemoArgs) -> Result<ExitCode, ServerError> {
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     output::line(&if arguments.json { json::findings(&findings) } else { findings.to_string() });
+    if findings.is_good() && !arguments.json {
+        output::line("The demo's nodes and data have been removed. To try your own application, run `stator dev`.");
+    }
     Ok(if findings.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs the demo. Dropping the future at any point kills the nodes and restores the terminal.
 async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<Findings, ServerError> {
-    eprintln!("Starting the nodes");
     let random = Environment::system().random;
     let shared = SharedResources {
         folder: folder.path(),
@@ -87,6 +98,12 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
         links: Links::new(random.next_u64()),
         address_seed: random.next_u64(),
     };
+    let mut console = Console::start(arguments.listen, REGIONS[0].0, &shared.key, &*random)?;
+    match arguments.json {
+        true => eprintln!("Console: {}", console.url),
+        false => output::line(&format!("Console: {}", console.url)),
+    }
+    eprintln!("Starting the nodes");
     let selected = REGIONS.iter().take(arguments.regions.into()).zip(0..);
     let clusters = selected.map(|(&(name, nodes), number)| {
         Cluster::start(&shared, (number, name), nodes, if number == 0 { ADDED_NODES_MAX } else { 0 })
@@ -101,14 +118,12 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
     let lines = aws_env_commands(&home.nodes[0].url, home.region, &shared.key.id, &shared.key.secret.0);
     fs::write(&access, lines + "\n").map_err(ServerError::io(format!("cannot write {}", access.display())))?;
 
-    let board = RefCell::new(Board::new(clusters.iter().map(|at| (at.region, at.nodes.len())), text::path(&access)));
-    let faults = Faults::new(&clusters, &board, Duration::from_millis(arguments.delay));
+    let sizes = clusters.iter().map(|at| (at.region, at.nodes.len()));
+    let board = RefCell::new(Board::new(sizes, text::path(&access), console.url.clone()));
+    let faults = Faults::new(&clusters, Duration::from_millis(arguments.delay));
     let terminal = if arguments.json { None } else { Terminal::enter() };
     let workload = async {
-        let orders = try_join_all(clusters.iter().map(|cluster| shop::run(cluster, &board)));
-        let prices = try_join_all(clusters.iter().map(|cluster| regions::change_prices(cluster, &board)));
-        tokio::try_join!(orders, prices, handle_keys(faults, &board))?;
-        let findings = check::run(&clusters, &board).await?;
+        let findings = run_until_quit(&clusters, &board).await?;
         if arguments.json {
             output::line(&json::snapshot(&mut board.borrow_mut()));
         }
@@ -116,35 +131,58 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
     };
     let watching = async {
         let clusters_watched = join_all(clusters.iter().map(|cluster| watch::run(cluster, &board)));
-        tokio::join!(clusters_watched, regions::watch(&clusters, &board));
+        tokio::join!(clusters_watched, regions::watch(&clusters, &board), handle_keys(&faults, &board));
     };
     tokio::select! {
         findings = workload => findings,
         () = watching => unreachable!("the cluster watchers never return"),
+        () = console.run(home, &faults, &board) => unreachable!("the console never returns"),
         () = render_loop(&board, terminal.as_ref(), arguments.json) => {
             Err(ServerError::Administration("standard output was closed".to_owned()))
         }
     }
 }
 
-/// Handles key presses until `q`, then heals all faults and stops the shop's orders.
-async fn handle_keys(faults: Faults<'_>, board: &RefCell<Board>) -> Result<(), ServerError> {
+/// Runs the workload and then the checker, once for each run. Returns the result of the check that follows `q`.
+async fn run_until_quit(clusters: &[Cluster<'_>], board: &RefCell<Board>) -> Result<Findings, ServerError> {
+    loop {
+        let orders = try_join_all(clusters.iter().map(|cluster| shop::run(cluster, board)));
+        let prices = try_join_all(clusters.iter().map(|cluster| regions::change_prices(cluster, board)));
+        tokio::try_join!(orders, prices)?;
+        let outcome = check::run(clusters, board).await;
+        if board.borrow().is_quitting {
+            return outcome;
+        }
+        let (passed, text) = check::verdict(&outcome, board.borrow().timeline.run);
+        board.borrow_mut().finish(passed, text);
+        while board.borrow().phase == Phase::Finished {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Ends the starting phase once the clusters are healthy, and then handles key presses. Quits at the time limit.
+async fn handle_keys(faults: &Faults<'_>, board: &RefCell<Board>) {
+    let execute = |command: Command| {
+        let board = &mut *board.borrow_mut();
+        if let Err(reason) = command.execute(faults, board) {
+            board.add_terminal_message(reason);
+        }
+    };
     let mut keys = Keys::listen();
+    watch::until_healthy(board).await;
+    board.borrow_mut().phase = Phase::Running;
     let key_loop = async {
-        // Wait until the clusters are healthy. Before that, a fault could hit the only voter of a Raft group.
-        watch::until_healthy(board).await;
         loop {
-            match keys.next().await {
-                b'q' => return Ok(()),
-                b'r' => faults.heal_all()?,
-                b'a' => faults.add_node()?,
-                key => Fault::of_key(key).into_iter().for_each(|fault| faults.inject(fault)),
+            match Command::of_key(keys.next().await) {
+                Some(Command::Quit) => return,
+                Some(command) => execute(command),
+                None => {}
             }
         }
     };
-    timeout(DEMO_TIME_LIMIT, key_loop).await.unwrap_or(Ok(())).and_then(|()| faults.heal_all())?;
-    board.borrow_mut().close();
-    Ok(())
+    let _ = timeout(DEMO_TIME_LIMIT, key_loop).await;
+    execute(Command::Quit);
 }
 
 /// Renders the demo's state periodically, until writing to standard output fails.

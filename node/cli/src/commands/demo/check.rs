@@ -5,6 +5,7 @@ use super::{
     client::Client,
     cluster::Cluster,
     shop::{self, ACCOUNTS, ORDERS, TABLES},
+    timeline::EventKind,
 };
 use crate::commands::connection::dynamodb::Refusal;
 use serde_json::{Value, json};
@@ -57,9 +58,18 @@ pub async fn run(clusters: &[Cluster<'_>], board: &RefCell<Board>) -> Result<Fin
             return Ok(findings);
         }
         if !std::mem::replace(&mut is_announced, true) {
-            board.borrow_mut().add_event("not consistent yet: rechecking for up to a minute (Ctrl-C quits)");
+            board.borrow_mut().add_event(EventKind::Info, "not consistent yet: rechecking for up to a minute");
         }
         sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns whether the check of run number `run` passed, and the text that the console shows.
+pub fn verdict(outcome: &Result<Findings, ServerError>, run: u64) -> (bool, String) {
+    match outcome {
+        Ok(findings) if run > 1 => (findings.is_good(), format!("In all {run} runs together, {findings}")),
+        Ok(findings) => (findings.is_good(), findings.to_string()),
+        Err(error) => (false, format!("The check did not complete ({error}). It needs all of the shop's tables.")),
     }
 }
 
@@ -142,13 +152,10 @@ impl fmt::Display for Findings {
             Some(false) => write!(f, " The regions differ.")?,
             None => {}
         }
-        match self.is_good() {
-            true => write!(
-                f,
-                "\nThe demo's nodes and data have been removed. To try your own application, run `stator dev`."
-            ),
-            false => write!(f, "\nUnless you changed the shop's tables, this is a bug in Stator: please report it."),
+        if !self.is_good() {
+            write!(f, "\nUnless you changed the shop's tables, this is a bug in Stator: please report it.")?;
         }
+        Ok(())
     }
 }
 
@@ -159,7 +166,7 @@ mod tests {
     /// Runs the final check on the given stored orders and account counter of each region. One customer has placed
     /// orders 0 to 2, and order 1 returned an error.
     fn findings(regions: &[(&[u64], u64)]) -> Findings {
-        let mut board = Board::new([("here", 3)].into_iter(), String::new());
+        let mut board = Board::new([("here", 3)].into_iter(), String::new(), String::new());
         for failure in [None, Some("no majority".to_owned()), None] {
             board.begin_order(0, 0);
             board.end_order(0, 0, 0, failure);
@@ -185,5 +192,11 @@ mod tests {
         assert_eq!(findings(&[(&[0, 2], 3)]).wrong_accounts, 1);
         let different = findings(&[(&[0, 2], 2), (&[0, 1, 2], 3)]);
         assert!(!different.is_good() && different.to_string().contains("The regions differ."));
+    }
+
+    #[test]
+    fn verdict_fails_with_the_reason_if_the_check_cannot_read_a_table() {
+        let (passed, text) = verdict(&Err(ServerError::Administration("no table orders".to_owned())), 1);
+        assert!(!passed && text.contains("no table orders"), "{text}");
     }
 }

@@ -49,6 +49,8 @@ pub struct Cluster<'a> {
 pub struct Node {
     /// The index that identifies this node to the fault-injecting proxies ([`Links`]).
     pub slot: usize,
+    /// The host and port for clients, and the same as a URL.
+    pub address: String,
     pub url: String,
     /// The fault-injecting proxy through which all other nodes reach this node.
     pub proxy: Proxy,
@@ -109,6 +111,8 @@ impl<'a> Cluster<'a> {
         command.args(["--memory", "128MiB", "--threads", "1", "--disk-reserve", "64MiB"]);
         // Give an added node partitions to take over, and let it take them while the user watches.
         command.args(["--partitions", "4", "--balance-interval", "1s"]);
+        // Let point-in-time recovery work seconds after the user enables it.
+        command.args(["--archive-interval", "1s", "--archive"]).arg(folder.join(format!("{}-archive", self.region)));
         command.args(self.nodes.first().map(|first| format!("--join={}", first.proxy.address)));
         // Clear the environment so that the user's settings do not apply, and keep temporary files in the demo's
         // folder.
@@ -118,7 +122,15 @@ impl<'a> Cluster<'a> {
         let settings =
             NodeSettings { data: &data, clients: &clients, peers: &peers, root_key: (&key.id, &key.secret.0) };
         let process = RefCell::new(Process::node(command, settings));
-        Ok(Node { slot, url: format!("http://{clients}"), proxy, data, process, links: links.clone() })
+        Ok(Node {
+            slot,
+            url: format!("http://{clients}"),
+            address: clients,
+            proxy,
+            data,
+            process,
+            links: links.clone(),
+        })
     }
 }
 

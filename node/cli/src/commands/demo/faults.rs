@@ -1,13 +1,13 @@
-//! The node and network faults that the user injects by pressing keys in the demo, and the nodes that the user adds.
+//! The node and network faults that the user injects in the demo, and the nodes that the user adds.
 
 use super::{
     board::{Board, Node},
-    cluster::Cluster,
+    cluster::{self, Cluster},
+    timeline::EventKind,
 };
 use stator_admin_common::text;
 use stator_links::{Endpoint, Rule};
-use stator_server::error::ServerError;
-use std::{cell::RefCell, time::Duration};
+use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
@@ -20,17 +20,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub fn of_key(key: u8) -> Option<Fault> {
-        match key {
-            b'k' => Some(Fault::Killed),
-            b'p' => Some(Fault::Paused),
-            b'c' => Some(Fault::Isolated),
-            b's' => Some(Fault::LinkSlow),
-            b'l' => Some(Fault::LinkCut),
-            _ => None,
-        }
-    }
-
     pub fn name(self) -> &'static str {
         match self {
             Fault::Killed => "killed",
@@ -42,35 +31,29 @@ impl Fault {
     }
 }
 
+/// Injects and heals faults. A method's error is a message for the user. Changes to the network take effect in
+/// [`Faults::set_rules`].
 pub struct Faults<'a> {
     clusters: &'a [Cluster<'a>],
-    board: &'a RefCell<Board>,
     /// The one-way latency of a slow link between the regions.
-    delay: Duration,
+    pub delay: Duration,
 }
 
 impl<'a> Faults<'a> {
-    pub fn new(clusters: &'a [Cluster<'a>], board: &'a RefCell<Board>, delay: Duration) -> Faults<'a> {
-        Faults { clusters, board, delay }
+    pub fn new(clusters: &'a [Cluster<'a>], delay: Duration) -> Faults<'a> {
+        Faults { clusters, delay }
     }
 
-    pub fn inject(&self, fault: Fault) {
-        let board = &mut *self.board.borrow_mut();
-        let event = match fault {
-            Fault::LinkSlow | Fault::LinkCut => self.break_link(board, fault),
-            _ => self.break_node(board, fault),
-        };
-        board.add_event(event);
-        self.set_rules(board);
-    }
-
-    /// Injects `fault` into the node that leads the most partitions, among the nodes that have no fault yet.
-    fn break_node(&self, board: &mut Board, fault: Fault) -> String {
-        let nodes = board.regions[0].nodes.iter_mut().zip(self.clusters[0].all_nodes()).zip(1..);
-        let unaffected = nodes.filter(|((state, _), _)| state.fault.is_none());
-        let Some(((state, node), id)) = unaffected.max_by_key(|((state, _), _)| state.leads) else {
-            return "no healthy node is left: press r to heal all faults".to_owned();
-        };
+    /// Injects `fault` into the node `id`. Without an id, picks the node that leads the most partitions, among the
+    /// nodes that have no fault yet.
+    pub fn break_node(&self, board: &mut Board, fault: Fault, id: Option<usize>) -> Result<(), String> {
+        let unaffected = board.regions[0].nodes.iter().zip(1_usize..).filter(|(state, _)| state.fault.is_none());
+        let busiest = unaffected.max_by_key(|(state, _)| state.leads).map(|(_, id)| id);
+        let id = id.or(busiest).ok_or("no healthy node is left: heal the faults first")?;
+        let (node, state) = self.node(board, id)?;
+        if let Some(existing) = state.fault {
+            return Err(format!("node {id} is already {}: heal it first", existing.name()));
+        }
         state.fault = Some(fault);
         let led = state.leads;
         let done = match fault {
@@ -84,55 +67,84 @@ impl<'a> Faults<'a> {
             }
             _ => format!("you isolated node {id} from the others"),
         };
-        if led > 0 { format!("{done}, the leader of {}", text::counted(led, "partitions")) } else { done }
+        let event = if led > 0 { format!("{done}, the leader of {}", text::counted(led, "partitions")) } else { done };
+        board.add_event(EventKind::Fault, event);
+        Ok(())
     }
 
-    fn break_link(&self, board: &mut Board, fault: Fault) -> String {
+    pub fn break_link(&self, board: &mut Board, fault: Fault) -> Result<(), String> {
         if self.clusters.len() < 2 {
-            return "this key requires `stator demo --regions 2`".to_owned();
+            return Err("there is no link: it requires `stator demo --regions 2`".to_owned());
         }
-        board.link_fault = Some(fault);
-        match fault {
+        if board.link_fault.replace(fault) == Some(fault) {
+            return Err(format!("the link is already {}", fault.name()));
+        }
+        let event = match fault {
             Fault::LinkCut => "you cut the link between the regions: both keep taking orders".to_owned(),
             _ => format!("you slowed the link by {} each way", text::duration(self.delay.as_millis() as u64)),
-        }
+        };
+        board.add_event(EventKind::Fault, event);
+        Ok(())
     }
 
     /// Starts another node in the first region. Nodes join one at a time, so that their ids follow their order.
-    pub fn add_node(&self) -> Result<(), ServerError> {
-        let board = &mut *self.board.borrow_mut();
+    pub fn add_node(&self, board: &mut Board) -> Result<(), String> {
         let states = &mut board.regions[0].nodes;
-        let event = match self.clusters[0].all_nodes().nth(states.len()) {
-            None => format!("the demo is limited to {} nodes", states.len()),
-            Some(_) if states.iter().any(|state| state.fault.is_some()) => "press r before you add a node".to_owned(),
-            Some(_) if states.iter().any(|state| state.is_joining) => "the last node is still joining".to_owned(),
-            Some(node) => {
-                node.start()?;
-                states.push(Node { is_joining: true, ..Node::default() });
-                format!("you added node {}", states.len())
-            }
+        let count = states.len();
+        let Some(node) = self.clusters[0].all_nodes().nth(count) else {
+            return Err(format!("the demo is limited to {count} nodes"));
         };
-        board.add_event(event);
+        if states.iter().any(|state| state.fault.is_some()) {
+            return Err("heal all nodes before you add one".to_owned());
+        }
+        if states.iter().any(|state| state.is_joining) {
+            return Err("the last node is still joining".to_owned());
+        }
+        node.start().map_err(|error| error.explain())?;
+        states.push(Node { is_joining: true, ..Node::default() });
+        board.add_event(EventKind::Node, format!("you added node {}", count + 1));
         Ok(())
     }
 
-    pub fn heal_all(&self) -> Result<(), ServerError> {
-        let board = &mut *self.board.borrow_mut();
+    pub fn heal_node(&self, board: &mut Board, id: usize) -> Result<(), String> {
+        let (node, state) = self.node(board, id)?;
+        if state.fault.is_none() {
+            return Err(format!("node {id} has no fault"));
+        }
+        node.start().map_err(|error| error.explain())?;
+        state.fault = None;
+        board.add_event(EventKind::Heal, format!("you healed node {id}"));
+        Ok(())
+    }
+
+    pub fn heal_link(&self, board: &mut Board) -> Result<(), String> {
+        board.link_fault.take().ok_or("the link has no fault")?;
+        board.add_event(EventKind::Heal, "you healed the link between the regions");
+        Ok(())
+    }
+
+    pub fn heal_all(&self, board: &mut Board) -> Result<(), String> {
         let mut was_broken = board.link_fault.take().is_some();
         for (cluster, region) in self.clusters.iter().zip(&mut board.regions) {
             for (node, state) in cluster.all_nodes().zip(&mut region.nodes) {
+                node.start().map_err(|error| error.explain())?;
                 was_broken |= state.fault.take().is_some();
-                node.start()?;
             }
         }
-        self.set_rules(board);
         if was_broken {
-            board.add_event("you healed all faults");
+            board.add_event(EventKind::Heal, "you healed all faults");
         }
         Ok(())
     }
 
-    fn set_rules(&self, board: &Board) {
+    /// Returns the process and the state of the node `id` of the first region.
+    fn node<'b>(&self, board: &'b mut Board, id: usize) -> Result<(&'a cluster::Node, &'b mut Node), String> {
+        let mut nodes = self.clusters[0].all_nodes().zip(&mut board.regions[0].nodes);
+        id.checked_sub(1).and_then(|index| nodes.nth(index)).ok_or_else(|| format!("there is no node {id}"))
+    }
+
+    /// Makes the proxies between the nodes apply the faults that `board` lists.
+    pub fn set_rules(&self, board: &Board) {
         let regions = self.clusters.iter().zip(&board.regions);
         let nodes = regions.flat_map(|(cluster, region)| {
             let nodes = cluster.all_nodes().zip(&region.nodes);

@@ -32,7 +32,8 @@ pub fn snapshot(board: &mut Board) -> String {
         })
     });
     let regions: Value = regions.collect();
-    json!({"at": at, "events": events, "regions": regions, "access": board.access}).to_string()
+    json!({"at": at, "events": events, "regions": regions, "access": board.access, "console": board.console})
+        .to_string()
 }
 
 pub fn findings(findings: &Findings) -> String {

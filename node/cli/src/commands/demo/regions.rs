@@ -49,7 +49,7 @@ pub async fn link(home: &Cluster<'_>, away: &Cluster<'_>) -> Result<(), ServerEr
 /// Keeps updating the prices table while the demo's shop workload runs.
 pub async fn change_prices(cluster: &Cluster<'_>, board: &RefCell<Board>) -> Result<(), ServerError> {
     let (mut client, random) = (Client::new(cluster, 0)?, Environment::system().random);
-    while board.borrow().is_open && board.borrow().regions.len() > 1 {
+    while board.borrow().is_open() && board.borrow().regions.len() > 1 {
         let [product, price, wait, ..] = random.next_u64().to_le_bytes();
         let product = PRODUCTS[usize::from(product) % PRODUCTS.len()];
         let item =

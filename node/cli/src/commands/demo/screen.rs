@@ -6,6 +6,7 @@ use stator_admin_common::text;
 use std::time::Duration;
 
 const ROWS: usize = 24;
+const COLUMNS: usize = 80;
 /// The time span of a chart, in seconds.
 const CHART_SECONDS: u64 = 36;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -29,8 +30,8 @@ pub fn lines(board: &Board) -> Vec<Line> {
     let (home, now) = (&board.regions[0], board.now());
     let region_suffix = if board.regions.len() > 1 { format!(" in {}", home.name) } else { String::new() };
     let title = format!("{:<60}{:>6}", format!("  a shop on {} nodes{region_suffix}", home.nodes.len()), clock(now));
-    let mut lines = vec![vec![(Style::Strong, " Stator demo".to_owned()), (Style::Faint, title)], vec![]];
-    lines.extend([health_line(home), vec![]]);
+    let mut lines = vec![vec![(Style::Strong, " Stator demo".to_owned()), (Style::Faint, title)]];
+    lines.extend([console_line(&board.console), vec![], health_line(home), vec![]]);
     lines.extend(stats_lines(home, now.as_secs()));
     lines.push(vec![]);
     lines.extend(nodes(home));
@@ -57,6 +58,13 @@ pub fn log(board: &mut Board) -> String {
         text += &format!("{}  {orders} orders, {errors} errors, slowest reply {}\n", clock(board.now()), time(slowest));
     }
     text
+}
+
+/// Renders the console's address. The label is left out if the address would not fit beside it.
+fn console_line(url: &str) -> Line {
+    let label = " Console ";
+    let label = if label.len() + url.len() < COLUMNS { label } else { " " };
+    vec![(Style::Plain, label.to_owned()), (Style::Accent, url.to_owned())]
 }
 
 fn health_line(region: &Region) -> Line {
@@ -190,19 +198,22 @@ mod tests {
 
     #[test]
     fn screen_fits_80x24_and_ends_with_latest_event_and_key_help() {
-        for regions in 1..=2 {
+        for (regions, host) in [(1, "127.0.0.1"), (2, "127.255.255.254")] {
+            let url = format!("http://{host}:65535/console/#token={}", "0".repeat(32));
             let mut board = Board::new(
                 super::super::REGIONS.into_iter().take(regions),
                 "/tmp/stator-demo-1234567/access".to_owned(),
+                url.clone(),
             );
             let added = (0..super::super::ADDED_NODES_MAX).map(|_| Node { replicas: 12, leads: 4, ..Node::default() });
             board.regions[0].nodes.extend(added);
-            (0..200).for_each(|number| board.add_event(format!("event {number}")));
+            (0..200).for_each(|number| board.add_terminal_message(format!("event {number}")));
             board.begin_order(0, 0);
             board.end_order(0, 0, 12_345, None);
             let texts: Vec<String> =
                 lines(&board).into_iter().map(|line| line.into_iter().map(|(_, text)| text).collect()).collect();
             assert_eq!(texts.len(), ROWS);
+            assert!(texts[1].ends_with(&url), "{texts:#?}");
             assert!(texts.iter().all(|text| text.trim_end().chars().count() < 80), "{texts:#?}");
             assert!(texts[ROWS - 4].ends_with("event 199") && texts[ROWS - 2].contains("k kill a node"), "{texts:#?}");
         }

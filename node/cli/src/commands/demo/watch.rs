@@ -4,10 +4,12 @@ use super::{
     board::Board,
     cluster::{Cluster, Node, POLL_INTERVAL, START_TIMEOUT},
     faults::Fault,
+    timeline::EventKind,
 };
 use stator_admin::{Health, HealthStatus};
+use stator_admin_common::text;
 use stator_proto::admin::StatusReply;
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, mem, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,6 +29,7 @@ pub async fn run(cluster: &Cluster<'_>, board: &RefCell<Board>) {
         match answer.await {
             Some(status) => {
                 answered = Instant::now();
+                record_elections(&mut board.borrow_mut(), cluster.number, &status);
                 record_status(&mut board.borrow_mut(), cluster.number, &status);
             }
             None if queried.is_some() && answered.elapsed() < STALE_AFTER => {}
@@ -46,7 +49,10 @@ fn record_exits(cluster: &Cluster<'_>, board: &mut Board) {
     for (index, node) in cluster.all_nodes().take(started).enumerate() {
         let fault = &mut board.regions[cluster.number].nodes[index].fault;
         if node.has_exited() && fault.replace(Fault::Killed) != Some(Fault::Killed) {
-            board.add_event(format!("node {} of {} has exited: press r to restart it", index + 1, cluster.region));
+            let (now, event) = (board.now(), format!("node {} of {} has exited", index + 1, cluster.region));
+            board.add_terminal_message(format!("{event}: press r to restart it"));
+            board.timeline.add_event(now, EventKind::Fault, event);
+            board.record_faults();
         }
     }
 }
@@ -59,7 +65,36 @@ pub fn node_to_query<'c>(cluster: &'c Cluster<'_>, board: &RefCell<Board>) -> Op
     unaffected.min_by_key(|(_, state)| !state.is_alive).map(|(node, _)| node)
 }
 
+/// Adds the leader changes in the first region to the timeline, as one event for each new leader. The terminal does not
+/// get these events, because they would displace all others from its short list.
+fn record_elections(board: &mut Board, number: usize, status: &StatusReply) {
+    let (now, region) = (board.now(), &mut board.regions[number]);
+    let partitions = status.partitions.iter().filter(|partition| !partition.retired);
+    let elected = update_leaders(&mut region.leaders, partitions.map(|partition| (partition.id, partition.leader)));
+    if number == 0 && region.was_healthy {
+        for (id, count) in elected {
+            let event = format!("node {id} became the leader of {}", text::counted(count, "partitions"));
+            board.timeline.add_event(now, EventKind::Election, event);
+        }
+    }
+}
+
+/// Updates `leaders` from pairs of partition and leader, in which 0 means no leader. Returns the number of partitions
+/// that each node has taken over from another. The first leader of a new partition does not count.
+fn update_leaders(leaders: &mut BTreeMap<u64, u64>, current: impl Iterator<Item = (u64, u64)>) -> BTreeMap<u64, u64> {
+    let (before, mut elected) = (mem::take(leaders), BTreeMap::<u64, u64>::new());
+    for (partition, leader) in current {
+        let previous = before.get(&partition).copied().unwrap_or(0);
+        if leader != 0 && previous != 0 && leader != previous {
+            *elected.entry(leader).or_default() += 1;
+        }
+        leaders.insert(partition, if leader == 0 { previous } else { leader });
+    }
+    elected
+}
+
 fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
+    let cluster = if board.regions.len() > 1 { board.regions[region].name } else { "the cluster" };
     let (region, mut events) = (&mut board.regions[region], Vec::new());
     let partitions = || status.partitions.iter().filter(|partition| !partition.retired);
     for (state, id) in region.nodes.iter_mut().zip(1..) {
@@ -68,11 +103,13 @@ fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
         let replicas = partitions().flat_map(|partition| &partition.replicas).filter(|replica| replica.node == id);
         match (state.is_alive, is_alive) {
             (true, false) if state.fault.is_some() => {
-                events.push(format!("the other nodes detected that node {id} is down"))
+                events.push((EventKind::Node, format!("the other nodes detected that node {id} is down")))
             }
-            (_, true) if state.is_joining => events.push(format!("node {id} has joined: replicas move to it")),
+            (_, true) if state.is_joining => {
+                events.push((EventKind::Node, format!("node {id} has joined: replicas move to it")))
+            }
             (false, true) if region.health_status.is_some() => {
-                events.push(format!("node {id} is back and catching up"))
+                events.push((EventKind::Node, format!("node {id} is back and catching up")))
             }
             _ => {}
         }
@@ -85,14 +122,17 @@ fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
     let has_failed_over = is_node_down && is_all_led && health_status.health == Health::Degraded;
     if has_failed_over && !region.has_failed_over {
         let others = if region.nodes.len() == 3 { "the other two nodes" } else { "the other nodes" };
-        events.push(format!("{others} now lead all partitions"));
+        events.push((EventKind::Health, format!("{others} now lead all partitions")));
     }
     match (region.health_status.as_ref().map(|before| before.health), health_status.health) {
         (Some(before), now) if before == now => {}
         (_, Health::Unavailable) => {
-            events.push("no majority: orders wait instead of being stored on only one disk".to_owned())
+            let event = "no majority: orders wait instead of being stored on only one disk";
+            events.push((EventKind::Health, event.to_owned()))
         }
-        (_, Health::Healthy) if region.was_healthy => events.push("the cluster is healthy again".to_owned()),
+        (_, Health::Healthy) if region.was_healthy => {
+            events.push((EventKind::Health, format!("{cluster} is healthy again")))
+        }
         _ => {}
     }
     region.partitions = partitions().count();
@@ -100,7 +140,7 @@ fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
     (region.health_status, region.has_failed_over) = (Some(health_status), has_failed_over);
     // Log no events while the cluster is still forming, because changes in its status are expected then.
     if region.was_healthy {
-        events.into_iter().for_each(|event| board.add_event_unless_repeated(event));
+        events.into_iter().for_each(|(kind, event)| board.add_event_unless_repeated(kind, event));
     }
 }
 
@@ -109,5 +149,19 @@ fn record_status(board: &mut Board, region: usize, status: &StatusReply) {
 pub async fn until_healthy(board: &RefCell<Board>) {
     while board.borrow().now() < START_TIMEOUT && !board.borrow().regions.iter().all(|region| region.was_healthy) {
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn update_leaders_counts_takeovers_across_a_poll_without_a_leader_but_not_new_partitions() {
+        let mut leaders = BTreeMap::new();
+        assert!(update_leaders(&mut leaders, [(10, 1), (11, 1), (12, 2)].into_iter()).is_empty());
+        assert!(update_leaders(&mut leaders, [(10, 0), (11, 1), (12, 0)].into_iter()).is_empty());
+        let elected = update_leaders(&mut leaders, [(10, 3), (11, 3), (12, 2), (13, 3)].into_iter());
+        assert_eq!(elected, BTreeMap::from([(3, 2)]));
     }
 }
