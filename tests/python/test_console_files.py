@@ -54,7 +54,7 @@ def test_every_node_serves_the_index_page_at_the_url_of_any_view(cluster):
 def test_every_console_response_has_the_security_headers(port, path):
     _, headers, _ = send(port, path)
     assert headers.get_all("Content-Security-Policy") == [POLICY]
-    assert (headers["X-Content-Type-Options"], headers["Referrer-Policy"]) == ("nosniff", "no-referrer")
+    assert (headers["X-Content-Type-Options"], headers["Referrer-Policy"]) == ("nosniff", "same-origin")
 
 
 def test_assets_of_the_index_page_are_immutable_and_a_missing_one_is_not_found(port):

@@ -1,5 +1,6 @@
 """`stator demo`, in a terminal and with JSON output. test_regions_experiment.py tests it with two regions."""
 
+import http.client
 import json
 import os
 import re
@@ -7,10 +8,14 @@ import signal
 import subprocess
 import sys
 import termios
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import boto3
 import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from cluster import binary, wait_until
 from counts import ROOT
@@ -42,9 +47,8 @@ def folder(tmp_path_factory):
 def demo(folder):
     # The demo must not pass the join address or the session token on to its nodes or its shop workload.
     variables = os.environ | {"TMPDIR": str(folder), "STATOR_JOIN": "127.0.0.1:1", "AWS_SESSION_TOKEN": "old"}
-    process = subprocess.Popen(
-        [binary(), "demo", "--json"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=variables
-    )
+    command = [binary(), "demo", "--json", "--listen", "127.0.0.1:0"]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=variables)
     yield process
     process.kill()
     process.wait()
@@ -101,6 +105,113 @@ def test_demo_fills_an_added_node_and_loses_no_orders(demo):
     assert (demo.returncode, findings["lost"], findings["wrong_accounts"]) == (0, 0, 0)
 
 
+class Console:
+    """A client of the demo's HTTP server."""
+
+    def __init__(self, url):
+        self.address, self.token = urlsplit(url).netloc, url.partition("#token=")[2]
+
+    def request(self, method, path, body=None, **headers):
+        connection = http.client.HTTPConnection(self.address, timeout=TIMEOUT_SECONDS)
+        try:
+            connection.request(method, path, body and json.dumps(body), headers)
+            response = connection.getresponse()
+            return response.status, json.loads(response.read())
+        finally:
+            connection.close()
+
+    def call(self, name, expected=200, **body):
+        status, reply = self.request("POST", f"/demo/{name}", body or None, Authorization=f"Bearer {self.token}")
+        assert status == expected, reply
+        return reply
+
+    def wait_for(self, predicate, description):
+        wait_until(lambda: predicate(self.call("state")), TIMEOUT_SECONDS, description)
+        return self.call("state")
+
+    def dynamodb(self):
+        """Returns a client that signs with the demo's key and never retries."""
+        key = self.call("credentials")
+        return boto3.client(
+            "dynamodb",
+            endpoint_url=f"http://{self.address}",
+            region_name="us-east-1",
+            aws_access_key_id=key["accessKeyId"],
+            aws_secret_access_key=key["secretAccessKey"],
+            config=Config(retries={"total_max_attempts": 1}),
+        )
+
+
+def check_access(console):
+    assert console.request("GET", "/console/config.json")[1]["authentication"] == "demo"
+    assert console.request("POST", "/demo/credentials")[0] == 401
+    assert console.request("POST", "/demo/credentials", Authorization="Bearer " + "0" * 32)[0] == 401
+    for path in ("/demo/credentials", "/"):
+        assert console.request("POST", path, Authorization=f"Bearer {console.token}", Host="example.com")[0] == 403
+
+
+def check_failover(console):
+    """Kills each node in turn. Only the first kill waits for an election, to keep the test short."""
+    client = console.dynamodb()
+
+    def is_served():
+        try:
+            return client.describe_table(TableName="orders")["Table"]["StreamSpecification"]["StreamEnabled"]
+        except ClientError as error:
+            # A node that has just restarted may itself be unavailable, but the demo must not pick the killed one.
+            assert "did not answer" not in str(error)
+            return False
+
+    def has_election(state):
+        killed_at = state["faults"][0]["from"]
+        return any(event["kind"] == "election" and event["at"] > killed_at for event in state["events"])
+
+    nodes = sorted(console.call("state")["regions"][0]["nodes"], key=lambda node: -node["leaders"])
+    for node in nodes:
+        console.call("command", command="kill", node=node["id"])
+        assert "already killed" in console.call("command", 409, command="pause", node=node["id"])["message"]
+        wait_until(is_served, TIMEOUT_SECONDS, "a response from another node")
+        console.wait_for(has_election, "an election")
+        console.call("command", command="heal", node=node["id"])
+        console.wait_for(lambda state: state["regions"][0]["health"] == "healthy", "a healthy cluster")
+    faults = [(fault["kind"], fault["node"], fault["until"] is None) for fault in console.call("state")["faults"]]
+    assert faults == [("killed", node["id"], False) for node in nodes]
+
+
+def check_new_run(console):
+    console.call("command", 409, command="new-run")
+    console.call("command", command="finish")
+    state = console.wait_for(lambda state: state["phase"] == "finished", "the verdict")
+    assert state["verdict"]["passed"] and "removed" not in state["verdict"]["text"], state["verdict"]
+    assert [second["second"] for second in state["seconds"]] == list(range(int(state["now"])))
+    rest = console.call("state", run=1, fromSecond=1, fromEvent=2)
+    assert (rest["seconds"], rest["events"]) == (state["seconds"][1:], state["events"][2:])
+
+    console.call("command", command="new-run")
+    console.wait_for(lambda state: state["regions"][0]["orders"] > 0, "an order of the second run")
+    second = console.call("state", run=1, fromEvent=1_000)
+    assert (second["run"], second["faults"], second["verdict"], second["events"][0]["id"]) == (2, [], None, 0)
+    return state["regions"][0]["orders"]
+
+
+def test_demo_console_needs_the_token_survives_each_node_and_records_runs(demo):
+    console = Console(wait_for_status(demo, lambda region: True)["console"])
+    # Keep reading the demo's output, because the demo stalls if the pipe is full.
+    with ThreadPoolExecutor(1) as pool:
+        lines = pool.submit(demo.stdout.readlines)
+        try:
+            check_access(console)
+            console.wait_for(lambda state: state["phase"] == "running", "the start of the run")
+            assert "no node 0" in console.call("command", 409, command="kill", node=0)["message"]
+            check_failover(console)
+            orders_of_first_run = check_new_run(console)
+            press(demo, "q")
+            assert demo.wait(TIMEOUT_SECONDS) == 0
+        finally:
+            demo.kill()
+    assert json.loads(lines.result()[-1])["findings"]["orders"] > orders_of_first_run
+
+
 def test_nodes_do_not_outlive_a_demo_that_is_killed(demo):
     wait_for_status(demo, lambda region: True)
     nodes = nodes_of(demo)
@@ -119,6 +230,8 @@ def test_demo_screen_shows_a_killed_node_and_restores_the_terminal_on_exit(folde
     try:
         shows("HEALTHY  all 3 nodes are up")
         assert not termios.tcgetattr(screen.terminal)[3] & termios.ECHO
+        url = re.match(rb"Console: (http://\S+/console/#token=\w{32})", screen.output)[1]
+        assert url.decode() in screen.text()
         screen.press("k\x1b[?1;2c")
         for text in ("KILLED", "you killed node", "DEGRADED", "the other two nodes now lead all partitions"):
             shows(text)

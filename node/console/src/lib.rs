@@ -139,7 +139,7 @@ fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> Resp
         (header::CACHE_CONTROL, NO_STORE),
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
+        (header::REFERRER_POLICY, "same-origin"),
     ] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
