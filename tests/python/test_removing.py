@@ -80,6 +80,15 @@ def test_removing_two_of_five_nodes_under_load_loses_no_writes(five_nodes, monke
     five_nodes.client().put_item(TableName=TABLE, Item=KEY)
 
 
+def test_status_counts_the_replicas_of_a_dead_node(five_nodes):
+    """A count of 0 would make the status claim that no data depends on the node."""
+    form(five_nodes, 3)
+    five_nodes.nodes[2].kill()
+    dead_nodes = lambda: [node for node in five_nodes.nodes[0].status()["nodes"] if not node["alive"]]
+    (dead,) = wait_until(dead_nodes, description="the node to be reported as dead")
+    assert dead["replicas"] > 0
+
+
 def test_recover_restores_cluster_from_single_surviving_node(five_nodes):
     form(five_nodes, 3)
     survivor = five_nodes.nodes[0]

@@ -11,7 +11,8 @@ use stator_admin_common::text;
 use stator_backup_service::admin::health as archive_health;
 use stator_catalog::{
     AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
-    decommission::is_leaving, resize::Resizes,
+    decommission::{groups_count, is_leaving},
+    resize::Resizes,
 };
 use stator_cluster::{Impairments, ReplicaReport, Report};
 use stator_dax_service::AcceleratorStats;
@@ -169,7 +170,8 @@ impl ClusterSnapshot {
             version: node.info.version.clone(),
             alive: self.alive.contains(&node.id) && report.is_some(),
             last_seen_ms_ago: self.last_seen_ago.get(&node.id).map_or(0, |ago| ago.as_millis() as u64),
-            replicas: replicas.len() as u64,
+            // A node that does not respond still has the replicas that the catalog assigns to it.
+            replicas: if report.is_some() { replicas.len() } else { groups_count(catalog, node.id) } as u64,
             leaders: replicas.iter().filter(|replica| replica.leads).count() as u64,
             start_counter: node.info.start_counter,
             accelerator: !AcceleratorView(catalog).is_storage_node(node.id),
