@@ -82,7 +82,7 @@ class Node:
         return f"http://127.0.0.1:{self.port}"
 
     def start(self):
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("STATOR_")}
+        environment = {key: value for key, value in os.environ.items() if not re.match("STATOR_(?!CONSOLE_DIR)", key)}
         environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET} | self.variables
         with self.log.open("ab") as log:
             command = [*self.wrapper, self.binary, *self.arguments]

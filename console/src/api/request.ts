@@ -1,0 +1,93 @@
+// Sends signed requests to the node that served the page.
+
+import { ApiError, decodeError, NO_RESPONSE } from "./errors.ts";
+import { type Credentials, config, credentials, deriveCredentials, now, observeClock, signOut } from "./session.ts";
+import { day, sign } from "./sigv4.ts";
+import { Store } from "./store.ts";
+
+/** Longer than the node's own timeouts, so that the node's more specific error arrives first. */
+const TIMEOUT_MS = 30_000;
+
+/** False from a request that got no response until the next response. */
+export const isReachable = new Store(true);
+
+export interface RequestOptions {
+  signal?: AbortSignal;
+  timeoutMs?: number;
+  /** Signs with these credentials instead of the tab's, to verify them. */
+  credentials?: Credentials;
+}
+
+export interface HttpRequest extends RequestOptions {
+  /** The service's signing name, such as "dynamodb". */
+  service: string;
+  method?: string;
+  /** The path and query, percent-encoded. */
+  path?: string;
+  headers?: Record<string, string>;
+  body?: string | Uint8Array<ArrayBuffer>;
+}
+
+export interface HttpResponse {
+  headers: Headers;
+  body: Uint8Array;
+}
+
+function signingKey(request: HttpRequest, time: Date) {
+  // `stator dev` accepts any key, but routes some requests by the service name in the signature.
+  const own = config.authentication === "none" ? deriveCredentials("console", "any") : credentials.get();
+  const signer = request.credentials ?? own;
+  const dateKey = signer?.dateKeys[day(time)];
+  if (signer && dateKey) return { accessKeyId: signer.accessKeyId, dateKey };
+  const reason = "Your session has expired. Sign in again.";
+  if (signer) signOut(reason);
+  throw new ApiError("ExpiredSession", reason);
+}
+
+/**
+ * Sends one request, without retries, because a write that got no response may have been executed.
+ *
+ * Throws an `ApiError` unless the status is 2xx, or the signal's reason if the request is aborted.
+ */
+export async function send(request: HttpRequest): Promise<HttpResponse> {
+  const { service, method = "POST", path = "/", headers = {} } = request;
+  const [url, time] = [new URL(path, location.origin), new Date(now())];
+  const body = typeof request.body === "string" ? new TextEncoder().encode(request.body) : request.body;
+  const scope = { ...signingKey(request, time), time, region: config.region, service };
+  const signed = sign({ method, url, headers, body: body ?? new Uint8Array() }, scope);
+  const timeout = AbortSignal.timeout(request.timeoutMs ?? TIMEOUT_MS);
+  const signal = AbortSignal.any(request.signal ? [request.signal, timeout] : [timeout]);
+  let response: Response;
+  let received: Uint8Array;
+  try {
+    response = await fetch(url, { method, headers: signed, body, signal, cache: "no-store" });
+    received = new Uint8Array(await response.arrayBuffer());
+  } catch {
+    request.signal?.throwIfAborted();
+    isReachable.set(false);
+    throw new ApiError(NO_RESPONSE, `${location.host} did not respond.`);
+  }
+  isReachable.set(true);
+  observeClock(response.headers);
+  if (response.ok) return { headers: response.headers, body: received };
+  const error = decodeError(response.status, response.headers, new TextDecoder().decode(received));
+  if (error.code === "UnrecognizedClientException" && !request.credentials) {
+    signOut("Your access key has been disabled or deleted. Sign in with another key.");
+  }
+  throw error;
+}
+
+/** Returns a function that calls the operations of a service with AWS's JSON protocol. */
+export function jsonClient(service: string, targetPrefix: string, version: "1.0" | "1.1") {
+  return async <Reply>(operation: string, request: object, options: RequestOptions = {}): Promise<Reply> => {
+    const headers = {
+      "content-type": `application/x-amz-json-${version}`,
+      "x-amz-target": `${targetPrefix}.${operation}`,
+    };
+    const { body } = await send({ ...options, service, headers, body: JSON.stringify(request) });
+    return JSON.parse(new TextDecoder().decode(body) || "{}");
+  };
+}
+
+/** Calls a DynamoDB operation: https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/ */
+export const dynamodb = jsonClient("dynamodb", "DynamoDB_20120810", "1.0");

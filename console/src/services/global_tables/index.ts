@@ -1,0 +1,3 @@
+import type { Service } from "../../shell/service.ts";
+
+export const globalTables: Service = {};

@@ -1,0 +1,70 @@
+import { X } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { Button, Form } from "./controls.tsx";
+import { useAction } from "./hooks.ts";
+import { ErrorNotice } from "./states.tsx";
+
+interface DialogProps {
+  title: string;
+  onClose: () => void;
+  isWide?: boolean;
+  children: ComponentChildren;
+}
+
+/** A modal dialog, which is open while it is rendered. It focuses its first field, and Escape closes it. */
+export function Dialog({ title, onClose, isWide, children }: DialogProps) {
+  const [ref, id] = [useRef<HTMLDialogElement>(null), useId()];
+  useLayoutEffect(() => {
+    const dialog = ref.current;
+    dialog?.showModal();
+    dialog?.querySelector<HTMLElement>("input:enabled, select:enabled, textarea:enabled")?.focus();
+    // Closing returns the focus to the element that opened the dialog.
+    return () => dialog?.close();
+  }, [ref]);
+  return (
+    <dialog ref={ref} class={isWide ? "wide" : undefined} aria-labelledby={id} onClose={onClose}>
+      <div class="stack">
+        <div class="row spread no-wrap">
+          <h2 id={id}>{title}</h2>
+          <Button variant="quiet" icon={X} aria-label="Close" onClick={onClose} />
+        </div>
+        {children}
+      </div>
+    </dialog>
+  );
+}
+
+interface FormDialogProps extends DialogProps {
+  submitLabel: string;
+  /** Makes the change. The dialog closes if it succeeds, and shows the error otherwise. */
+  onSubmit: () => Promise<unknown>;
+  isDestructive?: boolean;
+  /** Further buttons, at the start of the footer. */
+  footer?: ComponentChildren;
+}
+
+/** A dialog with a form that makes one change. */
+export function FormDialog({ submitLabel, onSubmit, isDestructive, footer, children, ...dialog }: FormDialogProps) {
+  const submit = useAction(async () => {
+    await onSubmit();
+    dialog.onClose();
+  });
+  return (
+    <Dialog {...dialog}>
+      <Form onSubmit={submit.run}>
+        {children}
+        <ErrorNotice error={submit.error} />
+        <div class="row spread">
+          <div class="row">{footer}</div>
+          <div class="row">
+            <Button onClick={dialog.onClose}>Cancel</Button>
+            <Button type="submit" variant={isDestructive ? "danger" : "primary"} isBusy={submit.isRunning}>
+              {submitLabel}
+            </Button>
+          </div>
+        </div>
+      </Form>
+    </Dialog>
+  );
+}
