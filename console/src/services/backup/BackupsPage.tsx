@@ -1,0 +1,51 @@
+import { Archive } from "lucide-preact";
+import { Link } from "wouter-preact";
+import { LinkButton, SegmentedControl } from "../../ui/controls.tsx";
+import { useQueryParameter, useResource } from "../../ui/hooks.ts";
+import { Badge, Card, Page } from "../../ui/layout.tsx";
+import { Empty } from "../../ui/states.tsx";
+import { listTableNames, tablePath } from "../dynamodb/tables/api.ts";
+import { BackupList } from "./BackupList.tsx";
+import { type BackupSummary, useBackups } from "./backups.ts";
+
+const TABLES = [
+  ["", "All"],
+  ["deleted", "Last backups of deleted tables"],
+] as const;
+
+export default function BackupsPage() {
+  const [tables, setTables] = useQueryParameter("tables");
+  const isDeletedOnly = tables === "deleted";
+  const backups = useBackups({ BackupType: isDeletedOnly ? "SYSTEM" : "ALL" });
+  const names = useResource("", listTableNames).data;
+  const tableCell = ({ TableName, BackupType }: BackupSummary) => {
+    const isDeleted = BackupType === "SYSTEM" || names?.includes(TableName) === false;
+    if (!isDeleted) return <Link href={`${tablePath(TableName)}/backups`}>{TableName}</Link>;
+    return (
+      <>
+        {TableName} <Badge>Deleted table</Badge>
+      </>
+    );
+  };
+  return (
+    <Page
+      title="Backups"
+      description="To create a backup, or to restore to any second, open the Backups tab of a table."
+      actions={<SegmentedControl label="Backups of" value={tables} options={TABLES} onChange={setTables} />}
+    >
+      <Card>
+        <BackupList backups={backups} tableColumn={{ title: "Table", cell: tableCell }}>
+          {isDeletedOnly ? (
+            <Empty icon={Archive} title="No last backups of deleted tables">
+              When a table with point-in-time recovery is deleted, its final state is kept here for 35 days.
+            </Empty>
+          ) : (
+            <Empty icon={Archive} title="No backups yet" action={<LinkButton href="/tables">Go to tables</LinkButton>}>
+              The backups of all tables are listed here, and stay when their table is deleted.
+            </Empty>
+          )}
+        </BackupList>
+      </Card>
+    </Page>
+  );
+}

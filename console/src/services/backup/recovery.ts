@@ -1,0 +1,53 @@
+import { admin } from "../../api/admin.ts";
+import { ApiError } from "../../api/errors.ts";
+import { dynamodb } from "../../api/request.ts";
+import type { Schedule, Window } from "../../generated/stator/backups_pb.ts";
+import {
+  DescribeTableBackupsReplySchema,
+  DescribeTableBackupsRequestSchema,
+} from "../../generated/stator/console_pb.ts";
+import { type Resource, useResource } from "../../ui/hooks.ts";
+
+/** Long, because the call reaches every partition of the table. The timeline advances by its own clock meanwhile. */
+const POLL_MS = 30_000;
+const STARTING_POLL_MS = 2_000;
+
+/** The point-in-time recovery and the backup schedule of a table. */
+export interface Recovery {
+  hasArchive: boolean;
+  isOff: boolean;
+  /** Absent if point-in-time recovery is off, or if no time is restorable yet. */
+  window?: Window;
+  schedule?: Schedule;
+  /** The cluster's time minus `performance.now()`. */
+  clockOffsetMs: number;
+}
+
+interface ContinuousBackups {
+  ContinuousBackupsDescription: { PointInTimeRecoveryDescription: { PointInTimeRecoveryStatus: string } };
+}
+
+async function isRecoveryOff(table: string, signal: AbortSignal): Promise<boolean> {
+  try {
+    const reply = await dynamodb<ContinuousBackups>("DescribeContinuousBackups", { TableName: table }, { signal });
+    return reply.ContinuousBackupsDescription.PointInTimeRecoveryDescription.PointInTimeRecoveryStatus === "DISABLED";
+  } catch (error) {
+    // The call fails in this way while recovery is on but no time is restorable.
+    if (error instanceof ApiError && error.status >= 500) return false;
+    throw error;
+  }
+}
+
+export function useRecovery(table: string): Resource<Recovery> {
+  const load = async (signal: AbortSignal) => {
+    const types = [DescribeTableBackupsRequestSchema, DescribeTableBackupsReplySchema] as const;
+    const { hasArchive, window, schedule, nowMs } = await admin([...types], { table }, { signal });
+    const clockOffsetMs = Number(nowMs) - performance.now();
+    const isOff = !window && (!hasArchive || (await isRecoveryOff(table, signal)));
+    return { hasArchive, isOff, window, schedule, clockOffsetMs };
+  };
+  return useResource<Recovery>(table, load, ({ isOff, window }) => {
+    if (isOff) return undefined;
+    return window ? POLL_MS : STARTING_POLL_MS;
+  });
+}

@@ -1,0 +1,80 @@
+// The arithmetic of the timeline. Times are milliseconds since 1970, and are shown in the browser's time zone.
+
+import { dateTime, duration, time } from "../../ui/format.ts";
+
+export const SECOND = 1_000;
+export const MINUTE = 60 * SECOND;
+export const HOUR = 60 * MINUTE;
+export const DAY = 24 * HOUR;
+
+/** A period that includes both of its ends. */
+export interface Period {
+  start: number;
+  end: number;
+}
+
+const INTERVALS = [
+  ...[1, 2, 5, 10, 15, 30].flatMap((factor) => [factor * SECOND, factor * MINUTE]),
+  ...[1, 2, 3, 6, 12].map((factor) => factor * HOUR),
+  ...[1, 2, 4, 7].map((factor) => factor * DAY),
+].sort((left, right) => left - right);
+const INTERVAL_MAX = 14 * DAY;
+
+const monthAndDay = (ms: number) => new Date(ms).toLocaleDateString("en", { month: "short", day: "numeric" });
+const offsetOf = (ms: number) => -new Date(ms).getTimezoneOffset() * MINUTE;
+
+export function wholeSeconds(ms: number): number {
+  return Math.floor(ms / SECOND) * SECOND;
+}
+
+export function clamp(ms: number, { start, end }: Period): number {
+  return Math.max(start, Math.min(ms, end));
+}
+
+/** Returns the shortest round interval that divides the period into at most `partsMax` parts. */
+export function roundInterval({ start, end }: Period, partsMax: number): number {
+  return INTERVALS.find((interval) => interval * partsMax >= end - start) ?? INTERVAL_MAX;
+}
+
+/** Returns the round local times in the period, about `countMax` at most. A tick at midnight shows the date. */
+export function ticks(period: Period, countMax: number): { ms: number; label: string }[] {
+  const [interval, offset] = [roundInterval(period, countMax), offsetOf(period.start)];
+  const result = [];
+  const first = Math.ceil((period.start + offset) / interval) * interval;
+  for (let local = first; local - offset <= period.end + HOUR; local += interval) {
+    // Long intervals follow daylight saving time, so that their ticks stay at midnight.
+    const ms = local - (interval > HOUR ? offsetOf(local - offset) : offset);
+    const clock = time(ms).slice(0, interval < MINUTE ? 8 : 5);
+    const label = time(ms) === "00:00:00" ? monthAndDay(ms) : clock;
+    if (ms === clamp(ms, period)) result.push({ ms, label });
+  }
+  return result;
+}
+
+/**
+ * Parses "2026-03-01 14:05:09" as a local time, or as RFC 3339 if it ends with "Z" or an offset. Seconds are optional.
+ * Returns undefined for other text, and for a time that does not exist.
+ */
+export function parseTime(text: string): number | undefined {
+  const match = /^(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d)(:\d\d)?(Z|[+-]\d\d:\d\d)?$/.exec(text.trim());
+  if (!match) return undefined;
+  const [, date, minutes, seconds = ":00", zone = ""] = match;
+  const written = `${date}T${minutes}${seconds}`;
+  const ms = Date.parse(written + zone);
+  if (Number.isNaN(ms)) return undefined;
+  // Date.parse turns February 30 into March 2, and moves a time that daylight saving skips.
+  const parsed = zone ? new Date(`${written}Z`).toISOString() : dateTime(ms).replace(" ", "T");
+  return parsed.startsWith(written) ? ms : undefined;
+}
+
+/** "2 min 5 s ago". */
+export function ago(ms: number, nowMs: number): string {
+  return nowMs - ms < SECOND ? "just now" : `${duration(wholeSeconds(nowMs - ms))} ago`;
+}
+
+/** The browser's time zone, with its offset at the time `ms`: "Europe/Berlin, GMT+1". */
+export function timeZone(ms: number): string {
+  const format = new Intl.DateTimeFormat("en", { timeZoneName: "shortOffset" });
+  const offset = format.formatToParts(ms).find(({ type }) => type === "timeZoneName")?.value;
+  return `${format.resolvedOptions().timeZone}, ${offset}`;
+}

@@ -1,0 +1,53 @@
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { dynamodb } from "../../../api/request.ts";
+import type { TableTabProps } from "../../../shell/service.ts";
+import { CopyRequestButton } from "../../../ui/CopyRequest.tsx";
+import { FormDialog } from "../../../ui/Dialog.tsx";
+import { toast } from "../../../ui/states.tsx";
+
+/** The properties of a dialog that changes a table. It calls `reload` after the change. */
+export interface TableDialogProps extends TableTabProps {
+  onClose: () => void;
+}
+
+/**
+ * Returns the open dialog, and a function that opens one.
+ *
+ * A dialog keeps the data that it was opened with, so polling cannot change its meaning while the user reads it.
+ */
+export function useDialog() {
+  const [dialog, setDialog] = useState<ComponentChildren>();
+  const open = (render: (onClose: () => void) => ComponentChildren) => setDialog(render(() => setDialog(undefined)));
+  return [dialog, open] as const;
+}
+
+interface RequestDialogProps extends Omit<TableDialogProps, "table"> {
+  title: string;
+  submitLabel: string;
+  operation: string;
+  request: object;
+  /** The message after the request has succeeded. */
+  confirmation: string;
+  /** Closes the dialog without a request, because DynamoDB rejects an update that changes nothing. */
+  isUnchanged?: boolean;
+  /** Replaces an error whose own message would mislead the user. */
+  explainError?: (error: unknown) => unknown;
+  isDestructive?: boolean;
+  isWide?: boolean;
+  children: ComponentChildren;
+}
+
+/** A dialog that sends one DynamoDB request, which the user can also copy as code. */
+export function RequestDialog(props: RequestDialogProps) {
+  const { operation, request, confirmation, isUnchanged, explainError, reload, ...dialog } = props;
+  const submit = async () => {
+    if (isUnchanged) return;
+    await dynamodb(operation, request).catch((error) => {
+      throw explainError?.(error) ?? error;
+    });
+    toast(confirmation);
+    reload();
+  };
+  return <FormDialog {...dialog} onSubmit={submit} footer={<CopyRequestButton {...{ operation, request }} />} />;
+}
