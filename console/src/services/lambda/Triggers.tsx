@@ -1,0 +1,129 @@
+// Event source mappings, which the Lambda console calls triggers.
+
+import { useState } from "preact/hooks";
+import { Link } from "wouter-preact";
+import { admin } from "../../api/admin.ts";
+import { ListMappingLagsReplySchema, ListMappingLagsRequestSchema } from "../../generated/stator/console_pb.ts";
+import { Button } from "../../ui/controls.tsx";
+import { FormDialog } from "../../ui/Dialog.tsx";
+import { count, duration } from "../../ui/format.ts";
+import { useAction, useResource } from "../../ui/hooks.ts";
+import { Badge, Card, type Column, DataTable, StatusBadge } from "../../ui/layout.tsx";
+import { ErrorNotice, Loaded } from "../../ui/states.tsx";
+import { functionOf, listMappings, type Mapping, problemOf, qualifierOf, setMappingEnabled, tableOf } from "./api.ts";
+import { Command } from "./Command.tsx";
+
+const POLL_MS_PER_PAGE = 5_000;
+const CHANGING_POLL_MS_PER_PAGE = 1_000;
+
+const isChanging = ({ State }: Mapping) => State.endsWith("ing");
+
+async function load(name: string, signal: AbortSignal) {
+  const list = await listMappings(signal);
+  const mappings = list.mappings.filter((mapping) => functionOf(mapping) === name);
+  const types = [ListMappingLagsRequestSchema, ListMappingLagsReplySchema] as const;
+  const reply = mappings.length > 0 ? await admin([...types], { function: name }, { signal }) : undefined;
+  return { ...list, mappings, lagsMs: reply?.lagsMs ?? {} };
+}
+
+function lagOf(mapping: Mapping, lagMs?: bigint): string {
+  if (lagMs === undefined) return mapping.State === "Enabled" ? "Unknown" : "–";
+  return lagMs === 0n ? "Up to date" : duration(lagMs);
+}
+
+function Source({ mapping }: { mapping: Mapping }) {
+  const [table, qualifier] = [tableOf(mapping), qualifierOf(mapping)];
+  return (
+    <>
+      <Link href={`/tables/${encodeURIComponent(table)}/stream`}>{table}</Link>
+      {qualifier && <span class="muted"> calls {qualifier}</span>}
+    </>
+  );
+}
+
+function LastResult({ mapping }: { mapping: Mapping }) {
+  const problem = problemOf(mapping);
+  return <span class={problem && "error-text lambda-problem"}>{problem ?? mapping.LastProcessingResult}</span>;
+}
+
+/** Marks a mapping that is failing or not enabled. Renders nothing for the others. */
+export function MappingWarning({ mapping }: { mapping: Mapping }) {
+  if (mapping.State !== "Enabled") return <StatusBadge status={mapping.State} />;
+  return problemOf(mapping) ? <Badge tone="danger">Failing</Badge> : null;
+}
+
+export function Triggers({ name }: { name: string }) {
+  const triggers = useResource(
+    name,
+    (signal) => load(name, signal),
+    ({ mappings, pages }) => pages * (mappings.some(isChanging) ? CHANGING_POLL_MS_PER_PAGE : POLL_MS_PER_PAGE),
+  );
+  const [disabling, setDisabling] = useState<Mapping>();
+  const change = (mapping: Mapping, isEnabled: boolean) => setMappingEnabled(mapping, isEnabled).then(triggers.reload);
+  const enable = useAction((mapping: Mapping) => change(mapping, true));
+  const toggle = (mapping: Mapping) => {
+    const isOff = mapping.State.startsWith("Disabl");
+    const onClick = () => (isOff ? enable.run(mapping) : setDisabling(mapping));
+    return (
+      <Button isSmall disabled={isChanging(mapping)} onClick={onClick}>
+        {isOff ? "Enable" : "Disable"}
+      </Button>
+    );
+  };
+  const columns: Column<Mapping>[] = [
+    { title: "Table", cell: (mapping) => <Source mapping={mapping} /> },
+    { title: "State", cell: ({ State }) => <StatusBadge status={State} /> },
+    { title: "Lag", cell: (mapping) => lagOf(mapping, triggers.data?.lagsMs[mapping.UUID]) },
+    { title: "Last result", cell: (mapping) => <LastResult mapping={mapping} /> },
+    { title: "Batch size", kind: "number", cell: ({ BatchSize }) => count(BatchSize) },
+    { title: "Actions", kind: "actions", cell: toggle },
+  ];
+  const description = "Event source mappings. The lag is how long the oldest unprocessed stream record has waited.";
+  return (
+    <Card title="Triggers" description={Boolean(triggers.data?.mappings.length) && description}>
+      <ErrorNotice error={enable.error} />
+      {triggers.data?.isComplete === false && (
+        <p class="muted">Only the cluster's first 1,000 mappings were searched.</p>
+      )}
+      <Loaded resource={triggers} label="Loading triggers">
+        {({ mappings }) =>
+          mappings.length > 0 ? (
+            <DataTable label="Triggers" columns={columns} rows={mappings} rowKey={({ UUID }) => UUID} />
+          ) : (
+            <NoTriggers name={name} />
+          )
+        }
+      </Loaded>
+      {disabling && (
+        <FormDialog
+          title={`Disable the trigger from ${tableOf(disabling)}?`}
+          submitLabel="Disable"
+          isDestructive
+          onSubmit={() => change(disabling, false)}
+          onClose={() => setDisabling(undefined)}
+        >
+          <p>
+            Changes to {tableOf(disabling)} will not call {name}. When you enable the trigger again, it continues where
+            it stopped, but records older than 24 hours are lost.
+          </p>
+        </FormDialog>
+      )}
+    </Card>
+  );
+}
+
+function NoTriggers({ name }: { name: string }) {
+  return (
+    <details>
+      <summary>No table calls this function. Add a trigger</summary>
+      <Command
+        lines={[
+          `aws lambda create-event-source-mapping --function-name ${name}`,
+          "--event-source-arn STREAM_ARN --starting-position LATEST",
+        ]}
+      >
+        Copy the stream's ARN from the Stream tab of the table, then run:
+      </Command>
+    </details>
+  );
+}

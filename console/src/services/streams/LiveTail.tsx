@@ -1,0 +1,150 @@
+import { Pause, Play, Radio, Search } from "lucide-preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { adminStream } from "../../api/admin.ts";
+import { hasCode } from "../../api/errors.ts";
+import { now } from "../../api/session.ts";
+import type { TableDescription } from "../../api/types.ts";
+import { TailReplySchema, TailRequest_Start, TailRequestSchema } from "../../generated/stator/admin_pb.ts";
+import type { TableTabProps } from "../../shell/service.ts";
+import { Button, LinkButton, SegmentedControl, TextField } from "../../ui/controls.tsx";
+import { counted } from "../../ui/format.ts";
+import { useQueryParameter, useResource } from "../../ui/hooks.ts";
+import { Badge, Card } from "../../ui/layout.tsx";
+import { Empty, Loaded } from "../../ui/states.tsx";
+import { formatKey } from "../../ui/values.ts";
+import { RecordDetails } from "./RecordDetails.tsx";
+import { RecordList } from "./RecordList.tsx";
+import { advance, type Entry, NEW_TAIL, RECORDS_MAX, skip, type Tail } from "./tail.ts";
+
+const STARTS = { beginning: TailRequest_Start.BEGINNING, latest: TailRequest_Start.LATEST };
+const EVENTS = [
+  ["", "All"],
+  ["INSERT", "Insert"],
+  ["MODIFY", "Modify"],
+  ["REMOVE", "Remove"],
+] as const;
+
+async function poll(table: string, signal: AbortSignal, tail = NEW_TAIL): Promise<Tail> {
+  const position =
+    typeof tail.position === "string"
+      ? ({ case: "start", value: STARTS[tail.position] } as const)
+      : ({ case: "resumeToken", value: tail.position.resumeToken } as const);
+  try {
+    const request = { table, position, recordsMax: BigInt(RECORDS_MAX + 1) };
+    return advance(tail, await adminStream([TailRequestSchema, TailReplySchema], request, { signal }), now());
+  } catch (error) {
+    // The records after the token have expired, for example while the tab was hidden.
+    if (position.case === "resumeToken" && hasCode(error, "ValidationException")) return skip(tail);
+    throw error;
+  }
+}
+
+export function LiveTail({ table, reload }: TableTabProps) {
+  const { TableName } = table;
+  const live = useResource<Tail>(
+    TableName,
+    (signal, tail) => poll(TableName, signal, tail),
+    (tail) => tail.delayMs,
+  );
+  // While paused, the view keeps this state. The tail continues, to count the new records.
+  const [paused, setPaused] = useState<{ tail: Tail; selected?: Entry }>();
+  const hasEnded = live.data !== undefined && live.data.delayMs === undefined;
+  useEffect(() => void (hasEnded && reload()), [hasEnded, reload]);
+  const pause = (selected?: Entry) =>
+    setPaused((old) => live.data && { tail: old?.tail ?? live.data, selected: selected ?? old?.selected });
+  const added = paused && live.data ? live.data.received - paused.tail.received : 0;
+  const isSkipping = paused && live.data?.skips !== paused.tail.skips;
+  const actions = (
+    <>
+      {paused && (
+        <Badge tone="warning">
+          Paused{added > 0 && `: ${isSkipping ? "at least " : ""}${counted(added, "new record")}`}
+        </Badge>
+      )}
+      {!paused && live.data && !hasEnded && live.error === undefined && <Badge tone="success">Live</Badge>}
+      <Button
+        icon={paused ? Play : Pause}
+        disabled={!live.data}
+        onClick={() => (paused ? setPaused(undefined) : pause())}
+      >
+        {paused ? "Resume" : "Pause"}
+      </Button>
+    </>
+  );
+  return (
+    <Card title="Records" description="Changes to this table, newest first." actions={actions}>
+      <Loaded resource={live} label="Waiting for records">
+        {(tail) => <Records table={table} tail={tail} {...paused} isPaused={Boolean(paused)} onRead={pause} />}
+      </Loaded>
+    </Card>
+  );
+}
+
+interface RecordsProps {
+  table: TableDescription;
+  tail: Tail;
+  selected?: Entry;
+  isPaused: boolean;
+  /** Called when the user selects a record or starts to read, so that new records do not move the view. */
+  onRead: (selected?: Entry) => void;
+}
+
+function Records({ table, tail, selected, isPaused, onRead }: RecordsProps) {
+  const [event, setEvent] = useQueryParameter("event");
+  const [text, setText] = useQueryParameter("key");
+  const ref = useRef<HTMLDivElement>(null);
+  useEffect(() => void (isPaused || ref.current?.firstElementChild?.scrollTo(0, 0)), [isPaused]);
+  if (tail.entries.length === 0) {
+    const items = <LinkButton href={`/tables/${encodeURIComponent(table.TableName)}/items`}>Go to items</LinkButton>;
+    return (
+      <Empty icon={Radio} title={tail.skips > 0 ? "Waiting for new records" : "No records yet"} action={items}>
+        {tail.skips > 0 && `Earlier records are not shown, because the stream has more than ${RECORDS_MAX}. `}
+        Create, change or delete an item, and its record appears here.
+      </Empty>
+    );
+  }
+  const entries = tail.entries.filter(
+    ({ record }) =>
+      (!event || record.eventName === event) &&
+      (!text || formatKey(record.dynamodb.Keys).toLowerCase().includes(text.toLowerCase())),
+  );
+  const current = selected && entries.includes(selected) ? selected : entries[0];
+  const hasEarlier = tail.received > tail.entries.length || Boolean(tail.entries.at(-1)?.skips);
+  const read = () => onRead();
+  const onScroll = ({ target }: Event) => target instanceof Element && target.scrollTop > 0 && onRead();
+  return (
+    <>
+      <div class="row stream-filters">
+        <TextField
+          label="Filter by key"
+          isLabelHidden
+          type="search"
+          placeholder="Filter by key"
+          value={text}
+          onChange={setText}
+        />
+        <SegmentedControl<string> label="Event type" value={event} options={EVENTS} onChange={setEvent} />
+        <span class="muted">
+          {entries.length < tail.entries.length && `${entries.length} of `}
+          {counted(tail.entries.length, "record")}
+        </span>
+      </div>
+      {current ? (
+        <div ref={ref} class="stream-records" onPointerDown={read} onFocusIn={read} onScrollCapture={onScroll}>
+          <RecordList
+            keySchema={table.KeySchema}
+            {...{ entries, hasEarlier }}
+            selected={current}
+            skips={tail.skips}
+            onSelect={onRead}
+          />
+          <RecordDetails entry={current} />
+        </div>
+      ) : (
+        <Empty icon={Search} title="No matching records">
+          Change the filter, or wait for new records.
+        </Empty>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,163 @@
+"""The Functions pages: the list, recent calls, logs, test calls, configuration and triggers."""
+
+import json
+import re
+import sys
+
+import pytest
+from playwright.sync_api import expect
+
+import cluster as clusters
+from browser import MARKUP
+from test_functions import ROLE, lambda_client, zipped
+from test_tables import create_table
+
+TOTALS = """
+import time
+
+def handle(event, context):
+    time.sleep(event.get("sleep", 0))
+    for number in range(event.get("lines", 0)):
+        print("line", number, "of many")
+    for record in event.get("Records", []):
+        order = record["dynamodb"]["NewImage"]
+        print("added", order["amount"]["N"], "to the total of", order["customer"]["S"])
+    if "fail" in event:
+        raise ValueError(event["fail"])
+    return {"counted": len(event.get("Records", [])), "checksum": 10**30 + 1}
+"""
+
+
+@pytest.fixture
+def node(tmp_path):
+    """A node of its own, because the tests list all functions."""
+    cluster = clusters.start(clusters.one_node(tmp_path))
+    yield cluster
+    cluster.kill()
+
+
+def create_function(functions, name, **more):
+    runtime, code = f"python3.{sys.version_info.minor}", {"ZipFile": zipped(app=TOTALS)}
+    functions.create_function(FunctionName=name, Runtime=runtime, Handler="app.handle", Role=ROLE, Code=code, **more)
+
+
+def rows(page, label):
+    return page.get_by_role("region", name=label, exact=True).locator("tbody tr")
+
+
+def call_with(console, event):
+    console.page.get_by_label("Event JSON").fill(event)
+    console.click("Call function")
+
+
+def test_failing_trigger_shows_its_lag_and_its_calls_and_can_be_disabled(console, node):
+    client, functions = node.client(), lambda_client(node)
+    page = console.connect(node, "/functions")
+    expect(page.get_by_text("No functions yet")).to_be_visible()
+    console.check("functions-empty")
+
+    create_table(client, "orders", StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
+    create_function(functions, "send-receipt")
+    create_function(functions, "totals", Timeout=30, Description="Adds up what each customer has spent.")
+    stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
+    settings = {"EventSourceArn": stream, "StartingPosition": "TRIM_HORIZON", "BatchSize": 1}
+    uuid = functions.create_event_source_mapping(FunctionName="totals", **settings)["UUID"]
+    orders = node.resource().Table("orders")
+    for number in range(5):
+        orders.put_item(Item={"id": f"order-{number}", "customer": "Ada", "amount": 30 + number})
+    console.go("/tables/orders/stream")
+    console.click("totals")
+    expect(rows(page, "Calls")).to_contain_text(["Succeeded"] * 5)
+    expect(rows(page, "Triggers")).to_contain_text("Up to date")
+
+    orders.put_item(Item={"id": "order-5", "customer": "Grace"})
+    expect(rows(page, "Calls").first).to_contain_text("KeyError: 'amount'")
+    expect(rows(page, "Triggers")).to_contain_text("Function call failed")
+    expect(rows(page, "Triggers")).to_contain_text(re.compile(r"Enabled[\d.]+ m?s"))
+    console.check("function")
+    rows(page, "Calls").filter(has_text="KeyError").first.get_by_role("button").click()
+    page.reload()
+    expect(page.get_by_role("dialog")).to_contain_text("Traceback")
+    expect(page.get_by_role("dialog").get_by_text("START RequestId")).to_have_count(1)
+    console.check("function-call")
+    console.click("Close")
+
+    console.click("Functions")
+    expect(rows(page, "Functions")).to_contain_text(["None", "orders Failing"])
+    console.check("functions")
+    console.click("totals")
+    console.click("Disable")
+    expect(page.get_by_role("dialog")).to_contain_text("Changes to orders will not call totals")
+    console.click("Disable")
+    expect(rows(page, "Triggers")).to_contain_text("Disabled")
+    assert functions.get_event_source_mapping(UUID=uuid)["State"] == "Disabled"
+    console.click("Enable")
+    expect(rows(page, "Triggers")).to_contain_text("Enabled")
+    assert functions.get_event_source_mapping(UUID=uuid)["State"] == "Enabled"
+
+
+def test_test_call_shows_a_result_an_error_and_a_timeout_and_the_log_has_their_lines(console, node):
+    functions = lambda_client(node)
+    create_function(functions, "totals", Timeout=3, Environment={"Variables": {"API_TOKEN": MARKUP}})
+    page = console.connect(node, "/functions/totals")
+    console.click("Test the function")
+    console.click("Stream insert")
+    console.click("Call function")
+    expect(page.get_by_role("region", name="Response")).to_contain_text(f'"checksum": {10**30 + 1}')
+    expect(page.get_by_role("region", name="Log", exact=True)).to_contain_text("added 42 to the total of Ada")
+    console.check("function-test")
+
+    console.click("Logs")
+    lines = page.get_by_role("region", name="Log lines")
+    expect(lines).to_contain_text("added 42")
+    functions.invoke(FunctionName="totals", Payload=json.dumps({"fail": "the order has no amount"}))
+    expect(lines).to_contain_text("ValueError: the order has no amount")
+    expect(lines.get_by_text("added 42")).to_have_count(1)
+    console.check("function-logs")
+
+    console.click("Test")
+    call_with(console, json.dumps({"fail": MARKUP}))
+    expect(page.get_by_role("alert")).to_contain_text("The function failed")
+    call_with(console, "not JSON")
+    expect(page.get_by_role("alert")).to_contain_text("Could not parse")
+    call_with(console, '{"sleep": 60}')
+    expect(page.get_by_role("alert")).to_contain_text("The function timed out")
+    console.click("Overview")
+    page.get_by_label("Failed").check()
+    expect(rows(page, "Calls")).to_contain_text(["Timed out", MARKUP, "no amount"])
+    expect(rows(page, "Calls")).to_have_count(3)
+
+    console.click("Configuration")
+    expect(rows(page, "Environment variables")).to_have_text("API_TOKENHidden")
+    console.click("Show values")
+    expect(rows(page, "Environment variables")).to_contain_text(MARKUP)
+    console.check("function-configuration")
+
+
+def test_long_log_opens_at_its_end_and_a_long_list_of_functions_is_paged(console, node):
+    functions = lambda_client(node)
+    for number in range(51):
+        create_function(functions, f"worker-{number:02}", Timeout=30)
+    functions.invoke(FunctionName="worker-50", Payload=json.dumps({"lines": 3_000}))
+    page = console.connect(node, "/functions")
+    expect(rows(page, "Functions")).to_have_count(50)
+    console.click("Next")
+    console.click("worker-50")
+    console.click("Logs")
+    lines = page.get_by_role("region", name="Log lines")
+    expect(lines.get_by_text("line 2999 of")).to_be_in_viewport()
+    expect(lines.locator("time")).to_have_count(500)
+    lines.press("Home")
+    expect(page.get_by_role("button", name="Follow")).to_be_visible()
+    console.click("Earlier lines")
+    console.click("Latest lines")
+    expect(lines.get_by_text("line 2999 of")).to_be_in_viewport()
+    page.get_by_label("Filter pattern").fill('"line 7 of"')
+    console.click("Search")
+    expect(lines.locator("span")).to_have_text(["line 7 of many"])
+    page.get_by_label("Filter pattern").fill('"unclosed')
+    console.click("Search")
+    expect(page.get_by_role("alert")).to_contain_text("missing closing quotation mark")
+
+    console.go("/functions/missing")
+    expect(page.get_by_text("This function does not exist")).to_be_visible()
