@@ -1,3 +1,7 @@
+import { Globe } from "lucide-preact";
 import type { Service } from "../../shell/service.ts";
+import { lazy } from "../../ui/lazy.tsx";
 
-export const globalTables: Service = {};
+export const globalTables: Service = {
+  sections: [{ path: "/regions", title: "Regions", icon: Globe, component: lazy(() => import("./RegionsPage.tsx")) }],
+};
