@@ -84,6 +84,25 @@ pub(super) async fn cluster_health(admin: &Administration, probe: bool) -> Clust
     cluster
 }
 
+/// The time on the monotonic clock at which all nodes last passed a test of the archive, unless one has failed since.
+#[derive(Default)]
+pub(super) struct ArchiveTests(parking_lot::Mutex<Option<Duration>>);
+
+impl ArchiveTests {
+    /// Collects the health reports, with a test of the archive unless it has passed one within `interval`. A failing
+    /// archive is tested each time, so that its warning stays until it works again.
+    pub async fn cluster_health(&self, admin: &Administration, interval: Duration) -> ClusterHealth {
+        let now = admin.environment.clock.elapsed();
+        let probe = self.0.lock().is_none_or(|passed| now.saturating_sub(passed) >= interval);
+        let health = cluster_health(admin, probe).await;
+        let has_passed = health.archive_failures().is_empty();
+        if probe || !has_passed {
+            *self.0.lock() = has_passed.then_some(now);
+        }
+        health
+    }
+}
+
 async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let (catalog, alive) = (admin.node.catalog(), admin.node.alive());
     let unresponsive = admin.node.last_seen_ago().into_iter().filter(|(node, _)| !alive.contains(node));

@@ -109,7 +109,7 @@ impl Administration {
 #[tonic::async_trait]
 impl admin_server::Admin for Administration {
     async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusReply> {
-        Ok(Response::new(self.report(request.into_inner()).await))
+        Ok(Response::new(self.report(request.into_inner(), Duration::ZERO).await))
     }
 
     async fn insights(&self, request: Request<InsightsRequest>) -> RpcResult<InsightsReply> {
@@ -158,7 +158,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn list_nodes(&self, _request: Request<ListNodesRequest>) -> RpcResult<ListNodesReply> {
-        let nodes = self.report(StatusRequest { without_partitions: true }).await.nodes;
+        let nodes = self.report(StatusRequest { without_partitions: true }, Duration::ZERO).await.nodes;
         let hold_until_ms =
             stator_catalog::hold::held_until(&self.node.catalog(), self.node.environment().clock.wall_ms());
         Ok(Response::new(ListNodesReply { nodes, drains: nodes::drains(&self.node).await, hold_until_ms }))

@@ -12,7 +12,11 @@ mod policies;
 mod reads;
 mod resizes;
 
-use crate::{Administration, health::ClusterHealth, resize};
+use crate::{
+    Administration,
+    health::{ArchiveTests, ClusterHealth},
+    resize,
+};
 use cache::Cached;
 use cluster::Overview;
 use http::{HeaderValue, request};
@@ -46,6 +50,7 @@ pub struct RemoteState {
     health: Cached<Arc<ClusterHealth>>,
     regions: Cached<Result<ListRegionsReply, Status>>,
     resizes: RunningResizes,
+    pub(crate) archive_tests: ArchiveTests,
 }
 
 /// The admin API as a service of the gateway. Holds `None` while the node is starting.

@@ -1,10 +1,6 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
-use super::{
-    Administration, balance,
-    health::{cluster_health, failed_replicas},
-    work,
-};
+use super::{Administration, balance, health::failed_replicas, work};
 use crate::readiness;
 use futures::future::join_all;
 use stator_admin_common::text;
@@ -42,11 +38,12 @@ fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms 
 }
 
 impl Administration {
-    pub(super) async fn report(&self, request: StatusRequest) -> StatusReply {
+    /// Collects the status. The nodes test the archive, unless it has passed a test within `archive_test_interval`.
+    pub(super) async fn report(&self, request: StatusRequest, archive_test_interval: Duration) -> StatusReply {
         let catalog = self.node.catalog();
         let (snapshot, node_health, balancer) = tokio::join!(
             self.collect_snapshot(&catalog),
-            cluster_health(self, true),
+            self.remote.archive_tests.cluster_health(self, archive_test_interval),
             stator_cluster::balance::status(&self.node)
         );
         let archive_warnings = archive_health::warnings(

@@ -24,6 +24,8 @@ const ENTRIES_MAX: usize = 100;
 const WARNINGS_MAX: usize = 30;
 /// The status of a cluster with 2,000 partitions is reused for four seconds.
 const REUSE_PER_PARTITION: Duration = Duration::from_millis(2);
+/// A test is one request to the object store from each node, which may be billed.
+const ARCHIVE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) async fn describe(
     admin: &Administration,
@@ -31,7 +33,7 @@ pub(super) async fn describe(
     rights: Rights<'_>,
 ) -> DescribeClusterReply {
     let collect = async {
-        let status = admin.report(StatusRequest { without_partitions: false }).await;
+        let status = admin.report(StatusRequest { without_partitions: false }, ARCHIVE_TEST_INTERVAL).await;
         Arc::new(Overview::new(status, &admin.data))
     };
     let age_max = reuse_time(admin.node.catalog().partitions().count(), REUSE_PER_PARTITION);

@@ -37,6 +37,7 @@ pub(super) fn denied_tables(tables: &[Table], rights: Rights<'_>) -> BTreeSet<St
 /// cluster's health depends on them.
 pub(super) fn hide_tables(status: &mut StatusReply, denied: &BTreeSet<String>) {
     status.tables.retain(|table| !denied.contains(&table.name));
+    status.verifications.retain(|verification| !denied.contains(&verification.table));
     let is_denied = |name: &str| denied.contains(base_table(name));
     for partition in status.partitions.iter_mut().filter(|partition| is_denied(&partition.table)) {
         (partition.items, partition.bytes) = (0, 0);

@@ -5,8 +5,13 @@ use super::{
     policies::{check_read_access, checked, denied_tables, hide_tables, may_describe},
     status_to_api_error,
 };
-use crate::{Administration, health::cluster_health, socket};
-use stator_backup_service::admin::tables as backups;
+use crate::{
+    Administration,
+    health::{ClusterHealth, cluster_health},
+    socket,
+};
+use futures::FutureExt;
+use stator_backup_service::admin::{Backups, tables as backups};
 use stator_cluster::NoMajority;
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_service::{admin::insights::top_keys, handler::Rights};
@@ -30,7 +35,7 @@ const HEALTH_REUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 const BACKLOG_REUSE_PER_PARTITION: Duration = Duration::from_millis(10);
 
 pub(super) async fn status(admin: &Administration, request: StatusRequest, rights: Rights<'_>) -> StatusReply {
-    let mut status = admin.report(request).await;
+    let mut status = admin.report(request, Duration::ZERO).await;
     let denied = denied_tables(&status.tables, rights);
     hide_tables(&mut status, &denied);
     status
@@ -106,7 +111,12 @@ pub(super) async fn table_restore(
     request: DescribeTableRestoreRequest,
     rights: Rights<'_>,
 ) -> Result<DescribeTableRestoreReply, ApiError> {
-    let service = socket::backups(admin.clone());
+    let shared = admin.clone();
+    let archive_failures = move || {
+        let admin = shared.clone();
+        async move { shared_health(&admin).await.archive_failures() }.boxed()
+    };
+    let service = Backups { archive_failures: Box::new(archive_failures), ..socket::backups(admin.clone()) };
     let check = || rights.check_table("DescribeTable", &request.table, None);
     checked(check, backups::describe_restore(&service, &request.table)).await?.map_err(status_to_api_error)
 }
@@ -132,9 +142,13 @@ pub(super) async fn mapping_lags(
     rights: Rights<'_>,
 ) -> Result<ListMappingLagsReply, ApiError> {
     rights.0.authorize(Action { service: "lambda", name: "ListEventSourceMappings" }, &ANY_RESOURCE)?;
-    let catalog = admin.node.catalog();
-    let age_max = reuse_time(catalog.partitions().count(), HEALTH_REUSE_PER_PARTITION);
-    let collect = async { Arc::new(cluster_health(admin, false).await) };
-    let health = admin.remote.health.get(&*admin.environment.clock, age_max, collect).await;
+    let (health, catalog) = (shared_health(admin).await, admin.node.catalog());
     Ok(stator_lambda_service::admin::list_mapping_lags(&catalog, &request.function, &health.mapping_lags()))
+}
+
+/// Returns the nodes' health reports, which may have been collected for another caller.
+async fn shared_health(admin: &Administration) -> Arc<ClusterHealth> {
+    let age_max = reuse_time(admin.node.catalog().partitions().count(), HEALTH_REUSE_PER_PARTITION);
+    let collect = async { Arc::new(cluster_health(admin, false).await) };
+    admin.remote.health.get(&*admin.environment.clock, age_max, collect).await
 }

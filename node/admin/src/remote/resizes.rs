@@ -52,7 +52,9 @@ impl RunningResizes {
                 None => break,
             }
         }
-        let message = "the operation is still running: `stator status` shows its progress".to_owned();
+        let message =
+            "the operation is still running: `stator status` shows its progress, and this node logs a failure"
+                .to_owned();
         progress.push(ResizeProgress { message, is_running: true });
         Ok(progress)
     }

@@ -55,10 +55,12 @@ fn page_has_the_selected_partitions_in_order_and_only_their_tables() {
 #[test]
 fn denied_table_is_left_out_of_the_totals_and_its_partitions_have_no_sizes() {
     let denied = BTreeSet::from(["orders".to_owned()]);
-    let reply = Overview::new(status(), Path::new(DATA)).page(&request("orders", 0, 0, 9), &denied);
+    let verifications = vec![Verification { table: "orders".to_owned(), ..Verification::default() }];
+    let overview = Overview::new(StatusReply { verifications, ..status() }, Path::new(DATA));
+    let reply = overview.page(&request("orders", 0, 0, 9), &denied);
     assert_eq!((reply.partitions, reply.tables, reply.items, reply.bytes), (6, 2, 5, 50));
     let status = reply.status.expect("the reply has a status");
-    assert!(status.tables.is_empty());
+    assert!(status.tables.is_empty() && status.verifications.is_empty());
     assert_eq!(status.partitions.iter().map(|partition| partition.items).collect::<Vec<_>>(), [0, 0, 0]);
 }
 
