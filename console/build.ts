@@ -17,7 +17,7 @@ const directory = resolve(positionals[0] ?? join(ROOT, "dist"));
 
 function write(files: OutputFile[], { inputs, outputs }: Metafile) {
   const [script, entry] = Object.entries(outputs).find(([, output]) => output.entryPoint === ENTRY) ?? [];
-  const icon = files.find((file) => file.path.endsWith(".svg"));
+  const icon = files.find((file) => basename(file.path).startsWith("logo-"));
   if (!script || !entry?.cssBundle || !icon) throw new Error(`${ENTRY} must import a style sheet and the icon`);
   const styles = basename(entry.cssBundle);
   rmSync(join(directory, "assets"), { recursive: true, force: true });
@@ -60,7 +60,7 @@ const bundler = await context({
   bundle: true,
   splitting: true,
   format: "esm",
-  target: ["chrome123", "firefox120", "safari17.5"],
+  target: ["chrome123", "firefox124", "safari17.5"],
   minify: !values.watch,
   legalComments: "none",
   metafile: true,

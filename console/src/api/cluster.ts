@@ -5,6 +5,7 @@ import {
   DescribeClusterRequestSchema,
 } from "../generated/stator/console_pb.ts";
 import { admin } from "./admin.ts";
+import { credentials } from "./session.ts";
 import { Store } from "./store.ts";
 
 /** Each partition adds this much to the polling interval, because the nodes' work to report grows with their number. */
@@ -12,14 +13,25 @@ const POLL_MS_PER_PARTITION = 10;
 
 /** The latest reply to any DescribeCluster call, so that the navigation never contradicts the page beside it. */
 export const latestCluster = new Store<DescribeClusterReply | undefined>(undefined);
+/** False if a call has failed since that reply. */
+export const isClusterCurrent = new Store(false);
+
+// The next key may be allowed to see fewer tables.
+credentials.subscribe(() => latestCluster.set(undefined));
 
 export async function describeCluster(
   request: MessageInitShape<typeof DescribeClusterRequestSchema>,
   signal: AbortSignal,
 ): Promise<DescribeClusterReply> {
-  const reply = await admin([DescribeClusterRequestSchema, DescribeClusterReplySchema], request, { signal });
-  latestCluster.set(reply);
-  return reply;
+  try {
+    const reply = await admin([DescribeClusterRequestSchema, DescribeClusterReplySchema], request, { signal });
+    latestCluster.set(reply);
+    isClusterCurrent.set(true);
+    return reply;
+  } catch (error) {
+    if (!signal.aborted) isClusterCurrent.set(false);
+    throw error;
+  }
 }
 
 /** Returns the `pollMs` for DescribeCluster: `minimumMs`, or more in a large cluster. */

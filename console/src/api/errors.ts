@@ -23,6 +23,11 @@ export function hasCode(error: unknown, ...codes: string[]): error is ApiError {
   return error instanceof ApiError && codes.includes(error.code);
 }
 
+/** Returns whether the node or a table is over a limit. DynamoDB reports this with status 400. */
+export function isThrottling(error: ApiError): boolean {
+  return error.status === 429 || /Throttl|ThroughputExceeded|LimitExceeded$/.test(error.code);
+}
+
 /** Decodes an error response of AWS's JSON protocols. A proxy's error page gives the code "HTTP STATUS". */
 export function decodeError(status: number, headers: Headers, text: string): ApiError {
   let body: Record<string, unknown> = {};

@@ -13,19 +13,28 @@ const RETENTION_MS = 3_600_000n;
 const REPORTING_DELAY_MS = 2_500;
 const SPAN_MIN_MS = 60_000;
 
-/** Returns the last hour's samples. It requests only those that `previous` lacks, unless `previous` is outdated. */
+/**
+ * Returns the last hour's samples. It requests only those that `previous` lacks, unless `previous` is outdated.
+ * `total` returns the sum of a sample's counts.
+ */
 export async function extendHistory<Sample extends { endMs: bigint }>(
   request: (afterMs: bigint) => Promise<History<Sample>>,
+  total: (sample: Sample) => number,
   previous?: History<Sample>,
 ): Promise<History<Sample>> {
   const afterMs = previous?.samples.at(-1)?.endMs ?? 0n;
   const reply = await request(afterMs);
   if (!previous || afterMs === 0n) return reply;
-  const hasClockGoneBack = reply.nowMs < afterMs;
-  // A node that responds again may have counts for intervals that were received without them.
-  const hasNodeReturned = previous.unresponsiveNodes.some((node) => !reply.unresponsiveNodes.includes(node));
-  if (hasClockGoneBack || hasNodeReturned) return request(0n);
+  // The clock has gone back.
+  if (reply.nowMs < afterMs) return request(0n);
   const retained = previous.samples.filter(({ endMs }) => endMs > reply.nowMs - RETENTION_MS);
+  if (previous.unresponsiveNodes.some((node) => !reply.unresponsiveNodes.includes(node))) {
+    // A node that responds again has the counts that were missing, unless it has restarted and lost even older ones.
+    const all = await request(0n);
+    const byTotal = [...retained, ...all.samples].sort((left, right) => total(left) - total(right));
+    const largest = [...new Map(byTotal.map((sample) => [sample.endMs, sample])).values()];
+    return { ...all, samples: largest.sort((left, right) => Number(left.endMs - right.endMs)) };
+  }
   return { ...reply, samples: [...retained, ...reply.samples] };
 }
 

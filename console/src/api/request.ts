@@ -71,7 +71,8 @@ export async function send(request: HttpRequest): Promise<HttpResponse> {
   observeClock(response.headers);
   if (response.ok) return { headers: response.headers, body: received };
   const error = decodeError(response.status, response.headers, new TextDecoder().decode(received));
-  if (error.code === "UnrecognizedClientException" && !request.credentials) {
+  // The user may have changed to another key while the request was on its way.
+  if (error.code === "UnrecognizedClientException" && credentials.get()?.accessKeyId === scope.accessKeyId) {
     signOut("Your access key has been disabled or deleted. Sign in with another key.");
   }
   throw error;

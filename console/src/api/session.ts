@@ -23,7 +23,10 @@ export interface Credentials {
 }
 
 const CREDENTIALS_KEY = "stator.credentials";
+const CLOSED_KEY = "stator.closed";
 const TOKEN_KEY = "stator.demo-token";
+/** A reload returns within this time. Browsers also keep session storage for "Reopen closed tab", which may be later. */
+const RELOAD_MS_MAX = 30_000;
 const DAY_MS = 86_400_000;
 const TIMEOUT_MS = 15_000;
 /** The `Date` header has whole seconds, so smaller differences between the clocks cannot be measured. */
@@ -60,7 +63,8 @@ export function signIn(verified: Credentials) {
 
 /** Forgets the credentials and everything else that the tab has stored, such as statements with item values. */
 export function signOut(reason?: string) {
-  sessionStorage.clear();
+  // Under the demo, a rejected key belongs to an earlier demo, and the token may already be that of the new one.
+  if (config.authentication !== "demo") sessionStorage.clear();
   signOutReason.set(reason);
   credentials.set(undefined);
 }
@@ -106,10 +110,20 @@ async function signInToDemo() {
   }
 }
 
+function storedCredentials(): Credentials | undefined {
+  const [stored, closed] = [sessionStorage.getItem(CREDENTIALS_KEY), sessionStorage.getItem(CLOSED_KEY)];
+  sessionStorage.removeItem(CLOSED_KEY);
+  // Measure to the start of this page's load, so that a slow node does not end the session.
+  if (stored && closed && performance.timeOrigin - Number(closed) < RELOAD_MS_MAX) return JSON.parse(stored);
+  sessionStorage.clear();
+  return undefined;
+}
+
 /** Loads `config`, and restores the credentials that this tab had before a reload. */
 export async function startSession(): Promise<Config> {
   Object.assign(config, await fetchJson<Config>("/console/config.json", {}));
+  addEventListener("pagehide", () => credentials.get() && sessionStorage.setItem(CLOSED_KEY, String(Date.now())));
   if (config.authentication === "demo") await signInToDemo();
-  if (config.authentication === "key") credentials.set(JSON.parse(sessionStorage.getItem(CREDENTIALS_KEY) ?? "null"));
+  if (config.authentication === "key") credentials.set(storedCredentials());
   return config;
 }

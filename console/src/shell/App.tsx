@@ -8,20 +8,21 @@ import { Button } from "../ui/controls.tsx";
 import { useResource } from "../ui/hooks.ts";
 import { NotFound } from "../ui/NotFound.tsx";
 import { Loaded, Notice, Toasts } from "../ui/states.tsx";
-import { ConnectionNotice, useClusterSummary } from "./connection.tsx";
+import { ConnectionNotice, useClusterPolling } from "./connection.tsx";
 import { Navigation } from "./Navigation.tsx";
 import { SignIn } from "./SignIn.tsx";
 import type { Section } from "./service.ts";
 
 export function App() {
   const session = useResource("", startSession);
-  const isSignedIn = useStore(credentials) || config.authentication === "none";
+  const accessKeyId = useStore(credentials)?.accessKeyId;
+  const isSignedIn = accessKeyId !== undefined || config.authentication === "none";
   // Pasting the address of a new demo changes only the fragment, which does not load the page again.
   useEffect(() => addEventListener("hashchange", () => takeToken() && session.reload()), [session.reload]);
   return (
     <Router base="/console">
       <Loaded resource={session} label="Loading the console">
-        {() => (isSignedIn ? <Shell /> : <SignIn />)}
+        {() => (isSignedIn ? <Shell key={accessKeyId} /> : <SignIn />)}
       </Loaded>
     </Router>
   );
@@ -33,15 +34,15 @@ function Shell() {
   );
   const [path] = useLocation();
   const current = sections.find((section) => `${path}/`.startsWith(`${section.path}/`));
-  const cluster = useClusterSummary();
+  useClusterPolling();
   const main = useRef<HTMLElement>(null);
   // Each new view starts at its top.
   useEffect(() => scrollTo(0, 0), [path]);
   return (
     <div class="shell">
-      <Navigation {...{ sections, current, cluster }} onSkip={() => main.current?.focus()} />
+      <Navigation {...{ sections, current }} onSkip={() => main.current?.focus()} />
       <main ref={main} class="stack" tabIndex={-1}>
-        <ConnectionNotice cluster={cluster.data} />
+        <ConnectionNotice />
         {path === "/" ? <Redirect to="/tables" replace /> : <View key={current?.path} section={current} />}
         <Toasts />
       </main>

@@ -1,10 +1,10 @@
 import { LogOut, Moon, Sun } from "lucide-preact";
 import { Link } from "wouter-preact";
+import { isClusterCurrent, latestCluster } from "../api/cluster.ts";
 import { config, credentials, signOut } from "../api/session.ts";
 import { useStore } from "../api/store.ts";
-import { type DescribeClusterReply, Health_State } from "../generated/stator/console_pb.ts";
+import { Health_State } from "../generated/stator/console_pb.ts";
 import { Button } from "../ui/controls.tsx";
-import type { Resource } from "../ui/hooks.ts";
 import { theme, toggleTheme } from "../ui/theme.ts";
 import logo from "./logo.svg";
 import type { Section } from "./service.ts";
@@ -19,14 +19,14 @@ const HEALTH = {
 interface NavigationProps {
   sections: Section[];
   current?: Section;
-  cluster: Resource<DescribeClusterReply>;
   /** Moves the focus past the navigation. */
   onSkip: () => void;
 }
 
-export function Navigation({ sections, current, cluster, onSkip }: NavigationProps) {
+export function Navigation({ sections, current, onSkip }: NavigationProps) {
   const isDark = useStore(theme) === "dark";
-  const [health, tone] = HEALTH[(!cluster.error && cluster.data?.health?.state) || Health_State.UNKNOWN];
+  const state = useStore(latestCluster)?.health?.state;
+  const [health, tone] = HEALTH[(useStore(isClusterCurrent) && state) || Health_State.UNKNOWN];
   return (
     <header class="sidebar">
       <button type="button" class="button skip" onClick={onSkip}>

@@ -95,7 +95,7 @@ function KeyForm() {
         Sign in
       </Button>
       <p class="muted">
-        The key signs requests in this tab, and is forgotten when you close it. To get a key, run{" "}
+        The key signs requests in this tab only, until you sign out or close the tab. To get a key, run{" "}
         <code>stator keys create</code> on a node.
       </p>
     </Form>

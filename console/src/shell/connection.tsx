@@ -4,23 +4,20 @@ import { clusterPollMs, describeCluster, latestCluster } from "../api/cluster.ts
 import { isReachable } from "../api/request.ts";
 import { config } from "../api/session.ts";
 import { useStore } from "../api/store.ts";
-import type { DescribeClusterReply } from "../generated/stator/console_pb.ts";
-import { type Resource, useResource } from "../ui/hooks.ts";
+import { useResource } from "../ui/hooks.ts";
 import { Notice } from "../ui/states.tsx";
 
 const POLL_MS = 5_000;
 const LINKS_MAX = 5;
 
 /** Polls the cluster's health. This also notices when the node stops responding, and when it is back. */
-export function useClusterSummary(): Resource<DescribeClusterReply> {
-  const resource = useResource("", (signal) => describeCluster({}, signal), clusterPollMs(POLL_MS));
-  const latest = useStore(latestCluster);
-  // A newer reply to a page's own call supersedes the error.
-  return { ...resource, data: latest, error: latest === resource.data ? resource.error : undefined };
+export function useClusterPolling() {
+  useResource("", (signal) => describeCluster({}, signal), clusterPollMs(POLL_MS));
 }
 
 /** While the node does not respond, links to the same view on the other nodes. */
-export function ConnectionNotice({ cluster }: { cluster?: DescribeClusterReply }) {
+export function ConnectionNotice() {
+  const cluster = useStore(latestCluster);
   if (useStore(isReachable)) return null;
   if (config.authentication === "demo") {
     return (

@@ -9,11 +9,13 @@ interface DialogProps {
   title: string;
   onClose: () => void;
   isWide?: boolean;
+  /** Keeps the dialog open, because a request is running whose outcome it has to show. */
+  isLocked?: boolean;
   children: ComponentChildren;
 }
 
 /** A modal dialog, which is open while it is rendered. It focuses its first field, and Escape closes it. */
-export function Dialog({ title, onClose, isWide, children }: DialogProps) {
+export function Dialog({ title, onClose, isWide, isLocked, children }: DialogProps) {
   const [ref, id] = [useRef<HTMLDialogElement>(null), useId()];
   useLayoutEffect(() => {
     const dialog = ref.current;
@@ -23,11 +25,18 @@ export function Dialog({ title, onClose, isWide, children }: DialogProps) {
     return () => dialog?.close();
   }, [ref]);
   return (
-    <dialog ref={ref} class={isWide ? "wide" : undefined} aria-labelledby={id} onClose={onClose}>
+    <dialog
+      ref={ref}
+      class={isWide ? "wide" : undefined}
+      aria-labelledby={id}
+      onClose={onClose}
+      closedby={isLocked ? "none" : undefined}
+      onCancel={(event) => isLocked && event.preventDefault()}
+    >
       <div class="stack">
         <div class="row spread no-wrap">
           <h2 id={id}>{title}</h2>
-          <Button variant="quiet" icon={X} aria-label="Close" onClick={onClose} />
+          <Button variant="quiet" icon={X} aria-label="Close" disabled={isLocked} onClick={onClose} />
         </div>
         {children}
       </div>
@@ -51,14 +60,16 @@ export function FormDialog({ submitLabel, onSubmit, isDestructive, footer, child
     dialog.onClose();
   });
   return (
-    <Dialog {...dialog}>
+    <Dialog {...dialog} isLocked={submit.isRunning}>
       <Form onSubmit={submit.run}>
         {children}
         <ErrorNotice error={submit.error} />
         <div class="row spread">
           <div class="row">{footer}</div>
           <div class="row">
-            <Button onClick={dialog.onClose}>Cancel</Button>
+            <Button disabled={submit.isRunning} onClick={dialog.onClose}>
+              Cancel
+            </Button>
             <Button type="submit" variant={isDestructive ? "danger" : "primary"} isBusy={submit.isRunning}>
               {submitLabel}
             </Button>

@@ -1,6 +1,6 @@
 import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { navigate, useSearch } from "wouter-preact/use-browser-location";
-import { ApiError, NO_RESPONSE } from "../api/errors.ts";
+import { ApiError, isThrottling, NO_RESPONSE } from "../api/errors.ts";
 
 /** The delay before a read is repeated after an error that may be temporary. */
 const RETRY_MS = 3_000;
@@ -31,7 +31,10 @@ export function pause(ms: number, signal: AbortSignal): Promise<void> {
 
 /** Returns whether the same request may succeed later. */
 export function isTemporary(error: unknown): boolean {
-  return error instanceof ApiError && (error.code === NO_RESPONSE || error.status >= 500);
+  if (!(error instanceof ApiError)) return false;
+  // A signature of a verified key is invalid if the browser's clock has jumped, which the response has corrected.
+  const isRetryable = [NO_RESPONSE, "InvalidSignatureException"].includes(error.code);
+  return isRetryable || isThrottling(error) || error.status === 408 || error.status >= 500;
 }
 
 /**

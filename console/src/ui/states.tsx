@@ -2,7 +2,7 @@
 
 import { CircleAlert, CircleCheck, Info, LoaderCircle, type LucideIcon, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { ApiError, NO_RESPONSE } from "../api/errors.ts";
+import { ApiError, isThrottling, NO_RESPONSE } from "../api/errors.ts";
 import { Store, useStore } from "../api/store.ts";
 import { Button } from "./controls.tsx";
 import type { Resource } from "./hooks.ts";
@@ -40,7 +40,7 @@ function explain(error: unknown): [title: string, advice?: string] {
   if (error.code.startsWith("AccessDenied")) {
     return ["Access denied", "Sign in with a key that has this permission."];
   }
-  if (/Throttl|ThroughputExceeded|TooManyRequests/.test(error.code)) return ["Throttled", "Wait, then try again."];
+  if (isThrottling(error)) return ["Throttled", "Wait, then try again."];
   if (error.status >= 500) return ["The cluster cannot serve this request", "The Cluster page shows the cause."];
   // "ResourceNotFoundException" becomes "Resource not found".
   const name = error.code.replace(/Exception$/, "").replace(/(?<=[a-z])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);

@@ -3,22 +3,24 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { Button, SelectField } from "../../ui/controls.tsx";
 import { bytes, counted, dateTime } from "../../ui/format.ts";
-import { type Column, DataTable, Pager, StatusBadge } from "../../ui/layout.tsx";
+import { Badge, type Column, DataTable, Pager, StatusBadge } from "../../ui/layout.tsx";
 import { Empty, Loaded } from "../../ui/states.tsx";
 import { AGES, type BackupSummary, type Backups } from "./backups.ts";
 import { DeleteBackupDialog, RestoreBackupDialog } from "./dialogs.tsx";
 import { SECOND } from "./times.ts";
 
+function Name({ backup, tableId = backup.TableId }: { backup: BackupSummary; tableId?: string }) {
+  const { BackupName, BackupStatus, TableId } = backup;
+  const status = BackupStatus === "DELETED" ? "FAILED" : BackupStatus;
+  return (
+    <>
+      {BackupName} {BackupStatus !== "AVAILABLE" && <StatusBadge status={status} />}{" "}
+      {TableId !== tableId && <Badge>From a deleted table</Badge>}
+    </>
+  );
+}
+
 const COLUMNS: Column<BackupSummary>[] = [
-  {
-    title: "Backup",
-    cell: ({ BackupName, BackupStatus }) => (
-      <>
-        {BackupName}{" "}
-        {BackupStatus !== "AVAILABLE" && <StatusBadge status={BackupStatus === "DELETED" ? "FAILED" : BackupStatus} />}
-      </>
-    ),
-  },
   { title: "Created", cell: (backup) => dateTime(backup.BackupCreationDateTime * SECOND) },
   { title: "Expires", cell: ({ BackupExpiryDateTime: at }) => (at ? dateTime(at * SECOND).slice(0, 10) : "Never") },
   { title: "Size", kind: "number", cell: (backup) => bytes(backup.BackupSizeBytes) },
@@ -45,6 +47,8 @@ function Actions({ backup, setDialog }: { backup: BackupSummary; setDialog: (dia
 
 interface BackupListProps {
   backups: Backups;
+  /** For the list of one table, which also has the backups of earlier tables with its name. */
+  tableId?: string;
   /** A first column, for a list of the backups of several tables. */
   tableColumn?: Column<BackupSummary>;
   /** The empty state, which says how to get a backup. */
@@ -52,12 +56,13 @@ interface BackupListProps {
 }
 
 /** One page of backups with their actions, for use in a `Card`. */
-export function BackupList({ backups, tableColumn, children }: BackupListProps) {
+export function BackupList({ backups, tableId, tableColumn, children }: BackupListProps) {
   const { resource, age, setAge, page, onPrevious, onNext } = backups;
   const [dialog, setDialog] = useState<OpenDialog>({});
   const close = () => setDialog({});
   const columns: Column<BackupSummary>[] = [
     ...(tableColumn ? [tableColumn] : []),
+    { title: "Backup", cell: (backup) => <Name {...{ backup, tableId }} /> },
     ...COLUMNS,
     { title: "Actions", kind: "actions", cell: (backup) => <Actions {...{ backup, setDialog }} /> },
   ];

@@ -1,10 +1,11 @@
 import { Archive } from "lucide-preact";
 import { Link } from "wouter-preact";
+import { hasCode } from "../../api/errors.ts";
 import { LinkButton, SegmentedControl } from "../../ui/controls.tsx";
 import { useQueryParameter, useResource } from "../../ui/hooks.ts";
 import { Badge, Card, Page } from "../../ui/layout.tsx";
 import { Empty } from "../../ui/states.tsx";
-import { listTableNames, tablePath } from "../dynamodb/tables/api.ts";
+import { describeTable, tablePath } from "../dynamodb/tables/api.ts";
 import { BackupList } from "./BackupList.tsx";
 import { type BackupSummary, useBackups } from "./backups.ts";
 
@@ -13,13 +14,29 @@ const TABLES = [
   ["deleted", "Last backups of deleted tables"],
 ] as const;
 
+/** Returns the id of the table that has each name now, or "" if none has. Omits those that a policy hides. */
+async function currentIds(names: string[], signal: AbortSignal): Promise<Map<string, string>> {
+  const ids = new Map<string, string>();
+  for (const name of names) {
+    try {
+      ids.set(name, (await describeTable(name, signal)).TableId);
+    } catch (error) {
+      if (hasCode(error, "ResourceNotFoundException")) ids.set(name, "");
+      else if (!hasCode(error, "AccessDeniedException")) throw error;
+    }
+  }
+  return ids;
+}
+
 export default function BackupsPage() {
   const [tables, setTables] = useQueryParameter("tables");
   const isDeletedOnly = tables === "deleted";
   const backups = useBackups({ BackupType: isDeletedOnly ? "SYSTEM" : "ALL" });
-  const names = useResource("", listTableNames).data;
-  const tableCell = ({ TableName, BackupType }: BackupSummary) => {
-    const isDeleted = BackupType === "SYSTEM" || names?.includes(TableName) === false;
+  const rows = backups.resource.data?.BackupSummaries ?? [];
+  const names = [...new Set(rows.filter((row) => row.BackupType !== "SYSTEM").map((row) => row.TableName))];
+  const ids = useResource(names.join(), (signal) => currentIds(names, signal)).data;
+  const tableCell = ({ TableName, TableId, BackupType }: BackupSummary) => {
+    const isDeleted = BackupType === "SYSTEM" || (ids?.get(TableName) ?? TableId) !== TableId;
     if (!isDeleted) return <Link href={`${tablePath(TableName)}/backups`}>{TableName}</Link>;
     return (
       <>

@@ -1,5 +1,6 @@
 import { Archive, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { TableDescription } from "../../api/types.ts";
 import type { Schedule } from "../../generated/stator/backups_pb.ts";
 import type { TableTabProps } from "../../shell/service.ts";
 import { Button } from "../../ui/controls.tsx";
@@ -28,19 +29,20 @@ export default function BackupsTab({ table }: TableTabProps) {
     );
   }
   const marks = (backups.resource.data?.BackupSummaries ?? [])
-    .filter((backup) => backup.BackupStatus === "AVAILABLE")
+    .filter((backup) => backup.BackupStatus === "AVAILABLE" && backup.TableId === table.TableId)
     .map((backup) => ({ ms: backup.BackupCreationDateTime * SECOND, name: backup.BackupName }));
   return (
     <div class="stack">
       <Loaded resource={recovery} label="Loading point-in-time recovery">
-        {(data) => <RecoveryCard table={name} recovery={data} marks={marks} onChanged={recovery.reload} />}
+        {(data) => <RecoveryCard table={table} recovery={data} marks={marks} onChanged={recovery.reload} />}
       </Loaded>
-      <BackupsCard table={name} backups={backups} schedule={recovery.data?.schedule} />
+      <BackupsCard table={table} backups={backups} schedule={recovery.data?.schedule} />
     </div>
   );
 }
 
-function BackupsCard({ table, backups, schedule }: { table: string; backups: Backups; schedule?: Schedule }) {
+function BackupsCard(props: { table: TableDescription; backups: Backups; schedule?: Schedule }) {
+  const { table, backups, schedule } = props;
   const [isCreating, setCreating] = useState(false);
   return (
     <Card
@@ -61,7 +63,7 @@ function BackupsCard({ table, backups, schedule }: { table: string; backups: Bac
           <p>The Cluster page shows whether the archive is failing. A very large table may just take that long.</p>
         </Notice>
       )}
-      <BackupList backups={backups}>
+      <BackupList backups={backups} tableId={table.TableId}>
         <Empty icon={Archive} title="No backups of this table">
           Create one to keep the table's current state.{" "}
           {!schedule && (
@@ -72,7 +74,11 @@ function BackupsCard({ table, backups, schedule }: { table: string; backups: Bac
         </Empty>
       </BackupList>
       {isCreating && (
-        <CreateBackupDialog table={table} onCreated={backups.resource.reload} onClose={() => setCreating(false)} />
+        <CreateBackupDialog
+          table={table.TableName}
+          onCreated={backups.resource.reload}
+          onClose={() => setCreating(false)}
+        />
       )}
     </Card>
   );

@@ -2,6 +2,7 @@ import { History } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { dynamodb } from "../../api/request.ts";
+import type { TableDescription } from "../../api/types.ts";
 import type { Window } from "../../generated/stator/backups_pb.ts";
 import { CopyRequestButton } from "../../ui/CopyRequest.tsx";
 import { Button, TextField } from "../../ui/controls.tsx";
@@ -9,6 +10,7 @@ import { FormDialog } from "../../ui/Dialog.tsx";
 import { counted, dateTime } from "../../ui/format.ts";
 import { Badge, Card } from "../../ui/layout.tsx";
 import { Empty, Notice, toast } from "../../ui/states.tsx";
+import { ensureSameTable } from "../dynamodb/tables/api.ts";
 import { RestoreForm } from "./RestoreForm.tsx";
 import type { Recovery } from "./recovery.ts";
 import type { Mark } from "./Timeline.tsx";
@@ -16,9 +18,14 @@ import type { Mark } from "./Timeline.tsx";
 const OPERATION = "UpdateContinuousBackups";
 const DAYS_MAX = 35;
 
-export function RecoveryCard(props: { table: string; recovery: Recovery; marks: Mark[]; onChanged: () => void }) {
+export function RecoveryCard(props: {
+  table: TableDescription;
+  recovery: Recovery;
+  marks: Mark[];
+  onChanged: () => void;
+}) {
   const { table, recovery, marks, onChanged } = props;
-  const { isOff, window, clockOffsetMs } = recovery;
+  const { isOff, window, archivedUntilMs, clockOffsetMs } = recovery;
   const [dialog, setDialog] = useState<"period" | "off">();
   const dialogProps = { table, window, onChanged, onClose: () => setDialog(undefined) };
   const turnOn = (
@@ -56,7 +63,7 @@ export function RecoveryCard(props: { table: string; recovery: Recovery; marks: 
           </p>
         </Notice>
       )}
-      {window && <RestoreForm {...{ window, clockOffsetMs, marks }} />}
+      {window && <RestoreForm {...{ window, archivedUntilMs, clockOffsetMs, marks }} />}
       {dialog === "period" && <PeriodDialog {...dialogProps} isOff={isOff} />}
       {dialog === "off" && <TurnOffDialog {...dialogProps} />}
     </Card>
@@ -64,7 +71,7 @@ export function RecoveryCard(props: { table: string; recovery: Recovery; marks: 
 }
 
 interface DialogProps {
-  table: string;
+  table: TableDescription;
   window?: Window;
   onChanged: () => void;
   onClose: () => void;
@@ -74,12 +81,13 @@ function PeriodDialog({ table, window, isOff, onChanged, onClose }: DialogProps 
   const [text, setText] = useState(String(window?.days ?? DAYS_MAX));
   const days = Number(text);
   const request = {
-    TableName: table,
+    TableName: table.TableName,
     PointInTimeRecoverySpecification: { PointInTimeRecoveryEnabled: true, RecoveryPeriodInDays: days },
   };
   const submit = async () => {
+    await ensureSameTable(table);
     await dynamodb(OPERATION, request);
-    toast(`Changes to ${table} are kept for ${counted(days, "day")}`);
+    toast(`Changes to ${table.TableName} are kept for ${counted(days, "day")}`);
     onChanged();
   };
   return (
@@ -92,7 +100,7 @@ function PeriodDialog({ table, window, isOff, onChanged, onClose }: DialogProps 
     >
       <TextField
         label="Recovery period in days"
-        hint={`How far back you can restore ${table}, from 1 to ${DAYS_MAX} days.`}
+        hint={`How far back you can restore ${table.TableName}, from 1 to ${DAYS_MAX} days.`}
         type="number"
         min={1}
         max={DAYS_MAX}
@@ -111,14 +119,15 @@ function PeriodDialog({ table, window, isOff, onChanged, onClose }: DialogProps 
 
 function TurnOffDialog({ table, window, onChanged, onClose }: DialogProps) {
   const submit = async () => {
+    await ensureSameTable(table);
     const specification = { PointInTimeRecoveryEnabled: false };
-    await dynamodb(OPERATION, { TableName: table, PointInTimeRecoverySpecification: specification });
-    toast(`Turned off point-in-time recovery for ${table}`);
+    await dynamodb(OPERATION, { TableName: table.TableName, PointInTimeRecoverySpecification: specification });
+    toast(`Turned off point-in-time recovery for ${table.TableName}`);
     onChanged();
   };
   return (
     <FormDialog
-      title={`Turn off point-in-time recovery for ${table}?`}
+      title={`Turn off point-in-time recovery for ${table.TableName}?`}
       submitLabel="Turn off"
       isDestructive
       onSubmit={submit}

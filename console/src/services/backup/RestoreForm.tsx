@@ -1,19 +1,30 @@
 import { History } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
-import { useLocation } from "wouter-preact";
+import { Link, useLocation } from "wouter-preact";
 import { dynamodb } from "../../api/request.ts";
 import type { Window } from "../../generated/stator/backups_pb.ts";
 import { CopyRequestButton } from "../../ui/CopyRequest.tsx";
 import { Button, Form, SegmentedControl, TextField } from "../../ui/controls.tsx";
 import { dateTime } from "../../ui/format.ts";
 import { useAction } from "../../ui/hooks.ts";
-import { ErrorNotice } from "../../ui/states.tsx";
+import { ErrorNotice, Notice } from "../../ui/states.tsx";
 import { tablePath } from "../dynamodb/tables/api.ts";
 import { NameField } from "../dynamodb/tables/fields.tsx";
 import { suggestName } from "./names.ts";
 import { SETTINGS_NOTE } from "./restore.tsx";
 import { Legend, type Mark, Timeline } from "./Timeline.tsx";
-import { DAY, HOUR, MINUTE, type Period, parseTime, SECOND, timeZone, wholeSeconds } from "./times.ts";
+import {
+  DAY,
+  formatTime,
+  HOUR,
+  MINUTE,
+  type Period,
+  parseTime,
+  SECOND,
+  timeError,
+  timeZone,
+  wholeSeconds,
+} from "./times.ts";
 
 const OPERATION = "RestoreTableToPointInTime";
 const ZOOMS = [
@@ -25,6 +36,7 @@ const ZOOMS = [
 
 interface RestoreFormProps {
   window: Window;
+  archivedUntilMs?: number;
   /** The cluster's time minus `performance.now()`. The error of `now()` could make a chosen time a future one. */
   clockOffsetMs: number;
   marks: Mark[];
@@ -42,14 +54,14 @@ function useClock(offsetMs: number): number {
 
 /** Returns the reason why the time cannot be restored, if there is one. */
 function validate(ms: number, restorable: Period, gaps: Period[]): string | undefined {
-  if (ms < restorable.start) return `The earliest restorable time is ${dateTime(restorable.start)}.`;
+  if (ms < restorable.start) return `The earliest restorable time is ${formatTime(restorable.start)}.`;
   if (ms > restorable.end) return "This time is in the future. Choose an earlier one.";
   const gap = gaps.find(({ start, end }) => start < ms && ms < end);
-  return gap && `A clock was wrong from ${dateTime(gap.start)} to ${dateTime(gap.end)}. Choose another time.`;
+  return gap && `A clock was wrong from ${formatTime(gap.start)} to ${formatTime(gap.end)}. Choose another time.`;
 }
 
 /** Chooses a time in the restorable window, and restores the table as of that time. */
-export function RestoreForm({ window, clockOffsetMs, marks }: RestoreFormProps) {
+export function RestoreForm({ window, archivedUntilMs, clockOffsetMs, marks }: RestoreFormProps) {
   const [, navigate] = useLocation();
   const start = wholeSeconds(Number(window.earliestMs));
   const restorable = { start, end: Math.max(start, useClock(clockOffsetMs)) };
@@ -60,7 +72,7 @@ export function RestoreForm({ window, clockOffsetMs, marks }: RestoreFormProps) 
   const [wasSubmitted, setSubmitted] = useState(false);
   const name = typedName ?? suggestName(window.table, ms);
   const isMalformed = text !== undefined && parseTime(text) === undefined;
-  const problem = isMalformed ? "Enter a time as YYYY-MM-DD HH:MM:SS." : validate(ms, restorable, gaps);
+  const problem = isMalformed ? timeError(text) : validate(ms, restorable, gaps);
   const request = () => {
     if (problem) throw new Error(problem);
     return { SourceTableName: window.table, TargetTableName: name, RestoreDateTime: ms / SECOND };
@@ -73,11 +85,16 @@ export function RestoreForm({ window, clockOffsetMs, marks }: RestoreFormProps) 
   });
   return (
     <Form onSubmit={restore.run}>
-      <ZoomableTimeline {...{ restorable, gaps, marks }} value={ms} onChange={(ms) => setChosen({ ms })} />
+      {archivedUntilMs !== undefined && <ArchiveBehind untilMs={archivedUntilMs} />}
+      <ZoomableTimeline
+        {...{ restorable, archivedUntilMs, gaps, marks }}
+        value={ms}
+        onChange={(ms) => setChosen({ ms })}
+      />
       <div class="fields">
         <TextField
           label="Restore to"
-          value={text ?? dateTime(ms)}
+          value={text ?? formatTime(ms)}
           onChange={(text) => setChosen({ ms: parseTime(text) ?? ms, text })}
           hint={isMalformed ? problem : `${timeZone(ms)}. Drag the timeline, or type a time.`}
           error={isMalformed && !wasSubmitted ? undefined : problem}
@@ -101,15 +118,27 @@ export function RestoreForm({ window, clockOffsetMs, marks }: RestoreFormProps) 
   );
 }
 
+function ArchiveBehind({ untilMs }: { untilMs: number }) {
+  return (
+    <Notice tone="warning" title={`Changes since ${dateTime(untilMs)} are not archived yet`}>
+      <p>
+        A restore to a later time waits for the archive, and fails after an hour without progress. The{" "}
+        <Link href="/cluster">Cluster page</Link> shows whether the archive is failing.
+      </p>
+    </Notice>
+  );
+}
+
 /** The timeline with a choice of its visible period, because a pixel of 35 days is almost an hour. */
 function ZoomableTimeline(props: {
   restorable: Period;
+  archivedUntilMs?: number;
   gaps: Period[];
   marks: Mark[];
   value: number;
   onChange: (ms: number) => void;
 }) {
-  const { restorable, value, onChange } = props;
+  const { restorable, archivedUntilMs, value, onChange } = props;
   const [zoom, setZoom] = useState(Number.POSITIVE_INFINITY);
   const zooms = ZOOMS.filter(([length]) => length < restorable.end - restorable.start || !Number.isFinite(length));
   const period = { start: Math.max(restorable.start, restorable.end - zoom), end: restorable.end };
@@ -117,9 +146,14 @@ function ZoomableTimeline(props: {
   const marks = props.marks.filter(({ ms }) => ms >= period.start);
   return (
     <div class="stack tight">
-      <Timeline {...{ period, gaps, marks, value, onChange }} />
+      <Timeline {...{ period, archivedUntilMs, gaps, marks, value, onChange }} />
       <div class="row spread">
-        <Legend start={restorable.start} hasGaps={gaps.length > 0} hasMarks={marks.length > 0} />
+        <Legend
+          start={restorable.start}
+          hasUnarchived={archivedUntilMs !== undefined}
+          hasGaps={gaps.length > 0}
+          hasMarks={marks.length > 0}
+        />
         {zooms.length > 1 && (
           <SegmentedControl
             label="Visible period"

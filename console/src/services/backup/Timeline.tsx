@@ -19,6 +19,8 @@ export interface Mark {
 interface TimelineProps {
   /** The visible period, in whole seconds. It ends now. */
   period: Period;
+  /** The start of the period that is drawn as not archived yet. */
+  archivedUntilMs?: number;
   /** The periods that cannot be restored. */
   gaps: Period[];
   marks: Mark[];
@@ -43,7 +45,7 @@ function timeAfterKey(event: KeyboardEvent, value: number, period: Period): numb
 }
 
 /** A slider that chooses a second of the restorable window. */
-export function Timeline({ period, gaps, marks, value, onChange }: TimelineProps) {
+export function Timeline({ period, archivedUntilMs, gaps, marks, value, onChange }: TimelineProps) {
   const [ref, width] = useWidth<HTMLDivElement>();
   const length = Math.max(period.end - period.start, SECOND);
   const fraction = (ms: number) => 1 - (period.end - clamp(ms, period)) / length;
@@ -79,6 +81,7 @@ export function Timeline({ period, gaps, marks, value, onChange }: TimelineProps
       onPointerMove={onPointer}
     >
       <div class="backup-restorable" />
+      {archivedUntilMs !== undefined && <div class="backup-unarchived" style={{ left: percent(archivedUntilMs) }} />}
       {gaps.map(({ start, end }) => (
         <div key={start} class="backup-gap" style={{ left: percent(start), right: `calc(100% - ${percent(end)})` }} />
       ))}
@@ -100,13 +103,20 @@ export function Timeline({ period, gaps, marks, value, onChange }: TimelineProps
   );
 }
 
-export function Legend({ start, hasGaps, hasMarks }: { start: number; hasGaps: boolean; hasMarks: boolean }) {
+export function Legend(props: { start: number; hasUnarchived: boolean; hasGaps: boolean; hasMarks: boolean }) {
+  const { start, hasUnarchived, hasGaps, hasMarks } = props;
   return (
     <div class="backup-legend muted">
       <span>
         <i class="backup-restorable" />
         Restorable since {dateTime(start)}
       </span>
+      {hasUnarchived && (
+        <span>
+          <i class="backup-unarchived" />
+          Not archived yet
+        </span>
+      )}
       {hasMarks && (
         <span>
           <i class="backup-mark" />

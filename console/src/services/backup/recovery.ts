@@ -7,10 +7,14 @@ import {
   DescribeTableBackupsRequestSchema,
 } from "../../generated/stator/console_pb.ts";
 import { type Resource, useResource } from "../../ui/hooks.ts";
+import { tablePollMs } from "../dynamodb/tables/api.ts";
+import { MINUTE } from "./times.ts";
 
 /** Long, because the call reaches every partition of the table. The timeline advances by its own clock meanwhile. */
 const POLL_MS = 30_000;
 const STARTING_POLL_MS = 2_000;
+/** The archive is always a little behind a table that is being written. */
+const ARCHIVE_LAG_MS_MAX = 5 * MINUTE;
 
 /** The point-in-time recovery and the backup schedule of a table. */
 export interface Recovery {
@@ -18,6 +22,8 @@ export interface Recovery {
   isOff: boolean;
   /** Absent if point-in-time recovery is off, or if no time is restorable yet. */
   window?: Window;
+  /** The time up to which the archive has all changes. Absent unless the archive is far behind. */
+  archivedUntilMs?: number;
   schedule?: Schedule;
   /** The cluster's time minus `performance.now()`. */
   clockOffsetMs: number;
@@ -44,10 +50,12 @@ export function useRecovery(table: string): Resource<Recovery> {
     const { hasArchive, window, schedule, nowMs } = await admin([...types], { table }, { signal });
     const clockOffsetMs = Number(nowMs) - performance.now();
     const isOff = !window && (!hasArchive || (await isRecoveryOff(table, signal)));
-    return { hasArchive, isOff, window, schedule, clockOffsetMs };
+    const isBehind = window && nowMs - window.latestMs > ARCHIVE_LAG_MS_MAX;
+    const archivedUntilMs = isBehind ? Number(window.latestMs) : undefined;
+    return { hasArchive, isOff, window, archivedUntilMs, schedule, clockOffsetMs };
   };
   return useResource<Recovery>(table, load, ({ isOff, window }) => {
     if (isOff) return undefined;
-    return window ? POLL_MS : STARTING_POLL_MS;
+    return tablePollMs(window ? POLL_MS : STARTING_POLL_MS);
   });
 }

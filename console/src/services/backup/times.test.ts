@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import * as fc from "fast-check";
-import { dateTime } from "../../ui/format.ts";
-import { DAY, HOUR, parseTime, SECOND, ticks } from "./times.ts";
+import { DAY, formatTime, HOUR, parseTime, SECOND, ticks, timeError } from "./times.ts";
 
 process.env.TZ = "Europe/Berlin";
 
@@ -35,8 +34,17 @@ test("ticks of any period are inside it, ascending and few", async () => {
   await fc.assert(property, { numRuns: 1_000 });
 });
 
-test("parseTime reads the times that dateTime writes", async () => {
-  await fc.assert(fc.property(seconds, (ms) => dateTime(parseTime(dateTime(ms)) ?? 0) === dateTime(ms)));
+test("parseTime reads the times that formatTime writes", async () => {
+  await fc.assert(fc.property(seconds, (ms) => parseTime(formatTime(ms)) === ms));
+});
+
+test("a time in the hour that daylight saving repeats is written with its offset, and needs it", () => {
+  assert.equal(parseTime("2026-10-25 02:30:00"), undefined);
+  assert.match(timeError("2026-10-25 02:30:00"), /\+02:00 \(earlier\) or \+01:00 \(later\)/);
+  const times = [-1, 0, 1, 2].map((hours) => Date.UTC(2026, 9, 25, hours, 30));
+  const texts = ["01:30:00", "02:30:00+02:00", "02:30:00+01:00", "03:30:00"].map((text) => `2026-10-25 ${text}`);
+  assert.deepEqual(times.map(formatTime), texts);
+  assert.deepEqual(texts.map(parseTime), times);
 });
 
 test("parseTime accepts a time zone and omitted seconds", () => {

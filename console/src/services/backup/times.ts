@@ -51,9 +51,32 @@ export function ticks(period: Period, countMax: number): { ms: number; label: st
   return result;
 }
 
+/** Returns whether the local time of `ms` occurs twice, because daylight saving time ends. */
+function isRepeated(ms: number): boolean {
+  const shift = offsetOf(ms - DAY) - offsetOf(ms + DAY);
+  return shift > 0 && [ms - shift, ms + shift].some((other) => dateTime(other) === dateTime(ms));
+}
+
+/** Formats a time for `parseTime`: "2026-03-01 14:05:09", or "2026-10-25 02:30:00+01:00" if it occurs twice. */
+export function formatTime(ms: number): string {
+  return dateTime(ms) + (isRepeated(ms) ? formatOffset(ms) : "");
+}
+
+function formatOffset(ms: number): string {
+  const offset = offsetOf(ms);
+  return (offset < 0 ? "-" : "+") + new Date(Math.abs(offset)).toISOString().slice(11, 16);
+}
+
+/** Says how to correct a text that `parseTime` rejects. */
+export function timeError(text: string): string {
+  const ms = Date.parse(text.trim().replace(" ", "T"));
+  if (!isRepeated(ms)) return "Enter a time as YYYY-MM-DD HH:MM:SS.";
+  return `This time occurs twice. Add ${formatOffset(ms - DAY)} (earlier) or ${formatOffset(ms + DAY)} (later).`;
+}
+
 /**
  * Parses "2026-03-01 14:05:09" as a local time, or as RFC 3339 if it ends with "Z" or an offset. Seconds are optional.
- * Returns undefined for other text, and for a time that does not exist.
+ * Returns undefined for other text, for a time that does not exist, and for a local time that occurs twice.
  */
 export function parseTime(text: string): number | undefined {
   const match = /^(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d)(:\d\d)?(Z|[+-]\d\d:\d\d)?$/.exec(text.trim());
@@ -61,7 +84,7 @@ export function parseTime(text: string): number | undefined {
   const [, date, minutes, seconds = ":00", zone = ""] = match;
   const written = `${date}T${minutes}${seconds}`;
   const ms = Date.parse(written + zone);
-  if (Number.isNaN(ms)) return undefined;
+  if (Number.isNaN(ms) || (!zone && isRepeated(ms))) return undefined;
   // Date.parse turns February 30 into March 2, and moves a time that daylight saving skips.
   const parsed = zone ? new Date(`${written}Z`).toISOString() : dateTime(ms).replace(" ", "T");
   return parsed.startsWith(written) ? ms : undefined;

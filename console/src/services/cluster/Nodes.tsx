@@ -22,7 +22,9 @@ function problemsOf(node: Node): string[] {
 }
 
 export function Nodes({ status, onChange }: { status: StatusReply; onChange: () => void }) {
-  const [removing, setRemoving] = useState<Node>();
+  const [removingId, setRemovingId] = useState<bigint>();
+  // The effect of a removal depends on whether the node is up, which can change while the dialog is open.
+  const removing = status.nodes.find(({ id }) => id === removingId);
   const [expansion, setExpansion] = useQueryParameter("nodes");
   const isLarge = status.nodes.length > CARDS_MAX;
   const isVisible = (node: Node) => !isLarge || expansion === "all" || !node.alive || problemsOf(node).length > 0;
@@ -32,7 +34,7 @@ export function Nodes({ status, onChange }: { status: StatusReply; onChange: () 
       key={node.id}
       node={node}
       balance={status.balance?.nodes.find(({ id }) => id === node.id)}
-      onRemove={status.nodes.length > 1 && !node.leaving ? () => setRemoving(node) : undefined}
+      onRemove={status.nodes.length > 1 && !node.leaving ? () => setRemovingId(node.id) : undefined}
     />
   );
   return (
@@ -60,7 +62,7 @@ export function Nodes({ status, onChange }: { status: StatusReply; onChange: () 
           {expansion === "all" ? "Show only nodes with problems" : `Show all ${status.nodes.length} nodes`}
         </Button>
       )}
-      {removing && <RemoveNodeDialog node={removing} onDone={onChange} onClose={() => setRemoving(undefined)} />}
+      {removing && <RemoveNodeDialog node={removing} onDone={onChange} onClose={() => setRemovingId(undefined)} />}
     </section>
   );
 }

@@ -131,10 +131,11 @@ function SettingsDialog(props: { table: AcceleratedTable; onDone: () => void; on
   const [forHttp, setForHttp] = useState(table.forHttp);
   const [consistency, setConsistency] = useState(table.consistency);
   const submit = async () => {
+    // Send only the changes, because someone else may have changed the other setting since the list was loaded.
     await admin([AccelerateTableRequestSchema, AccelerateTableReplySchema], {
       table: table.name,
-      consistency,
-      forHttp,
+      consistency: consistency === table.consistency ? undefined : consistency,
+      forHttp: forHttp === table.forHttp ? undefined : forHttp,
     });
     toast(`The cache settings of ${table.name} are saved.`);
     onDone();

@@ -12,6 +12,7 @@ import { useQueryParameter, useResource } from "../../ui/hooks.ts";
 import { Badge, Card } from "../../ui/layout.tsx";
 import { Empty, Loaded } from "../../ui/states.tsx";
 import { formatKey } from "../../ui/values.ts";
+import { tablePollMs } from "../dynamodb/tables/api.ts";
 import { RecordDetails } from "./RecordDetails.tsx";
 import { RecordList } from "./RecordList.tsx";
 import { advance, type Entry, NEW_TAIL, RECORDS_MAX, skip, type Tail } from "./tail.ts";
@@ -31,7 +32,8 @@ async function poll(table: string, signal: AbortSignal, tail = NEW_TAIL): Promis
       : ({ case: "resumeToken", value: tail.position.resumeToken } as const);
   try {
     const request = { table, position, recordsMax: BigInt(RECORDS_MAX + 1) };
-    return advance(tail, await adminStream([TailRequestSchema, TailReplySchema], request, { signal }), now());
+    const replies = await adminStream([TailRequestSchema, TailReplySchema], request, { signal });
+    return advance(tail, replies, now(), tablePollMs(0));
   } catch (error) {
     // The records after the token have expired, for example while the tab was hidden.
     if (position.case === "resumeToken" && hasCode(error, "ValidationException")) return skip(tail);
@@ -110,6 +112,7 @@ function Records({ table, tail, selected, isPaused, onRead }: RecordsProps) {
   );
   const current = selected && entries.includes(selected) ? selected : entries[0];
   const hasEarlier = tail.received > tail.entries.length || Boolean(tail.entries.at(-1)?.skips);
+  const hasSkipped = tail.entries.at(-1)?.skips !== tail.skips;
   const read = () => onRead();
   const onScroll = ({ target }: Event) => target instanceof Element && target.scrollTop > 0 && onRead();
   return (
@@ -127,6 +130,7 @@ function Records({ table, tail, selected, isPaused, onRead }: RecordsProps) {
         <span class="muted">
           {entries.length < tail.entries.length && `${entries.length} of `}
           {counted(tail.entries.length, "record")}
+          {hasSkipped && ", others skipped to keep up"}
         </span>
       </div>
       {current ? (
@@ -142,6 +146,8 @@ function Records({ table, tail, selected, isPaused, onRead }: RecordsProps) {
         </div>
       ) : (
         <Empty icon={Search} title="No matching records">
+          {hasSkipped && "Records were skipped to keep up, and some of them may match. "}
+          {hasEarlier && "Earlier records are not searched. "}
           Change the filter, or wait for new records.
         </Empty>
       )}

@@ -69,8 +69,12 @@ function keepNewest(entries: Entry[]): Entry[] {
 
 type Reply = Pick<TailReply, "records" | "shardId" | "resumeToken" | "callAgain">;
 
-/** Adds the replies to a call for `RECORDS_MAX + 1` records. The extra record shows that there are too many. */
-export function advance(tail: Tail, replies: Reply[], nowMs: number): Tail {
+/**
+ * Adds the replies to a call for `RECORDS_MAX + 1` records. The extra record shows that there are too many.
+ *
+ * `pollMsMin` slows the tail of a large table, because each call opens a reader for each partition.
+ */
+export function advance(tail: Tail, replies: Reply[], nowMs: number, pollMsMin = 0): Tail {
   const last = replies.at(-1);
   // A call without `callAgain` has reached its limit of records, or else the end of the stream.
   const isFull = !last?.callAgain && replies.some(({ shardId }) => shardId);
@@ -83,7 +87,7 @@ export function advance(tail: Tail, replies: Reply[], nowMs: number): Tail {
       const record = JSON.parse(new TextDecoder().decode(json));
       return { record, createdMs: Number(createdMs), bytes: json.length, skips: tail.skips };
     });
-  const isLate = added.length > 0 && added.every(({ createdMs }) => nowMs - createdMs > LAG_MS_MAX);
+  const isLate = added.length > 0 && added.every(({ createdMs }) => nowMs - createdMs > LAG_MS_MAX + pollMsMin);
   const bytes = added.reduce((sum, entry) => sum + entry.bytes, 0);
   const next: Tail = {
     entries: added.length > 0 ? keepNewest([...added, ...tail.entries]) : tail.entries,
@@ -91,7 +95,7 @@ export function advance(tail: Tail, replies: Reply[], nowMs: number): Tail {
     skips: tail.skips,
     received: tail.received + added.length,
     latePolls: isLate ? tail.latePolls + 1 : 0,
-    delayMs: (tail.position === "latest" ? POLL_MS_AFTER_SKIP : POLL_MS) + bytes / BYTES_PER_MS,
+    delayMs: Math.max(tail.position === "latest" ? POLL_MS_AFTER_SKIP : POLL_MS, pollMsMin) + bytes / BYTES_PER_MS,
   };
   // Two skips in a row would poll a very busy table without a pause.
   const isBehind = (isFull || next.latePolls >= LATE_POLLS_MAX) && tail.position !== "latest";

@@ -25,6 +25,7 @@ export function useMetrics(node = 0n): Resource<Metrics> {
   const load = (signal: AbortSignal, previous?: Metrics) =>
     extendHistory(
       (afterMs) => admin([GetMetricsRequestSchema, GetMetricsReplySchema], { afterMs, node }, { signal }),
+      ({ reads, writes }) => Number(reads + writes),
       previous,
     );
   return useResource(String(node), load, POLL_MS);
@@ -46,7 +47,7 @@ export function UnresponsiveNodes({ nodes }: { nodes: bigint[] }) {
   if (nodes.length === 0) return null;
   const text =
     nodes.length === 1
-      ? `Node ${nodes[0]} does not respond, so its`
-      : `Nodes ${new Intl.ListFormat("en").format(nodes.map(String))} do not respond, so their`;
+      ? `Node ${nodes[0]} has sent no history, so its`
+      : `Nodes ${new Intl.ListFormat("en").format(nodes.map(String))} have sent no history, so their`;
   return <Notice tone="warning">{text} share of the requests may be missing here.</Notice>;
 }

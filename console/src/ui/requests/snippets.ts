@@ -21,7 +21,13 @@ interface Syntax {
   timestamp: (seconds: number) => string;
 }
 
-const quote = (text: string) => JSON.stringify(text);
+/** JSON.stringify leaves DEL and the C1 control characters as they are, and a terminal may act on them. */
+function toJson(value: unknown, indent?: number): string {
+  const escaped = (character: string) => `\\u00${character.charCodeAt(0).toString(16)}`;
+  return JSON.stringify(value, null, indent).replace(/[\u007f-\u009f]/g, escaped);
+}
+
+const quote = (text: string) => toJson(text);
 const isoTime = (seconds: number) => new Date(Math.round(seconds * 1_000)).toISOString();
 const membersOf = (value: object) => Object.entries(value).filter(([, member]) => member !== undefined);
 const splitWords = (name: string) => name.split(/(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])/);
@@ -73,9 +79,9 @@ function option([name, value]: [string, unknown]): string | undefined {
   const flag = joinWords(name, "-");
   if (typeof value === "boolean") return value ? `--${flag}` : `--no-${flag}`;
   if (typeof value === "number") return `--${flag} ${TIMESTAMP.test(name) ? isoTime(value) : value}`;
-  const text = typeof value === "string" ? value : JSON.stringify(value);
+  const text = typeof value === "string" ? value : toJson(value);
   // Linux limits an argument to 128 KB. Terminals change control characters in pasted text.
-  if (text.length > 30_000 || /[^\n -\uffff]/.test(text)) return undefined;
+  if (text.length > 30_000 || /[^\n -~\u00a0-\uffff]/.test(text)) return undefined;
   return `--${flag}${text.startsWith("-") ? "=" : " "}${shellQuote(text)}`;
 }
 
@@ -92,7 +98,7 @@ function cli(operation: string, request: object, { endpoint, region }: Target): 
   if (hasBinary(request)) command.push("--cli-binary-format base64");
   const options = membersOf(request).map(option);
   if (!options.includes(undefined)) return [...command, ...options].join(" \\\n  ");
-  const file = ["request=$(mktemp)", `cat > "$request" <<'EOF'`, JSON.stringify(request, null, 2), "EOF"];
+  const file = ["request=$(mktemp)", `cat > "$request" <<'EOF'`, toJson(request, 2), "EOF"];
   return [...file, [...command, '--cli-input-json "file://$request"'].join(" \\\n  ")].join("\n");
 }
 

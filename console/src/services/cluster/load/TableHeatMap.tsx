@@ -28,7 +28,12 @@ export function TableHeatMap({ table, index = "", spanMs }: { table: string; ind
   const name = index ? `${table}/${index}` : table;
   const heat = useResource<History<HeatMapSample>>(
     name,
-    (signal, previous) => extendHistory((afterMs) => getHeatMap({ table, index, afterMs }, signal), previous),
+    (signal, previous) =>
+      extendHistory(
+        (afterMs) => getHeatMap({ table, index, afterMs }, signal),
+        ({ load }) => load.reduce((sum, range) => sum + range, 0),
+        previous,
+      ),
     POLL_MS,
   );
   const cluster = useResource(

@@ -8,7 +8,7 @@ import { Empty, Loaded } from "../../../ui/states.tsx";
 import { formatKey } from "../../../ui/values.ts";
 import { DeleteItemDialog } from "./DeleteItemDialog.tsx";
 import { ItemGrid, PausedNotice, ResultSummary } from "./ItemGrid.tsx";
-import { indexesOf, itemsPath, keyAttributes, keyOf, keyTexts } from "./keys.ts";
+import { itemsPath, keyAttributes, keyOf, keyTexts, secondaryIndexes } from "./keys.ts";
 import { type Paging, type ResultPage, useResults } from "./results.ts";
 import { SearchForm } from "./SearchForm.tsx";
 import { formatSearch, hasConditions, operationOf, type Search, searchRequest } from "./search.ts";
@@ -69,7 +69,7 @@ export function ItemList({ table, search, paging, writes, onWritten }: ItemListP
     </LinkButton>
   );
   const { ProjectionType = "ALL" } =
-    indexesOf(table).find((index) => index.IndexName === search.index)?.Projection ?? {};
+    secondaryIndexes(table).find((index) => index.IndexName === search.index)?.Projection ?? {};
   return (
     <>
       <Card>

@@ -4,7 +4,7 @@ import type { Item, TableDescription } from "../../../api/types.ts";
 import { CopyRequestButton } from "../../../ui/CopyRequest.tsx";
 import { Button, Checkbox, Form, SelectField, TextField } from "../../../ui/controls.tsx";
 import { typeOf } from "../../../ui/values.ts";
-import { indexesOf, isGlobalIndex, keyAttributes } from "./keys.ts";
+import { isGlobalIndex, keyAttributes, secondaryIndexes } from "./keys.ts";
 import { TYPE_NAMES } from "./scalars.ts";
 import {
   type Condition,
@@ -132,7 +132,7 @@ function Options(props: { table: TableDescription; search: Search; onChange: (se
 }
 
 function SourceField(props: { table: TableDescription; index: string; onChange: (index: string) => void }) {
-  const names = indexesOf(props.table).map(({ IndexName }) => IndexName);
+  const names = secondaryIndexes(props.table).map(({ IndexName }) => IndexName);
   // A link may name an index that has been deleted.
   if (props.index && !names.includes(props.index)) names.push(props.index);
   if (names.length === 0) return null;

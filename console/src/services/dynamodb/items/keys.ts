@@ -10,7 +10,7 @@ export interface KeyAttribute {
   isPartition: boolean;
 }
 
-export function indexesOf(table: TableDescription): IndexDescription[] {
+export function secondaryIndexes(table: TableDescription): IndexDescription[] {
   return [...(table.GlobalSecondaryIndexes ?? []), ...(table.LocalSecondaryIndexes ?? [])];
 }
 
@@ -20,7 +20,7 @@ export function isGlobalIndex(table: TableDescription, index: string): boolean {
 
 /** Returns the key attributes of the table or an index. A global index can have up to four of each kind. */
 export function keyAttributes(table: TableDescription, index = ""): KeyAttribute[] {
-  const source = index ? indexesOf(table).find(({ IndexName }) => IndexName === index) : table;
+  const source = index ? secondaryIndexes(table).find(({ IndexName }) => IndexName === index) : table;
   return (source?.KeySchema ?? []).map(({ AttributeName: name, KeyType }) => ({
     name,
     type: table.AttributeDefinitions.find(({ AttributeName }) => AttributeName === name)?.AttributeType ?? "S",

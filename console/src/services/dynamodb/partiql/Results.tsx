@@ -1,6 +1,5 @@
 import { Eye, SearchX } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { dynamodb } from "../../../api/request.ts";
 import type { Item, TableDescription } from "../../../api/types.ts";
 import { Button } from "../../../ui/controls.tsx";
 import { Dialog } from "../../../ui/Dialog.tsx";
@@ -12,14 +11,12 @@ import { ItemGrid, PausedNotice, ResultSummary } from "../items/ItemGrid.tsx";
 import { ItemJson } from "../items/ItemJson.tsx";
 import { itemsPath, keyTexts } from "../items/keys.ts";
 import { type ItemsReply, type Paging, useResults } from "../items/results.ts";
+import { describeTable } from "../tables/api.ts";
 import { selectedTable } from "./statements.ts";
 
 /** Describes a table. Statements work without the description, so the result is undefined after an error. */
 export function useTable(name = ""): TableDescription | undefined {
-  return useResource(name, async (signal) => {
-    if (!name) return undefined;
-    return (await dynamodb<{ Table: TableDescription }>("DescribeTable", { TableName: name }, { signal })).Table;
-  }).data;
+  return useResource(name, async (signal) => (name ? describeTable(name, signal) : undefined)).data;
 }
 
 function Grid({ items, table }: { items: Item[]; table?: TableDescription }) {

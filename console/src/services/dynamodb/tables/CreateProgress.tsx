@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { useLocation } from "wouter-preact";
 import { dynamodb } from "../../../api/request.ts";
 import { Button, LinkButton } from "../../../ui/controls.tsx";
-import { pause, useAction } from "../../../ui/hooks.ts";
+import { useAction } from "../../../ui/hooks.ts";
 import { Card } from "../../../ui/layout.tsx";
 import { ErrorNotice, Notice, toast } from "../../../ui/states.tsx";
 import { describeTable, tablePath } from "./api.ts";
@@ -22,8 +22,11 @@ interface Step {
   error?: unknown;
 }
 
+/** Unlike `pause`, this continues in a hidden tab, because the settings wait for it. */
 async function waitUntilActive(name: string) {
-  while ((await describeTable(name)).TableStatus === "CREATING") await pause(POLL_MS, new AbortController().signal);
+  while ((await describeTable(name)).TableStatus === "CREATING") {
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
 }
 
 function stepsOf(draft: TableDraft): Step[] {
@@ -75,7 +78,11 @@ export function CreateProgress({ draft }: { draft: TableDraft }) {
   const itemsPath = `${tablePath(draft.name)}/items`;
   // The steps continue if the user opens another view, so that the table does not silently lack a setting.
   const setup = useAction(async () => {
+    // Only closing or reloading the page stops them, so ask first.
+    const warn = (event: Event) => event.preventDefault();
+    if (steps.some(({ setting }) => setting)) addEventListener("beforeunload", warn);
     const finished = await runSteps(steps, setSteps);
+    removeEventListener("beforeunload", warn);
     const isComplete = finished.every((step) => step.state === "done");
     if (isComplete || !isMounted.current) toast(outcomeOf(draft.name, finished));
     if (isComplete && isMounted.current) navigate(itemsPath, { replace: true });

@@ -8,6 +8,7 @@ import { bytes, count, counted } from "../../../ui/format.ts";
 import { Card, type Column, DataTable, StatusBadge } from "../../../ui/layout.tsx";
 import { Empty } from "../../../ui/states.tsx";
 import { indexesOf, tablePath } from "./api.ts";
+import { Count } from "./counts.tsx";
 import { RequestDialog, type TableDialogProps, useDialog } from "./dialogs.tsx";
 import { IndexFields, PROJECTION_NAMES, UnitsFields } from "./fields.tsx";
 import { KeyAttributes } from "./keys.tsx";
@@ -22,6 +23,7 @@ function CreateIndexDialog({ table, ...dialog }: TableDialogProps) {
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title="Create global index"
       submitLabel="Create index"
       operation="UpdateTable"
@@ -41,6 +43,7 @@ function DeleteIndexDialog({ table, index, ...dialog }: TableDialogProps & { ind
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title={`Delete index ${IndexName}?`}
       submitLabel="Delete index"
       isDestructive
@@ -136,8 +139,8 @@ export default function IndexesTab(props: TableTabProps) {
       title: "Sort key",
       cell: (index) => <KeyAttributes table={table} schema={keySchemaOf(index)} keyType="RANGE" />,
     },
-    { title: "Items", kind: "number", cell: (index) => count(index.ItemCount ?? 0) },
-    { title: "Size", kind: "number", cell: (index) => bytes(index.IndexSizeBytes ?? 0) },
+    { title: "Items", kind: "number", cell: (index) => <Count>{count(index.ItemCount ?? 0)}</Count> },
+    { title: "Size", kind: "number", cell: (index) => <Count>{bytes(index.IndexSizeBytes ?? 0)}</Count> },
     {
       title: "Actions",
       kind: "actions",

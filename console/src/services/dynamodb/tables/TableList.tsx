@@ -11,8 +11,9 @@ import { bytes, count, counted } from "../../../ui/format.ts";
 import { isTemporary, pause, useQueryParameter, useResource } from "../../../ui/hooks.ts";
 import { Badge, Card, type Column, DataTable, Page, Pager } from "../../../ui/layout.tsx";
 import { Empty, Loaded } from "../../../ui/states.tsx";
-import { describeTable, indexesOf, isChanging, isServing, listTableNames, tablePath } from "./api.ts";
+import { describeTable, indexesOf, isChanging, isServing, listTableNames, tablePath, tablePollMs } from "./api.ts";
 import { CLIENT_SETUP_TITLE, ClientSetup } from "./ClientSetup.tsx";
+import { Count, useReloadAfterOutage } from "./counts.tsx";
 import { KeyAttributes } from "./keys.tsx";
 import { TableStatus } from "./TableStatus.tsx";
 
@@ -68,8 +69,16 @@ const COLUMNS: Column<Row>[] = [
   { title: "Partition key", cell: described((table) => <KeyAttributes table={table} keyType="HASH" />) },
   { title: "Sort key", cell: described((table) => <KeyAttributes table={table} keyType="RANGE" />) },
   { title: "Indexes", kind: "number", cell: described((table) => indexesOf(table).length) },
-  { title: "Items", kind: "number", cell: described((table) => isServing(table) && count(table.ItemCount)) },
-  { title: "Size", kind: "number", cell: described((table) => isServing(table) && bytes(table.TableSizeBytes)) },
+  {
+    title: "Items",
+    kind: "number",
+    cell: described((table) => isServing(table) && <Count>{count(table.ItemCount)}</Count>),
+  },
+  {
+    title: "Size",
+    kind: "number",
+    cell: described((table) => isServing(table) && <Count>{bytes(table.TableSizeBytes)}</Count>),
+  },
 ];
 
 function TableRows({ names, onDeleted }: { names: string[]; onDeleted: () => void }) {
@@ -77,7 +86,7 @@ function TableRows({ names, onDeleted }: { names: string[]; onDeleted: () => voi
   const { data: rows = initial } = useResource<Row[]>(
     names.join(),
     (signal, previous = initial) => describeRows(previous, signal),
-    (rows) => (rows.some(needsPolling) ? POLL_MS : undefined),
+    (rows) => (rows.some(needsPolling) ? tablePollMs(POLL_MS) : undefined),
   );
   const hasDeleted = rows.some(({ error }) => hasCode(error, "ResourceNotFoundException"));
   useEffect(() => {
@@ -103,6 +112,7 @@ function FilteredTables({ names, reload }: { names: string[]; reload: () => void
     reload();
     setRefreshes(refreshes + 1);
   };
+  useReloadAfterOutage(refresh);
   return (
     <Card>
       <div class="row spread no-wrap tables-toolbar">

@@ -13,7 +13,8 @@ import { Card, Page, Tabs } from "../../../ui/layout.tsx";
 import { lazy } from "../../../ui/lazy.tsx";
 import { Empty, Loaded } from "../../../ui/states.tsx";
 import { services } from "../../index.ts";
-import { describeTable, isChanging, isServing, tablePath } from "./api.ts";
+import { describeTable, isChanging, isServing, tablePath, tablePollMs } from "./api.ts";
+import { Count, useReloadAfterOutage } from "./counts.tsx";
 import { KeyAttributes } from "./keys.tsx";
 import { TableStatus } from "./TableStatus.tsx";
 
@@ -48,7 +49,9 @@ function Summary({ table }: { table: TableDescription }) {
       )}
       {isServing(table) && (
         <span>
-          {counted(table.ItemCount, "item")}, {bytes(table.TableSizeBytes)}
+          <Count unknown="Item count unknown">
+            {counted(table.ItemCount, "item")}, {bytes(table.TableSizeBytes)}
+          </Count>
         </span>
       )}
     </span>
@@ -92,13 +95,14 @@ function Content({ table, reload, tab }: TableTabProps & { tab: string }) {
   );
 }
 
+function pollMs(table: TableDescription): number {
+  return isServing(table) ? tablePollMs(isChanging(table) ? CHANGING_POLL_MS : ACTIVE_POLL_MS) : CHANGING_POLL_MS;
+}
+
 export function TablePage({ name, tab = "" }: { name: string; tab?: string }) {
-  const resource = useResource(
-    name,
-    (signal) => describeTable(name, signal),
-    (table) => (isChanging(table) ? CHANGING_POLL_MS : ACTIVE_POLL_MS),
-  );
+  const resource = useResource(name, (signal) => describeTable(name, signal), pollMs);
   const { reload } = resource;
+  useReloadAfterOutage(reload);
   const previousTab = useRef(tab);
   // Each tab starts with current counts and settings.
   useEffect(() => {

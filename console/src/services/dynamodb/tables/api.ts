@@ -1,3 +1,4 @@
+import { clusterPollMs, latestCluster } from "../../../api/cluster.ts";
 import { dynamodb } from "../../../api/request.ts";
 import type { TableDescription } from "../../../api/types.ts";
 
@@ -7,6 +8,19 @@ export function tablePath(name: string): string {
 
 export async function describeTable(name: string, signal?: AbortSignal): Promise<TableDescription> {
   return (await dynamodb<{ Table: TableDescription }>("DescribeTable", { TableName: name }, { signal })).Table;
+}
+
+/** Throws if the name now belongs to another table. Call it before a change, because requests cannot name the id. */
+export async function ensureSameTable({ TableName, TableId }: TableDescription) {
+  if ((await describeTable(TableName)).TableId === TableId) return;
+  throw new Error(`Table ${TableName} has been deleted and created again. Nothing was changed. Reload the page.`);
+}
+
+/** Returns the interval for polling all partitions of a table: `minimumMs`, or more in a large cluster. */
+export function tablePollMs(minimumMs: number): number {
+  // The cluster's number of partitions is an upper bound that needs no further request.
+  const cluster = latestCluster.get();
+  return cluster ? clusterPollMs(minimumMs)(cluster) : minimumMs;
 }
 
 /** Returns the names of all tables, because ListTables cannot filter. Each call returns up to 100 names. */

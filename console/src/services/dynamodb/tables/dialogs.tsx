@@ -5,6 +5,7 @@ import type { TableTabProps } from "../../../shell/service.ts";
 import { CopyRequestButton } from "../../../ui/CopyRequest.tsx";
 import { FormDialog } from "../../../ui/Dialog.tsx";
 import { toast } from "../../../ui/states.tsx";
+import { ensureSameTable } from "./api.ts";
 
 /** The properties of a dialog that changes a table. It calls `reload` after the change. */
 export interface TableDialogProps extends TableTabProps {
@@ -22,7 +23,7 @@ export function useDialog() {
   return [dialog, open] as const;
 }
 
-interface RequestDialogProps extends Omit<TableDialogProps, "table"> {
+interface RequestDialogProps extends TableDialogProps {
   title: string;
   submitLabel: string;
   operation: string;
@@ -40,9 +41,10 @@ interface RequestDialogProps extends Omit<TableDialogProps, "table"> {
 
 /** A dialog that sends one DynamoDB request, which the user can also copy as code. */
 export function RequestDialog(props: RequestDialogProps) {
-  const { operation, request, confirmation, isUnchanged, explainError, reload, ...dialog } = props;
+  const { table, operation, request, confirmation, isUnchanged, explainError, reload, ...dialog } = props;
   const submit = async () => {
     if (isUnchanged) return;
+    await ensureSameTable(table);
     await dynamodb(operation, request).catch((error) => {
       throw explainError?.(error) ?? error;
     });

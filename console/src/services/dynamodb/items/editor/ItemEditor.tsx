@@ -105,7 +105,8 @@ function ExistingItem(props: EditorProps & { loaded: Item; onLoad: (item: Item) 
   // `old` is the version that the user agrees to change, or undefined to create the item again.
   const save = useAction(async (old: Item | undefined, write: typeof updateItem = updateItem) => {
     const item = draft.item();
-    const changes = changesBetween(loaded, item);
+    // `old` differs from `loaded` only in the conflicting attributes, which the user may have changed back since.
+    const changes = new Map([...changesBetween(loaded, item), ...changesBetween(old ?? loaded, item)]);
     if (old && changes.size === 0) return leave();
     const mustAsk = old !== undefined && write === updateItem && changes.size > CHECKED_ATTRIBUTES_MAX;
     setAttempt({ changes, unchecked: mustAsk ? old : undefined });

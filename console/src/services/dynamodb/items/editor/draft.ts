@@ -2,7 +2,7 @@
 
 import type { AttributeValue, Item, KeyType, TableDescription } from "../../../../api/types.ts";
 import { truncate, typeOf, type ValueType } from "../../../../ui/values.ts";
-import { indexesOf, keyAttributes } from "../keys.ts";
+import { keyAttributes, secondaryIndexes } from "../keys.ts";
 import { normalize, scalarError, scalarValue } from "../scalars.ts";
 
 /** An attribute, or an element of a list or set. The item itself is a draft of type M. Drafts are immutable. */
@@ -19,6 +19,10 @@ export interface Draft {
   isOptional?: boolean;
   /** Whether the user added the attribute. It is left out while it has neither a name nor a value. */
   isAdded?: boolean;
+  /** The type that a member of a set gets back when the set becomes a list or map again. */
+  typeOutsideSet?: ValueType;
+  /** Whether the value has been a list, map or set, so that changing back adds no element to an empty one. */
+  wasContainer?: boolean;
 }
 
 let nextId = 0;
@@ -77,11 +81,15 @@ export function newChild(parent: Draft): Draft {
   return parent.type === "M" ? newDraft("S", { isAdded: true }) : newDraft(parent.children.at(-1)?.type ?? "S");
 }
 
+/** Changes the type. Changing it back restores the value, because arrow keys pass through the types in between. */
 export function withType(draft: Draft, type: ValueType): Draft {
-  const changed = { ...draft, type };
-  if (isSet(type)) changed.children = draft.children.map((child) => ({ ...child, type: memberType(type) }));
+  const children = draft.children.map(({ typeOutsideSet, ...child }): Draft => {
+    const original = typeOutsideSet ?? child.type;
+    return isSet(type) ? { ...child, type: memberType(type), typeOutsideSet: original } : { ...child, type: original };
+  });
+  const changed = { ...draft, type, children, wasContainer: draft.wasContainer || isContainer(draft.type) };
   // The first element starts with the scalar's text, so that turning a string into a list keeps the string.
-  if (isContainer(type) && isScalar(draft.type) && draft.children.length === 0) {
+  if (isContainer(type) && isScalar(draft.type) && !changed.wasContainer) {
     changed.children = [{ ...newChild(changed), text: draft.text }];
   }
   return changed;
@@ -89,7 +97,7 @@ export function withType(draft: Draft, type: ValueType): Draft {
 
 /** Puts the key attributes first, adding empty ones where needed. A new item also gets those of the indexes. */
 export function withKeys(table: TableDescription, root: Draft, isNew: boolean): Draft {
-  const sources = ["", ...(isNew ? indexesOf(table).map(({ IndexName }) => IndexName) : [])];
+  const sources = ["", ...(isNew ? secondaryIndexes(table).map(({ IndexName }) => IndexName) : [])];
   const [keys, others] = [new Map<string, Draft>(), [...root.children]];
   for (const index of sources) {
     for (const { name, type, isPartition } of keyAttributes(table, index).filter(({ name }) => !keys.has(name))) {

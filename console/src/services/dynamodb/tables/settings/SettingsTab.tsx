@@ -11,11 +11,13 @@ import { Setting } from "./Setting.tsx";
 import { ProtectionSetting, StreamSetting, TimeToLiveSetting } from "./switches.tsx";
 import { TagsCard } from "./tags.tsx";
 
-function DeleteTableDialog({ table: { TableName }, onClose }: Omit<TableDialogProps, "reload">) {
+function DeleteTableDialog({ table, onClose }: Omit<TableDialogProps, "reload">) {
+  const { TableName } = table;
   const [typed, setTyped] = useState("");
   const [, navigate] = useLocation();
   return (
     <RequestDialog
+      table={table}
       title={`Delete table ${TableName}?`}
       submitLabel="Delete table"
       isDestructive

@@ -12,6 +12,7 @@ function CapacityDialog({ table, ...dialog }: TableDialogProps) {
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title="Edit capacity"
       submitLabel="Save"
       operation="UpdateTable"

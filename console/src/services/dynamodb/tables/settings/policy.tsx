@@ -50,6 +50,7 @@ function EditPolicyDialog({ table, stored, ...dialog }: PolicyDialogProps) {
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title={stored.Policy ? "Edit resource policy" : "Add resource policy"}
       submitLabel="Save"
       isWide
@@ -71,6 +72,7 @@ function RemovePolicyDialog({ table, stored, ...dialog }: PolicyDialogProps) {
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title={`Remove the resource policy of ${table.TableName}?`}
       submitLabel="Remove policy"
       isDestructive

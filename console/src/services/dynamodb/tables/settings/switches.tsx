@@ -45,6 +45,7 @@ function StreamDialog(props: TableDialogProps) {
   const [viewType, setViewType] = useState(NEW_TABLE.viewType);
   return (
     <RequestDialog
+      table={props.table}
       reload={props.reload}
       onClose={props.onClose}
       {...switchTexts("the stream", props, isOn)}
@@ -83,6 +84,7 @@ function TimeToLiveDialog({ current, ...props }: TableDialogProps & { current?: 
   const [attribute, setAttribute] = useState(current ?? "");
   return (
     <RequestDialog
+      table={props.table}
       reload={props.reload}
       onClose={props.onClose}
       {...switchTexts("time to live", props, isOn)}
@@ -134,6 +136,7 @@ export function ProtectionSetting(props: TableTabProps) {
       {...switchTexts("deletion protection", props, isOn)}
       operation="UpdateTable"
       request={{ TableName, DeletionProtectionEnabled: !isOn }}
+      table={props.table}
       reload={props.reload}
       onClose={onClose}
     >

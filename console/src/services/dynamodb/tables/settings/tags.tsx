@@ -19,6 +19,7 @@ function TagDialog({ table, existing, ...dialog }: TableDialogProps & { existing
   return (
     <RequestDialog
       {...dialog}
+      table={table}
       title={existing ? `Edit tag ${existing.Key}` : "Add tag"}
       submitLabel="Save"
       operation="TagResource"
@@ -45,7 +46,7 @@ export function TagsCard({ table }: { table: TableDescription }) {
   const remove = ({ Key }: Tag) =>
     open((onClose) => (
       <RequestDialog
-        {...{ reload, onClose }}
+        {...{ table, reload, onClose }}
         title={`Remove tag ${Key}?`}
         submitLabel="Remove tag"
         isDestructive
