@@ -15,6 +15,7 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 .PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
+.PHONY: console check-console test-console test-console-full screenshots
 .PHONY: test-terraform packages build-packages fix fuzz release package image test-packages help
 
 run: ## Start one development node on 127.0.0.1:8000.
@@ -63,7 +64,7 @@ mutate: packages ## Options: SAMPLE=100 (random mutants), CRATES="item catalog",
 test: packages trim ## Run everything that CI runs, and print the duration of each step.
 	@tests/run
 
-test-full: packages trim ## Run `make test`, then rustdoc, the slow tests, Terraform and the coverage check.
+test-full: packages trim ## Run `make test`, then rustdoc, the slow tests, the browser tests, Terraform and coverage.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
@@ -86,7 +87,7 @@ programs:
 
 # Builds and installs everything before the first test, so that no test competes with the compiler.
 build-tests:
-	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1) >/dev/null & \
+	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1 && setup/console) >/dev/null & \
 		cargo test --workspace --no-run --quiet && wait $$!
 	@$(MAKE) --no-print-directory programs
 
@@ -119,6 +120,26 @@ test-clients: programs ## Test one node and three nodes with unmodified third-pa
 		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_NODE=$$venv/bin/node \
 		STATOR_NODE_MODULES=$$modules STATOR_DAX_1=$$dax \
 		$$venv/bin/pytest $(PYTEST) tests/clients
+
+console: ## Build the web console into console/dist/, which is checked in. Installs Node.js in a Python environment.
+	venv=$$(setup/console) && PATH=$$venv/bin:$$PATH npm --prefix console run --silent build
+
+check-console: ## Run the console's type check, lints and unit tests.
+	venv=$$(setup/console) && PATH=$$venv/bin:$$PATH npm --prefix console run --silent check
+
+# Each worker runs a browser beside its nodes, so more workers would starve the nodes.
+test-console: PYTEST = -q -m smoke
+test-console: ## Check that console/dist/ matches its source, and walk one path through the console in Chromium.
+test-console-full: PYTEST = -q -n 2 --dist loadfile -m 'not smoke'
+test-console-full: ## Test every page of the console in Chromium.
+test-console test-console-full: programs
+	venv=$$(setup/console) && PATH=$$venv/bin:$$PATH STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
+		$$venv/bin/pytest $(PYTEST) tests/console
+
+screenshots: export STATOR_SCREENSHOTS := $(CARGO_TARGET_DIR)/screenshots
+screenshots: ## Run the console's tests, and replace the pictures in docs/console/ with their screenshots.
+	$(MAKE) --no-print-directory test-console test-console-full
+	for picture in docs/console/*.png; do cp $(STATOR_SCREENSHOTS)/$$(basename $$picture) $$picture || exit 1; done
 
 # Each configuration gets its own worker, because the provider sleeps for minutes.
 test-terraform: PYTEST = -q -n 6 --dist load

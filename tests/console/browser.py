@@ -26,6 +26,12 @@ def new_key(cluster):
     return tuple(re.findall(r"(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=['\"]?([^\s'\"]+)", printed))
 
 
+def fill_charts(page, seconds):
+    """Lets the history grow if the test takes screenshots for the docs."""
+    if os.environ.get("STATOR_SCREENSHOTS"):
+        page.wait_for_timeout(1_000 * seconds)
+
+
 class Console:
     """One browser tab. `errors` collects uncaught exceptions, policy violations and requests to other hosts."""
 

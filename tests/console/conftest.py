@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
+import cluster as clusters
 from browser import DESKTOP, INSECURE_HOST, Console
-from cluster import binary
 from node_fixtures import one_node, three_nodes  # noqa: F401
 
 TIMEOUT_MS = 1_000 * int(os.environ.get("STATOR_BROWSER_TIMEOUT", "60"))
@@ -42,6 +42,22 @@ def console(chromium):
 
 
 @pytest.fixture
+def new_node(tmp_path):
+    """A `stator dev` node that no other test has used."""
+    cluster = clusters.start(clusters.one_node(tmp_path))
+    yield cluster
+    cluster.kill()
+
+
+@pytest.fixture
+def secured(tmp_path):
+    """A new node of `stator start`, which requires a key and keeps its data when it restarts."""
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
+    yield cluster
+    cluster.kill()
+
+
+@pytest.fixture
 def table_name():
     """A table name that no other test uses."""
     return f"table-{next(NUMBERS)}"
@@ -55,7 +71,7 @@ def start_demo(tmp_path_factory):
     def start(*arguments):
         # The folder's name is short, because it holds Unix sockets, whose path length is limited.
         variables = os.environ | {"TMPDIR": str(tmp_path_factory.mktemp("d"))}
-        command = [binary(), "demo", "--json", "--listen", "127.0.0.1:0", *arguments]
+        command = [clusters.binary(), "demo", "--json", "--listen", "127.0.0.1:0", *arguments]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=variables)
         processes.append(process)
         url, token = json.loads(process.stdout.readline())["console"].split("/console/#token=")

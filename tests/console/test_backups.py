@@ -3,7 +3,6 @@
 import itertools
 import json
 import re
-import struct
 import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -14,6 +13,8 @@ from playwright.sync_api import expect
 import cluster as clusters
 from browser import new_key
 from cluster import wait_until
+from protobuf_wire import encode, frame
+from tables import create_table, recreate_table
 
 DAY_MS = 86_400_000
 RECOVERY = {"PointInTimeRecoveryEnabled": True}
@@ -25,18 +26,6 @@ def cluster(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--archive", str(tmp_path / "archive")))
     yield cluster
     cluster.kill()
-
-
-def create_table(client, name, *ids):
-    client.create_table(
-        TableName=name,
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        BillingMode="PAY_PER_REQUEST",
-    )
-    wait_until(lambda: client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE")
-    for key in ids:
-        client.put_item(TableName=name, Item={"id": {"S": key}})
 
 
 def create_backup(client, table, name):
@@ -63,21 +52,6 @@ def local(seconds):
     return datetime.fromtimestamp(seconds, ZoneInfo("Europe/Berlin")).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def encode(fields):
-    """Encodes a protobuf message from a dictionary of field numbers to integers, strings and dictionaries."""
-
-    def varint(value):
-        return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + varint(value >> 7)
-
-    def field(number, value):
-        if isinstance(value, int):
-            return varint(number << 3) + varint(value)
-        body = value.encode() if isinstance(value, str) else encode(value)
-        return varint(number << 3 | 2) + varint(len(body)) + body
-
-    return b"".join(field(*entry) for entry in fields.items())
-
-
 def intercept(page, target, handle):
     """Passes the page's requests for one operation to `handle`, for states that take days or gigabytes to reach."""
 
@@ -90,17 +64,12 @@ def intercept(page, target, handle):
 
 def reply_with(page, call, fields):
     """Answers an admin call with the message that `fields()` returns."""
-
-    def handle(route):
-        message = encode(fields())
-        route.fulfill(body=struct.pack(">BI", 0, len(message)) + message)
-
-    intercept(page, call, handle)
+    intercept(page, call, lambda route: route.fulfill(body=frame(encode(fields()))))
 
 
 def test_restore_to_a_typed_time_creates_a_table_without_later_writes(console, cluster):
     client = cluster.client()
-    create_table(client, "orders", "order-1", "order-2")
+    create_table(client, "orders", ids=["order-1", "order-2"])
     page = console.connect(cluster, "/tables/orders/backups")
     expect(page.get_by_text("Point-in-time recovery is off")).to_be_visible()
     expect(page.get_by_text("No backups of this table")).to_be_visible()
@@ -178,7 +147,7 @@ def test_timeline_of_35_days_zooms_and_refuses_a_time_with_clock_skew(console, c
 
 def test_restore_shows_its_progress_until_the_items_appear(console, cluster):
     client = cluster.client()
-    create_table(client, "orders-restored", "order-1")
+    create_table(client, "orders-restored", ids=["order-1"])
     megabytes = itertools.count(400, 20)
 
     def describe_as_restoring(route):
@@ -204,7 +173,7 @@ def test_restore_shows_its_progress_until_the_items_appear(console, cluster):
 
 def test_restore_from_a_damaged_archive_explains_the_failure(console, cluster, tmp_path):
     client = cluster.client()
-    create_table(client, "orders", "order-1")
+    create_table(client, "orders", ids=["order-1"])
     create_backup(client, "orders", "nightly")
     for file in (tmp_path / "archive/data").rglob("*"):
         if file.is_file():
@@ -225,7 +194,7 @@ def test_backups_page_restores_a_deleted_table_deletes_a_backup_and_pages(consol
     page = console.connect(cluster, "/backups")
     expect(page.get_by_text("No backups yet")).to_be_visible()
     for table, backup in [("orders", "before-migration"), ("customers", "end-of-quarter")]:
-        create_table(client, table, f"{table}-1")
+        create_table(client, table, ids=[f"{table}-1"])
         create_backup(client, table, backup)
     client.update_continuous_backups(TableName="customers", PointInTimeRecoverySpecification=RECOVERY)
     client.delete_table(TableName="customers")
@@ -260,6 +229,27 @@ def test_backups_page_restores_a_deleted_table_deletes_a_backup_and_pages(consol
     expect(page.get_by_role("row")).to_have_count(51)
 
 
+def test_backup_of_a_deleted_table_is_not_attributed_to_a_new_table_with_its_name(console, cluster):
+    client = cluster.client()
+    create_table(client, "orders")
+    create_backup(client, "orders", "earlier")
+    recreate_table(client, "orders")
+    client.update_continuous_backups(TableName="orders", PointInTimeRecoverySpecification=RECOVERY)
+    create_backup(client, "orders", "later")
+    now = int(time.time()) * 1_000
+    # The window starts before both backups, and the archive is five hours behind.
+    window = {1: "orders", 2: 35, 3: now - DAY_MS, 4: now - 5 * 3_600_000}
+    reply_with(console.page, "DescribeTableBackups", lambda: {1: 1, 2: window, 4: now})
+    page = console.connect(cluster, "/backups")
+    expect(page.get_by_role("row", name="earlier")).to_contain_text("Deleted table")
+    page.get_by_role("row", name="later").get_by_role("link", name="orders").click()
+    expect(page.get_by_role("slider").get_by_title("later")).to_be_visible()
+    expect(page.get_by_role("slider").get_by_title("earlier")).to_have_count(0)
+    expect(page.get_by_role("row").filter(has_text="From a deleted table")).to_have_text([re.compile("earlier")])
+    expect(page.get_by_text(f"Changes since {local(window[4] // 1_000)} are not archived yet")).to_be_visible()
+    console.check("backups-archive-behind")
+
+
 def test_restore_that_the_policy_denies_shows_the_error_and_creates_no_table(console, cluster):
     client, key = cluster.client(), new_key(cluster)
     create_table(client, "orders")
@@ -273,7 +263,7 @@ def test_restore_that_the_policy_denies_shows_the_error_and_creates_no_table(con
     assert client.list_tables()["TableNames"] == ["orders"]
 
 
-def test_backups_tab_of_a_cluster_without_an_archive_says_how_to_add_one(console, tmp_path):
+def test_backups_tab_of_a_cluster_without_an_archive_explains_how_to_add_one(console, tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 2))
     try:
         create_table(cluster.client(), "orders")

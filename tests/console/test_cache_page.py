@@ -2,25 +2,15 @@
 
 import re
 
-import pytest
 from playwright.sync_api import expect
 
-import cluster as clusters
-from browser import new_key
-from test_cluster_page import create_table, fill_charts, workload
+from browser import fill_charts, new_key
+from tables import create_table, workload
 
 
-@pytest.fixture
-def node(tmp_path):
-    """A node that verifies signatures, and whose cache no other test has used."""
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
-    yield cluster
-    cluster.kill()
-
-
-def test_cache_page_enables_http_caching_for_the_root_key_and_shows_the_hit_rate(console, node):
-    client = node.client()
-    page = console.connect(node, "/cache", key=new_key(node))
+def test_cache_page_enables_http_caching_for_the_root_key_and_shows_the_hit_rate(console, secured):
+    client = secured.client()
+    page = console.connect(secured, "/cache", key=new_key(secured))
     expect(page.get_by_text("No read has used the cache")).to_be_visible()
     expect(page.get_by_text("No tables yet")).to_be_visible()
     for name in ["customers", "orders", "sessions"]:
@@ -33,7 +23,7 @@ def test_cache_page_enables_http_caching_for_the_root_key_and_shows_the_hit_rate
     console.click("Cancel")
 
     page.get_by_role("button", name="Sign out").click()
-    console.sign_in(node.access_key, node.secret_key)
+    console.sign_in(secured.access_key, secured.secret_key)
     console.click("Change caching of orders")
     page.get_by_label("Cache HTTP reads").check()
     page.get_by_role("dialog").get_by_label("Consistency level").select_option("Bounded")

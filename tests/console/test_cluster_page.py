@@ -1,65 +1,14 @@
 """The Cluster page and a table's Load tab."""
 
-import contextlib
-import itertools
-import os
-import random
 import re
-import struct
-import threading
 
 import pytest
-from botocore.exceptions import BotoCoreError, ClientError
 from playwright.sync_api import expect
 
 import cluster as clusters
-from browser import MARKUP, new_key
-
-
-def create_table(client, name, **more):
-    client.create_table(
-        TableName=name,
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        BillingMode="PAY_PER_REQUEST",
-        **{"AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}], **more},
-    )
-    client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 0.2, "MaxAttempts": 300})
-
-
-@contextlib.contextmanager
-def workload(client, table, hot_key, keys=5_000):
-    """Reads and writes a table in the background. A few keys are popular, and `hot_key` most of all."""
-    stop = threading.Event()
-
-    def run():
-        for number in itertools.takewhile(lambda _: not stop.wait(0.002), itertools.count()):
-            others = [{"id": {"S": f"order-{other}"}} for other in random.sample(range(keys), 40)]
-            popular = random.choices([hot_key, "order-1042", "order-311", "order-2718"], [12, 4, 2, 1])[0]
-            key = {"id": {"S": popular}} if random.random() < 0.5 else others[0]
-            # Requests fail while a node is down.
-            with contextlib.suppress(BotoCoreError, ClientError):
-                if number % 10 == 0:
-                    client.batch_get_item(RequestItems={table: {"Keys": others}})
-                elif number % 3:
-                    client.get_item(TableName=table, Key=key)
-                else:
-                    client.put_item(TableName=table, Item=key | {"customer": {"S": f"c-{number % 90}"}})
-
-    threads = [threading.Thread(target=run) for _ in range(2)]
-    for thread in threads:
-        thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        for thread in threads:
-            thread.join()
-
-
-def fill_charts(page, seconds):
-    """Lets the history grow if the test takes screenshots for the docs."""
-    if os.environ.get("STATOR_SCREENSHOTS"):
-        page.wait_for_timeout(1_000 * seconds)
+from browser import MARKUP, fill_charts, new_key
+from protobuf_wire import encode, frame
+from tables import create_table, workload
 
 
 def partitions(page, table):
@@ -118,7 +67,7 @@ def test_cluster_page_shows_load_a_split_a_merge_and_dead_nodes(console, zones):
         zones.nodes[2].kill()
         expect(page.get_by_role("status").filter(has_text="Degraded:")).to_contain_text("Start it again")
         expect(page.get_by_role("article", name=f"Node {dead}")).to_contain_text("Down")
-        expect(page.get_by_text(f"Node {dead} does not respond, so its share")).to_have_count(2)
+        expect(page.get_by_text(f"Node {dead} has sent no history, so its share")).to_have_count(2)
         expect(page.get_by_text(f"stator nodes remove {dead}")).to_be_visible()
         expect(page.get_by_role("radio", name=f"led by node {dead}")).to_have_count(0)
         console.check("cluster-degraded")
@@ -222,32 +171,17 @@ def test_cluster_page_under_the_demo_links_to_the_experiments(console, start_dem
     expect(page).to_have_url(re.compile("/experiments$"))
 
 
-def encode(*fields):
-    """Encodes a protobuf message from pairs of field number and value: an integer, a string or an encoded message."""
-
-    def varint(number):
-        return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
-
-    def field(number, value):
-        if isinstance(value, int):
-            return varint(number << 3) + varint(value)
-        data = value.encode() if isinstance(value, str) else value
-        return varint(number << 3 | 2) + varint(len(data)) + data
-
-    return b"".join(field(*pair) for pair in fields)
-
-
 def add_nodes_and_work(route):
     """Adds 29 nodes, a move and stalled work to DescribeCluster's reply. Protobuf merges concatenated messages."""
     if route.request.headers.get("x-amz-target") != "StatorAdmin.DescribeCluster":
         return route.continue_()
-    nodes = [(9, encode((1, n), (3, f"10.0.0.{n}:8000"), (4, f"rack-{n % 2}"), (6, 1))) for n in range(2, 30)]
-    nodes.append((9, encode((1, 30), (3, "10.0.0.30:8000"), (4, "rack-0"), (6, 1), (12, "disk_full"), (13, 1))))
-    move = encode((2, "table-00"), (3, 1), (5, 1), (6, 2), (7, 300 << 20), (8, 800 << 20))
-    work = encode((2, f"backfill of index {MARKUP}"), (3, 3), (4, 900_000), (5, 600_000))
+    nodes = [{1: number, 3: f"10.0.0.{number}:8000", 4: f"rack-{number % 2}", 6: 1} for number in range(2, 31)]
+    nodes[-1] |= {12: "disk_full", 13: 1}
+    move = {2: "table-00", 3: 1, 5: 1, 6: 2, 7: 300 << 20, 8: 800 << 20}
+    work = {2: f"backfill of index {MARKUP}", 3: 3, 4: 900_000, 5: 600_000}
     response = route.fetch()
-    message = response.body()[5:] + encode((2, encode(*nodes, (85, work), (86, encode((2, move))))))
-    route.fulfill(response=response, body=struct.pack(">BI", 0, len(message)) + message)
+    message = response.body()[5:] + encode({2: {9: nodes, 85: work, 86: {2: move}}})
+    route.fulfill(response=response, body=frame(message))
 
 
 def test_cluster_page_with_2000_partitions_draws_one_page_and_keeps_filters_in_the_url(console, tmp_path):

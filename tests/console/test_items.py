@@ -298,6 +298,22 @@ def test_save_after_a_change_by_someone_else_shows_the_conflict_and_keeps_the_ed
     assert stored(client, name) == item | {"note": {"S": "Theirs"}, "gift": {"BOOL": False}}
 
 
+def test_save_my_values_writes_a_conflicting_attribute_that_was_changed_back(console, one_node, table_name):
+    client = one_node.client()
+    create_table(client, table_name)
+    item = KEY | {"status": {"S": "open"}, "note": {"S": "old"}, "courier": {"S": "UPS"}}
+    client.put_item(TableName=table_name, Item=item)
+    page = console.connect(one_node, editor_path(table_name))
+    value(page, "status").fill("cancelled")
+    value(page, "note").fill("new")
+    client.put_item(TableName=table_name, Item=item | {"status": {"S": "shipped"}, "courier": {"S": "DHL"}})
+    console.click("Save")
+    expect(page.get_by_role("region", name="Conflicts")).to_be_visible()
+    value(page, "status").fill("open")
+    save(console, "Save my values")
+    assert stored(client, table_name) == item | {"note": {"S": "new"}, "courier": {"S": "DHL"}}
+
+
 def test_items_of_400_kb_are_edited_without_drawing_everything(console, one_node, table_name):
     client = one_node.client()
     create_table(client, table_name)

@@ -4,13 +4,11 @@ import json
 import re
 import sys
 
-import pytest
 from playwright.sync_api import expect
 
-import cluster as clusters
 from browser import MARKUP
+from tables import create_table
 from test_functions import ROLE, lambda_client, zipped
-from test_tables import create_table
 
 TOTALS = """
 import time
@@ -28,14 +26,6 @@ def handle(event, context):
 """
 
 
-@pytest.fixture
-def node(tmp_path):
-    """A node of its own, because the tests list all functions."""
-    cluster = clusters.start(clusters.one_node(tmp_path))
-    yield cluster
-    cluster.kill()
-
-
 def create_function(functions, name, **more):
     runtime, code = f"python3.{sys.version_info.minor}", {"ZipFile": zipped(app=TOTALS)}
     functions.create_function(FunctionName=name, Runtime=runtime, Handler="app.handle", Role=ROLE, Code=code, **more)
@@ -50,9 +40,9 @@ def call_with(console, event):
     console.click("Call function")
 
 
-def test_failing_trigger_shows_its_lag_and_its_calls_and_can_be_disabled(console, node):
-    client, functions = node.client(), lambda_client(node)
-    page = console.connect(node, "/functions")
+def test_failing_trigger_shows_its_lag_and_its_calls_and_can_be_disabled(console, new_node):
+    client, functions = new_node.client(), lambda_client(new_node)
+    page = console.connect(new_node, "/functions")
     expect(page.get_by_text("No functions yet")).to_be_visible()
     console.check("functions-empty")
 
@@ -62,7 +52,7 @@ def test_failing_trigger_shows_its_lag_and_its_calls_and_can_be_disabled(console
     stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
     settings = {"EventSourceArn": stream, "StartingPosition": "TRIM_HORIZON", "BatchSize": 1}
     uuid = functions.create_event_source_mapping(FunctionName="totals", **settings)["UUID"]
-    orders = node.resource().Table("orders")
+    orders = new_node.resource().Table("orders")
     for number in range(5):
         orders.put_item(Item={"id": f"order-{number}", "customer": "Ada", "amount": 30 + number})
     console.go("/tables/orders/stream")
@@ -96,10 +86,10 @@ def test_failing_trigger_shows_its_lag_and_its_calls_and_can_be_disabled(console
     assert functions.get_event_source_mapping(UUID=uuid)["State"] == "Enabled"
 
 
-def test_test_call_shows_a_result_an_error_and_a_timeout_and_the_log_has_their_lines(console, node):
-    functions = lambda_client(node)
+def test_test_call_shows_a_result_an_error_and_a_timeout_and_the_log_has_their_lines(console, new_node):
+    functions = lambda_client(new_node)
     create_function(functions, "totals", Timeout=3, Environment={"Variables": {"API_TOKEN": MARKUP}})
-    page = console.connect(node, "/functions/totals")
+    page = console.connect(new_node, "/functions/totals")
     console.click("Test the function")
     console.click("Stream insert")
     console.click("Call function")
@@ -134,12 +124,12 @@ def test_test_call_shows_a_result_an_error_and_a_timeout_and_the_log_has_their_l
     console.check("function-configuration")
 
 
-def test_long_log_opens_at_its_end_and_a_long_list_of_functions_is_paged(console, node):
-    functions = lambda_client(node)
+def test_long_log_opens_at_its_end_and_a_long_list_of_functions_is_paged(console, new_node):
+    functions = lambda_client(new_node)
     for number in range(51):
         create_function(functions, f"worker-{number:02}", Timeout=30)
     functions.invoke(FunctionName="worker-50", Payload=json.dumps({"lines": 3_000}))
-    page = console.connect(node, "/functions")
+    page = console.connect(new_node, "/functions")
     expect(rows(page, "Functions")).to_have_count(50)
     console.click("Next")
     console.click("worker-50")

@@ -14,7 +14,7 @@ def key(writer, number):
     return {"writer": {"S": writer}, "number": {"N": str(number)}}
 
 
-def test_regions_page_of_stator_dev_says_how_to_link_a_region(console, one_node):
+def test_regions_page_of_stator_dev_explains_how_to_link_a_region(console, one_node):
     page = console.connect(one_node, "/regions")
     expect(page.get_by_text("stator demo --regions 2")).to_be_visible()
     console.check("regions-single")

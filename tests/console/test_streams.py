@@ -3,22 +3,12 @@
 import json
 import time
 
-import pytest
 from playwright.sync_api import expect
 
-import cluster as clusters
 from browser import MARKUP, new_key
-from test_tables import create_table
+from tables import create_table
 
 BOTH_IMAGES = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
-
-
-@pytest.fixture
-def secured(tmp_path):
-    """A node that requires keys and keeps its data when it restarts."""
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
-    yield cluster
-    cluster.kill()
 
 
 def records(page):
@@ -103,6 +93,9 @@ def test_long_stream_starts_at_its_end_and_a_backlog_is_skipped_visibly(console,
     expect(page.get_by_text("Records were skipped here to keep up")).to_be_visible()
     expect(records(page)).to_have_count(300)
     console.check("stream-busy")
+    page.get_by_label("Filter by key").fill("no such key")
+    expect(page.get_by_text("others skipped to keep up")).to_be_visible()
+    expect(page.get_by_text("some of them may match")).to_be_visible()
 
 
 def test_tail_continues_after_a_restart_marks_expired_items_and_obeys_the_policy(console, secured):

@@ -3,37 +3,11 @@
 import json
 import re
 
-import pytest
 from playwright.sync_api import expect
 
-import cluster as clusters
 from browser import MARKUP
 from cluster import wait_until
-
-
-@pytest.fixture
-def new_node(tmp_path):
-    """A node without tables."""
-    cluster = clusters.start(clusters.one_node(tmp_path))
-    yield cluster
-    cluster.kill()
-
-
-def key_schema(*names):
-    return [{"AttributeName": name, "KeyType": kind} for name, kind in zip(names, ["HASH", "RANGE"], strict=False)]
-
-
-def create_table(client, name, keys=("id",), **more):
-    """Creates an on-demand table with string keys, and returns its ARN once it is active."""
-    definitions = [{"AttributeName": key, "AttributeType": "S"} for key in keys]
-    request = {"AttributeDefinitions": definitions, "KeySchema": key_schema(*keys), "BillingMode": "PAY_PER_REQUEST"}
-    client.create_table(TableName=name, **request | more)
-    wait_until(lambda: describe(client, name)["TableStatus"] == "ACTIVE")
-    return describe(client, name)["TableArn"]
-
-
-def describe(client, name):
-    return client.describe_table(TableName=name)["Table"]
+from tables import create_table, describe, key_schema, recreate_table
 
 
 def row(page, text):
@@ -301,6 +275,20 @@ def test_settings_change_tags_and_policy_and_delete_table_only_by_name(console, 
     expect(page).to_have_url(re.compile(f"/tables/{table_name}/items$"))
 
 
+def test_delete_table_refuses_a_table_that_was_created_again(console, one_node, table_name):
+    client = one_node.client()
+    create_table(client, table_name)
+    page = console.connect(one_node, f"/tables/{table_name}/settings")
+    # A hidden tab does not poll.
+    page.evaluate("Object.defineProperty(document, 'hidden', { value: true }); 0")
+    console.click("Delete table")
+    page.get_by_label(f"Type {table_name} to confirm").fill(table_name)
+    recreate_table(client, table_name)
+    console.click("Delete table")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("deleted and created again")
+    assert describe(client, table_name)["TableStatus"] == "ACTIVE"
+
+
 def test_denied_table_keeps_its_row_and_denied_change_shows_the_error(console, three_nodes, table_name):
     client = three_nodes.client()
     hidden, frozen = f"{table_name}-hidden", f"{table_name}-frozen"
@@ -333,3 +321,19 @@ def test_item_count_follows_a_write_without_polling(console, one_node, table_nam
     page.get_by_role("button", name=re.compile("^Delete id")).click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(page.get_by_text("0 items, 0 B")).to_be_visible()
+
+
+def test_item_count_is_unknown_while_the_health_is_and_is_read_again_afterwards(console, one_node, table_name):
+    client = one_node.client()
+    create_table(client, table_name, ids=["a"])
+    page = console.connect(one_node, f"/tables?filter={table_name}")
+    expect(row(page, table_name)).to_contain_text("3 B")
+
+    def fail_health(route):
+        return route.fulfill(status=503) if is_call(route.request, "DescribeCluster") else route.continue_()
+
+    page.route(f"{console.url}/", fail_health)
+    expect(row(page, table_name).get_by_role("cell", name="Unknown")).to_have_count(2)
+    client.put_item(TableName=table_name, Item={"id": {"S": "b"}})
+    page.unroute(f"{console.url}/")
+    expect(row(page, table_name)).to_contain_text("6 B")

@@ -4,7 +4,6 @@ import json
 import struct
 import urllib.error
 import urllib.request
-from collections import defaultdict
 
 import pytest
 from botocore.auth import SigV4Auth
@@ -14,6 +13,7 @@ from botocore.credentials import Credentials
 import cluster as clusters
 from cluster import REGION, ROOT_KEY, ROOT_SECRET, wait_until
 from conftest import create_table, drop_table
+from protobuf_wire import decode, encode, frame
 from test_audit import events, last
 from test_functions import lambda_client
 from test_status import create_function, deny, new_key
@@ -32,48 +32,13 @@ POLLED = [
 DENIED = "AccessDeniedException"
 
 
-def varint(number):
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
-
-
-def encode(fields):
-    """Encodes a protobuf message, given as integers and strings by field number."""
-    data = b""
-    for number, value in fields.items():
-        if isinstance(value, str):
-            data += varint(number << 3 | 2) + varint(len(value.encode())) + value.encode()
-        else:
-            data += varint(number << 3) + varint(value)
-    return data
-
-
-def decode(data):
-    """Decodes a protobuf message into a list of values for each field number. Nested messages stay bytes."""
-    fields, position = defaultdict(list), 0
-
-    def take(count):
-        nonlocal position
-        position += count
-        return data[position - count : position]
-
-    def take_varint():
-        (byte,) = take(1)
-        return byte if byte < 128 else byte & 127 | take_varint() << 7
-
-    while position < len(data):
-        number, kind = divmod(take_varint(), 8)
-        fields[number].append(take_varint() if kind == 0 else take(take_varint() if kind == 2 else {1: 8, 5: 4}[kind]))
-    return fields
-
-
 class Refused(Exception):
     """An error response. Its text has the error's type and message."""
 
 
 def call_all(node, name, fields=None, key=ROOT):
     """Makes an admin call, unsigned if `key` is None, and returns all messages of the reply."""
-    message = encode(fields or {})
-    body = struct.pack(">BI", 0, len(message)) + message
+    body = frame(encode(fields or {}))
     headers = {"X-Amz-Target": f"StatorAdmin.{name}", "Content-Type": "application/octet-stream"}
     request = AWSRequest("POST", node.endpoint, headers, body)
     if key:

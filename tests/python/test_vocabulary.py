@@ -80,7 +80,7 @@ NOT_CODE = {
     ".proto": re.compile(r'//[^\n]*|"[^"\n]*"'),
     ".py": re.compile(r'''#[^\n]*|""".*?"""|\'\'\'.*?\'\'\'|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*\'''', re.DOTALL),
 }
-TEXT_SUFFIXES = {"", ".md", ".proto", ".py", ".rs", ".sh", ".toml", ".yaml", ".yml"}
+TEXT_SUFFIXES = {"", ".md", ".proto", ".py", ".rs", ".sh", ".toml", ".ts", ".tsx", ".yaml", ".yml"}
 # Recorded data, and text that comes from AWS.
 EXCLUDED = re.compile(r"^(tests/data|fuzz/corpus)/|/generated[/.]|/reserved\.rs$|^LICENSE|test_vocabulary\.py$")
 
