@@ -60,7 +60,7 @@ def main():
             "LICENSE": (ROOT / "LICENSE").read_bytes(),
             "THIRD-PARTY-LICENSES": contents.licences(crates).encode(),
         }
-        components = [contents.of_crate(crate) for crate in crates]
+        components = [contents.of_crate(crate) for crate in crates] + contents.of_console()
         if args.artifact == "packages":
             for pack in (packages.deb, packages.wheel, packages.npm, packages.tarball):
                 move(pack(program, license_files, work, args.compression), out)

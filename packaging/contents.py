@@ -1,4 +1,4 @@
-"""Lists the third-party crates in the binary with their licences, and builds a CycloneDX bill of materials."""
+"""Lists the third-party code in the binary with its licences, and builds a CycloneDX bill of materials."""
 
 import json
 import re
@@ -12,6 +12,8 @@ LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)([-._
 # Skips the parts of bundled C and C++ projects that are not compiled in, and RocksDB's GPL texts, because RocksDB is
 # also available under the Apache licence.
 NOT_LINKED = re.compile(r"(^|/)(tests?|examples|programs|contrib|snappy)/|^rocksdb/(.*/)?COPYING(\.A?GPLv\d)?$")
+# The console's build writes this file. Each package's section starts with `NAME VERSION (LICENCE)`.
+CONSOLE_LICENCES = ROOT / "console/dist/assets/licenses.txt"
 
 
 def crates(program, features):
@@ -56,7 +58,10 @@ def expression(crate):
 
 
 def licences(crates):
-    """Returns the list of crates, followed by each distinct licence text with the crates that include it."""
+    """Returns the list of crates, followed by each distinct licence text with the crates that include it.
+
+    The licences of the web console's packages come last.
+    """
     texts = {}
     for crate in crates:
         folder = Path(crate["manifest_path"]).parent
@@ -73,7 +78,8 @@ def licences(crates):
     parts += [f"{title(crate)}: {expression(crate)}  {crate['repository'] or ''}".rstrip() for crate in crates]
     for text, sources in texts.items():
         parts += ["", "=" * 100, *sources, "=" * 100, "", text]
-    return "\n".join(parts) + "\n"
+    parts += ["", "=" * 100, "The web console contains these npm packages.", "=" * 100, ""]
+    return "\n".join([*parts, CONSOLE_LICENCES.read_text()])
 
 
 def of_crate(crate):
@@ -85,6 +91,21 @@ def of_crate(crate):
         "licenses": [{"expression": expression(crate)}],
         "hashes": [{"alg": "SHA-256", "content": crate["checksum"]}],
     }
+
+
+def of_console():
+    """Returns the CycloneDX components for the npm packages in the web console."""
+    packages = re.findall(r"(?:\A|^-{80}\n\n)(\S+) (\S+) \((.+)\)$", CONSOLE_LICENCES.read_text(), re.MULTILINE)
+    return [
+        {
+            "type": "library",
+            "name": name,
+            "version": version,
+            "purl": f"pkg:npm/{quote(name)}@{quote(version)}",
+            "licenses": [{"expression": licence}],
+        }
+        for name, version, licence in packages
+    ]
 
 
 def of_deb(fields):
