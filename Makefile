@@ -64,7 +64,7 @@ mutate: packages ## Options: SAMPLE=100 (random mutants), CRATES="item catalog",
 test: packages trim ## Run everything that CI runs, and print the duration of each step.
 	@tests/run
 
-test-full: packages trim ## Run `make test`, then rustdoc, the slow tests, the browser tests, Terraform and coverage.
+test-full: packages trim ## Run `make test`, then rustdoc, mutants, the slow and browser tests, Terraform and coverage.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
