@@ -8,6 +8,7 @@ mod function_logs;
 mod indexes;
 mod placement;
 mod progress;
+mod recovery;
 mod regions;
 mod scaling;
 mod scenarios;
