@@ -41,7 +41,7 @@ pub enum Response {
     /// since 1970.
     Floor(u64),
     /// The replication progress of each partition, including the retired ones, in a fixed order. From cluster format 8
-    /// the list begins with a [fingerprint](Delivery::fingerprint) of the partitions.
+    /// the list begins with a fingerprint of the partitions.
     Deliveries(Vec<Delivery>),
     Digest(Digest),
     Versions(Vec<Option<StoredVersion>>),
