@@ -22,7 +22,7 @@ use stator_item::{
     row::{decode_row, encode_row, split_row},
     size::{item_size, item_size_encoded},
 };
-use stator_policy::{Caller, Policy};
+use stator_policy::{Action, Caller, Keys, Kind as PolicyKind, NamedPolicy, Permissions, Policy, explain};
 use std::{collections::BTreeMap, hint::black_box};
 
 /// Fuzzes DynamoDB and Application Auto Scaling requests. The input is an operation name on the first line, then the
@@ -185,21 +185,32 @@ pub fn pattern(input: &[u8]) {
     }
 }
 
-/// Parses the input as a resource-based policy and evaluates it for one request. Surrounding whitespace must not change
-/// the policy.
+/// Parses the input as each kind of policy and decides one request with it. A `Deny` that applies must deny the
+/// request, and trailing whitespace must not change the policy.
 pub fn policy(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
-    let Ok(policy) = Policy::parse(text) else { return };
-    let caller = Caller::user("000000000000", "ada");
-    black_box(policy.denies(&stator_policy::Request {
-        caller: &caller,
-        action: "dynamodb:Query",
+    let request = stator_policy::Request {
+        caller: &Caller::user("000000000000", "ada").with_tags([("team".to_owned(), "a*".to_owned())].into()),
+        action: Action { service: "dynamodb", name: "Query" },
         resource: "arn:aws:dynamodb:us-east-1:000000000000:table/music/index/by_title",
         now_ms: 1_700_000_000_000,
         is_secure: true,
         source: Some([10, 0, 0, 1].into()),
-    }));
-    assert_eq!(Policy::parse(text.trim()), Ok(policy), "trimming whitespace changed the parsed policy");
+        region: "us-east-1",
+        context: &Keys::default().with("dynamodb:LeadingKeys", ["ada", "größe", "1.5"]),
+    };
+    for kind in [PolicyKind::Identity, PolicyKind::Resource, PolicyKind::Trust] {
+        let Ok(policy) = Policy::parse(text, kind) else { continue };
+        black_box((policy.warnings(), policy.principal_arns(), policy.needs_iam_format()));
+        let explanation = if kind == PolicyKind::Identity {
+            let identity = vec![NamedPolicy { name: "input".into(), policy: policy.clone().into() }];
+            explain(&request, &Permissions { identity, ..Permissions::default() }, None)
+        } else {
+            explain(&request, &Permissions::default(), Some(&policy))
+        };
+        assert!(explanation.decision.is_err() || !policy.denies(&request), "a denied request was allowed");
+        assert_eq!(Policy::parse(text.trim_end(), kind), Ok(policy), "trimming whitespace changed the parsed policy");
+    }
 }
 
 /// A keyring with a secret that no fuzz input was signed with, so every signature must be rejected.

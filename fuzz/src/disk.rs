@@ -112,6 +112,7 @@ pub fn entry(input: &[u8]) {
     stator_lambda_state::register();
     stator_dax_state::register();
     stator_backup_state::register();
+    stator_iam::register();
     if let Ok(entry) = decode_entry(input) {
         check_round_trip(&entry, decode_entry(&encode_entry(&entry)));
     }

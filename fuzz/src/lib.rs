@@ -6,8 +6,10 @@
 
 mod client;
 mod disk;
+mod iam_tools;
 mod peer;
 mod query;
+mod tokens;
 
 /// A fuzz target.
 pub struct Target {
@@ -16,7 +18,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 25] = [
+pub const TARGETS: [Target; 28] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -27,9 +29,12 @@ pub const TARGETS: [Target; 25] = [
     Target { name: "filter", run: client::filter },
     Target { name: "logs", run: client::logs },
     Target { name: "query", run: query::query },
+    Target { name: "session", run: tokens::session },
+    Target { name: "jwt", run: tokens::jwt },
     Target { name: "kms", run: query::kms },
     Target { name: "pattern", run: client::pattern },
     Target { name: "policy", run: client::policy },
+    Target { name: "iam-tools", run: iam_tools::parse_any },
     Target { name: "dax", run: client::dax },
     Target { name: "accelerator", run: client::accelerator },
     Target { name: "import", run: stator_import::fuzz::read_any },

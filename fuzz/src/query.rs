@@ -6,7 +6,7 @@ use stator_aws::{
 };
 use stator_item::json::Json;
 
-/// A recursive structure with every kind of member, because no supported STS action has an input.
+/// A recursive structure with every kind of member, because no STS action has them all.
 static LAYOUT: Layout = Layout::Structure(&[
     Field::new("S", &Layout::Text),
     Field::new("I", &Layout::Integer),

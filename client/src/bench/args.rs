@@ -34,6 +34,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "SECRET", env = "AWS_SECRET_ACCESS_KEY", default_value = "dummy", hide_env_values = true)]
     pub secret_key: String,
 
+    /// Session token for signing requests with temporary credentials
+    #[arg(long, value_name = "TOKEN", env = "AWS_SESSION_TOKEN", hide_env_values = true)]
+    pub session_token: Option<String>,
+
     /// Region to sign requests for
     #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
     pub region: String,
@@ -120,6 +124,7 @@ impl BenchArgs {
         Identity {
             access_key: self.access_key.clone(),
             secret_key: self.secret_key.clone(),
+            session_token: self.session_token.clone().filter(|token| !token.is_empty()),
             region: self.region.clone(),
         }
     }

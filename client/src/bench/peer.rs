@@ -154,7 +154,7 @@ impl Peer {
         let (payloads, item_bytes, random) = (self.payloads.clone(), self.item_bytes, Rng::with_seed(seed));
         match self.api {
             Api::Dynamo => Requests::Dynamo(Box::new(DynamoRequests {
-                signed: SignedRequests::new(self.identity.signer()),
+                signed: SignedRequests::new(&self.identity),
                 tables: self.tables.clone(),
                 payloads,
                 item_bytes,

@@ -40,12 +40,17 @@ pub struct PreparedRequest<'a> {
 pub struct Identity {
     pub access_key: String,
     pub secret_key: String,
+    pub session_token: Option<String>,
     pub region: String,
 }
 
 impl Identity {
     pub fn signer(&self) -> Signer {
-        Signer::new(&*self.access_key, &*self.secret_key, &*self.region)
+        let signer = Signer::new(&*self.access_key, &*self.secret_key, &*self.region);
+        match &self.session_token {
+            Some(token) => signer.with_session_token(token.as_str()),
+            None => signer,
+        }
     }
 }
 

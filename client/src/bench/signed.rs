@@ -1,5 +1,6 @@
 //! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
 
+use super::request::Identity;
 use crate::Address;
 use stator_aws::sigv4::{SignedRequest, Signer};
 use std::io::Write;
@@ -9,12 +10,15 @@ const CONTENT: &str = "application/x-amz-json-1.0";
 /// Signs and encodes requests, reusing one buffer.
 pub struct SignedRequests {
     signer: Signer,
+    /// The header line with the session token, or an empty string.
+    token_header: String,
     wire: Vec<u8>,
 }
 
 impl SignedRequests {
-    pub fn new(signer: Signer) -> SignedRequests {
-        SignedRequests { signer, wire: Vec::new() }
+    pub fn new(identity: &Identity) -> SignedRequests {
+        let token_header = identity.session_token.as_ref().map(|token| format!("\r\nx-amz-security-token: {token}"));
+        SignedRequests { signer: identity.signer(), token_header: token_header.unwrap_or_default(), wire: Vec::new() }
     }
 
     /// Returns the head and body of a signed request to `address`. `more_headers` holds extra header lines, which are
@@ -39,11 +43,31 @@ impl SignedRequests {
             &signature.date,
             "\r\nauthorization: ",
             &signature.authorization,
+            &self.token_header,
         ] {
             self.wire.extend_from_slice(text.as_bytes());
         }
         write!(self.wire, "\r\n{more_headers}content-length: {}\r\n\r\n{body}", body.len())
             .expect("writing to a Vec cannot fail");
         &self.wire
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_token_is_signed_and_sent_only_if_there_is_one() {
+        let address = Address::parse("127.0.0.1:8000").expect("valid address");
+        for session_token in [None, Some("TOKEN".to_owned())] {
+            let has_token = session_token.is_some();
+            let identity =
+                Identity { access_key: "A".into(), secret_key: "S".into(), session_token, region: "r".into() };
+            let mut requests = SignedRequests::new(&identity);
+            let request = String::from_utf8_lossy(requests.write(("Target", ""), "{}", &address, 0));
+            assert_eq!(request.contains("\r\nx-amz-security-token: TOKEN\r\n"), has_token);
+            assert_eq!(request.contains(";x-amz-security-token;"), has_token);
+        }
     }
 }

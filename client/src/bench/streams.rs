@@ -122,7 +122,7 @@ pub struct ShardReader {
 
 impl ShardReader {
     fn new(peer: &Peer, first: &str) -> ShardReader {
-        let signed = SignedRequests::new(peer.identity.signer());
+        let signed = SignedRequests::new(&peer.identity);
         ShardReader { peer: peer.clone(), signed, connection: None, first: first.to_owned(), next: None }
     }
 

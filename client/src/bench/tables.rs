@@ -151,7 +151,7 @@ pub async fn request_json(peer: &Peer, target: &'static str, body: Value) -> Res
 async fn send_request(peer: &Peer, target: &'static str, body: Value) -> Result<Answer, Error> {
     let mut connection = peer.connect().await?;
     let address = connection.address.clone();
-    let mut signed = SignedRequests::new(peer.identity.signer());
+    let mut signed = SignedRequests::new(&peer.identity);
     let request = signed.write((target, ""), &body.to_string(), &address, now_ms());
     let reply = connection.exchange(EncodedRequest::Http1(request), DESCRIPTION_BYTES_MAX).await?;
     Ok(Answer { address, reply })

@@ -21,11 +21,12 @@ pub(crate) struct RequestOverride {
     reply: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
-/// How a request names its operation: by the `x-amz-target` header, or by HTTP method and path.
+/// How a request names its operation: by the `x-amz-target` header, by HTTP method and path, or in IAM's form.
 #[derive(Clone, Debug)]
 enum Route {
     Target(&'static str),
     Path { method: &'static str, path: String },
+    IamForm,
 }
 
 impl RequestOverride {
@@ -37,6 +38,17 @@ impl RequestOverride {
     pub fn with_path(method: &'static str, path: &str, body: &Json) -> RequestOverride {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         RequestOverride { route: Route::Path { method, path: path.to_owned() }, body, reply: Arc::default() }
+    }
+
+    /// Creates an override for an IAM request. `form` is URL-encoded, and has the action and its parameters.
+    pub fn with_iam_form(form: &str) -> RequestOverride {
+        RequestOverride { route: Route::IamForm, body: format!("Version=2010-05-08&{form}"), reply: Arc::default() }
+    }
+
+    /// Takes the captured reply body as text, which is empty if there is none.
+    pub fn reply_text(&self) -> String {
+        let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
+        String::from_utf8_lossy(&reply.unwrap_or_default()).into_owned()
     }
 
     /// Takes the captured reply body. Returns `None` if there is none or it is not JSON.
@@ -66,6 +78,11 @@ impl Intercept for RequestOverride {
                 request.set_method(method)?;
                 let uri = format!("{}{path}", request.uri().trim_end_matches('/'));
                 request.set_uri(uri.as_str())?;
+            }
+            Route::IamForm => {
+                config.interceptor_state().store_put(SigningName::from_static("iam"));
+                request.headers_mut().remove("x-amz-target");
+                request.headers_mut().insert("content-type", "application/x-www-form-urlencoded");
             }
         }
         request.headers_mut().insert("content-length", self.body.len().to_string());

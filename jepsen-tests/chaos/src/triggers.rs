@@ -18,6 +18,10 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 
 const FUNCTION: &str = include_str!("triggers/function.py");
 const MAPPINGS: &str = "/2015-03-31/event-source-mappings";
+const TRUST_POLICY: &str = r#"{"Version": "2012-10-17", "Statement":
+    {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}}"#;
+const ROLE_POLICY: &str = r#"{"Version": "2012-10-17", "Statement":
+    {"Effect": "Allow", "Action": ["dynamodb:*", "logs:*"], "Resource": "*"}}"#;
 
 impl SdkClient {
     /// Creates the table's event source mapping, or updates the existing one.
@@ -63,6 +67,8 @@ impl SdkClient {
             Answer::Table(TableStatus::Active) | Answer::TableInUse => {}
             other => return Err(Failure::Definite(format!("the function's table is not active yet: {other:?}"))),
         }
+        self.change_role("CreateRole", "AssumeRolePolicyDocument", TRUST_POLICY).await?;
+        self.change_role("PutRolePolicy", "PolicyName=data&PolicyDocument", ROLE_POLICY).await?;
         let code = zipped().map_err(|error| Failure::InvalidResponse(error.to_string()))?;
         let request = json!({
             "FunctionName": function, "Runtime": runtime()?, "Handler": "app.handle", "Timeout": 20,
@@ -77,6 +83,21 @@ impl SdkClient {
             Answer::Stream(stream) => Ok(stream),
             other => Err(Failure::InvalidResponse(format!("a stream was expected, not {other:?}"))),
         }
+    }
+
+    /// Sends an IAM request for the function's role. `parameters` ends with the name of the one that holds `policy`.
+    async fn change_role(&self, action: &str, parameters: &str, policy: &str) -> Result<(), Failure> {
+        let policy: String =
+            policy.bytes().flat_map(|byte| format!("%{byte:02X}").into_bytes()).map(char::from).collect();
+        let interceptor =
+            RequestOverride::with_iam_form(&format!("Action={action}&RoleName=any&{parameters}={policy}"));
+        // Only the captured reply counts, because the SDK cannot parse IAM's XML.
+        let _ = self.client.list_tables().customize().interceptor(interceptor.clone()).send().await;
+        let reply = interceptor.reply_text();
+        if reply.contains(&format!("<{action}Response")) || reply.contains("EntityAlreadyExists") {
+            return Ok(());
+        }
+        Err(Failure::Definite(format!("the function's role is not ready yet: {action} returned {reply:?}")))
     }
 
     /// Returns the stream records that the trigger's function has received, in order of delivery for each item.

@@ -58,7 +58,7 @@ pub(super) async fn serve_audited(
 pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
     // Log the ID of an access key or join secret only if it exists, because the caller may have passed a secret instead
     // of its ID.
-    let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
+    let key = |id: String| json!({ "accessKeyId": stator_iam::credential(catalog, &id).map(|_| &id) });
     let secret = |id: String| json!({ "id": join_secrets::find(catalog, &id).as_ref().map(join_secrets::id) });
     let mut fields = match name {
         "CreateKey" => of(body, |call: calls::CreateKeyRequest| json!({ "description": call.description })),

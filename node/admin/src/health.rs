@@ -129,6 +129,12 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
 /// Returns this node's warnings, each in the form "problem on node N: advice".
 fn own_warnings(admin: &Administration) -> Vec<String> {
     let (node, mut warnings) = (admin.node.id(), Vec::new());
+    if admin.isolation.has_passed(admin.environment.clock.elapsed()) {
+        warnings.push(format!(
+            "node {node} is isolated and rejects all requests: it has reached no majority, or has lacked catalog \
+             changes, for --isolation-timeout, and resumes by itself. docs/configuration.md#isolated-nodes"
+        ));
+    }
     if admin.audit.is_behind() {
         warnings
             .push(format!("the audit log of node {node} is not being written: check the node's disk and server log"));

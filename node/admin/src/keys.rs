@@ -1,11 +1,12 @@
-//! Generates access keys and adds them to the catalog.
+//! Creates, lists and revokes access keys. Listing and revoking also cover the keys of IAM users.
 
 use crate::audit;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status};
-use stator_catalog::{AccessKey, Change, Secret};
+use stator_catalog::{AccessKey, Catalog, Change, Secret};
 use stator_cluster::{ChangeError, Node};
 use stator_environment::Random;
+use stator_iam::{EntityKind, Iam, IamChange, Update};
 use stator_proto::admin::{CreateKeyReply, Key, key};
 use std::sync::Arc;
 use tonic::{Response, Status};
@@ -53,13 +54,52 @@ pub(crate) async fn create(node: &Node, description: String) -> RpcResult<Create
         )));
     }
     pair.register(node, description, false).await.map_err(|error| change_error_status(&error))?;
-    let key = node.catalog().access_keys().get(&pair.id).map(key_to_proto);
+    // The key may have been adopted already.
+    let key = list(&node.catalog()).into_iter().find(|key| key.access_key_id == pair.id);
     let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });
     reply.extensions_mut().insert(audit::ResponseElements(serde_json::json!({ "accessKeyId": pair.id })));
     Ok(reply)
 }
 
-pub(crate) fn key_to_proto(access_key: &AccessKey) -> Key {
+/// Returns the catalog's own keys and the keys of IAM users, ordered by id.
+pub(crate) fn list(catalog: &Catalog) -> Vec<Key> {
+    let mut keys: Vec<Key> = catalog.access_keys().iter().map(key_to_proto).collect();
+    for user in catalog.section::<Iam>().list(EntityKind::User) {
+        let name = &user.meta().name;
+        keys.extend(user.keys().iter().map(|key| Key {
+            access_key_id: key.id.clone(),
+            status: if key.disabled { key::Status::Disabled } else { key::Status::Active }.into(),
+            created_ms: key.created_ms,
+            // An adopted key keeps its description, and its user is named after it.
+            description: if *name == key.id || !key.description.is_empty() {
+                key.description.clone()
+            } else {
+                format!("IAM user {name}")
+            },
+            root: false,
+        }));
+    }
+    keys.sort_by(|left, right| left.access_key_id.cmp(&right.access_key_id));
+    keys
+}
+
+/// Returns the change that disables an access key.
+pub(crate) fn disable(catalog: &Catalog, id: String) -> Change {
+    let update = Update::SetKeyDisabled { id: id.clone(), disabled: true };
+    change_user_key(catalog, &id, update).unwrap_or(Change::SetAccessKeyDisabled { id, disabled: true })
+}
+
+/// Returns the change that deletes an access key. Its IAM user stays.
+pub(crate) fn delete(catalog: &Catalog, id: String) -> Change {
+    change_user_key(catalog, &id, Update::DeleteKey(id.clone())).unwrap_or(Change::DeleteAccessKey { id })
+}
+
+fn change_user_key(catalog: &Catalog, key_id: &str, update: Update) -> Option<Change> {
+    let id = catalog.section::<Iam>().user_with_key(key_id)?.meta.id.clone();
+    Some(IamChange::Update { id, update }.into())
+}
+
+fn key_to_proto(access_key: &AccessKey) -> Key {
     let status = if access_key.disabled { key::Status::Disabled } else { key::Status::Active };
     Key {
         access_key_id: access_key.id.clone(),

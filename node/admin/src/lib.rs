@@ -23,6 +23,7 @@ mod resize;
 mod socket;
 mod status;
 mod token;
+mod unrestricted;
 mod verdict;
 mod work;
 
@@ -35,6 +36,7 @@ pub use readiness::{HealthMetrics, readiness};
 pub use remote::{ADMIN_TARGET_PREFIX, RemoteCalls, RemoteState};
 pub use socket::{Socket, SocketError, socket_path};
 pub use status::NODE_DOWN_TIMEOUT;
+pub use unrestricted::unrestricted_notice;
 pub use verdict::{Health, HealthStatus};
 
 use futures::StreamExt;
@@ -49,6 +51,7 @@ use stator_dynamodb_service::{
 };
 use stator_environment::Environment;
 use stator_functions::Runner;
+use stator_gateway::IsolationDeadline;
 use stator_global_tables_service::{
     Links,
     admin::{conflicts, list_regions, remove_region},
@@ -90,6 +93,8 @@ pub struct Administration {
     pub rows: Arc<RocksRows>,
     pub memory_bytes: u64,
     pub is_tls: bool,
+    pub policies_are_enforced: bool,
+    pub isolation: Arc<IsolationDeadline>,
     /// When the node started, on its monotonic clock.
     pub started: Duration,
     /// Cancelled at shutdown, to end streaming calls that would otherwise never finish.
@@ -139,8 +144,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn list_keys(&self, _request: Request<ListKeysRequest>) -> RpcResult<ListKeysReply> {
-        let keys = self.node.catalog().access_keys().iter().map(keys::key_to_proto).collect();
-        Ok(Response::new(ListKeysReply { keys }))
+        Ok(Response::new(ListKeysReply { keys: keys::list(&self.node.catalog()) }))
     }
 
     async fn create_key(&self, request: Request<CreateKeyRequest>) -> RpcResult<CreateKeyReply> {
@@ -148,12 +152,12 @@ impl admin_server::Admin for Administration {
     }
 
     async fn disable_key(&self, request: Request<DisableKeyRequest>) -> RpcResult<DisableKeyReply> {
-        self.change(Change::SetAccessKeyDisabled { id: request.into_inner().access_key_id, disabled: true }).await?;
+        self.change(keys::disable(&self.node.catalog(), request.into_inner().access_key_id)).await?;
         Ok(Response::new(DisableKeyReply {}))
     }
 
     async fn delete_key(&self, request: Request<DeleteKeyRequest>) -> RpcResult<DeleteKeyReply> {
-        self.change(Change::DeleteAccessKey { id: request.into_inner().access_key_id }).await?;
+        self.change(keys::delete(&self.node.catalog(), request.into_inner().access_key_id)).await?;
         Ok(Response::new(DeleteKeyReply {}))
     }
 

@@ -53,7 +53,14 @@ impl Administration {
         let id = first.id;
         let link = RegionChange::Link { regions, account_id: reply.account_id, by: LinkOrigin::Operator };
         self.change(Change::Region(Box::new(link))).await?;
-        let different_keys = if with_keys { self.links.copy_keys(id).await.map_err(not_copied)? } else { Vec::new() };
+        let different_keys = if !with_keys {
+            Vec::new()
+        } else if self.node.catalog().format() < stator_iam::FORMAT {
+            self.links.copy_keys(id).await.map_err(not_copied)?
+        } else {
+            regions::adopt(&self.node).await.map_err(|error| not_copied(error.to_string()))?;
+            self.links.replicate_iam(id).await.map_err(not_copied)?
+        };
         Ok(AddRegionReply { regions: region_names(&self.node.catalog()), different_keys })
     }
 }

@@ -1,5 +1,5 @@
-//! Admin calls served on the client port. They reveal no more about a table than its resource policies allow through
-//! the DynamoDB API.
+//! Admin calls served on the client port. Each needs the IAM action `stator:<name>`, and reveals no more of a table's
+//! items or a function's log than the caller could read through the AWS APIs.
 //!
 //! A call is a POST to `/`, signed like a DynamoDB request and named by `X-Amz-Target`. Bodies are gRPC-framed messages
 //! and errors use DynamoDB's format, so calls pass through any proxy in front of the client port. Calls that create or
@@ -73,7 +73,7 @@ impl Handler for RemoteCalls {
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         let (name, operation) = request.ok_or(Error::UnknownOperation)?;
-        call.authorize_administration(Action { service: Self::NAME, name }, operation.changes_cluster())
+        policies::authorize(Action { service: Self::NAME, name }, operation, call)
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
@@ -119,7 +119,7 @@ async fn execute(
         Operation::DescribeCluster => Ok(frame(&cluster::describe(admin, read(body)?, rights).await)),
         Operation::DescribeTableBackups => Ok(frame(&reads::table_backups(admin, read(body)?, rights).await?)),
         Operation::DescribeTableRestore => Ok(frame(&reads::table_restore(admin, read(body)?, rights).await?)),
-        Operation::FindLogs => reply(admin.find_logs(Request::new(read(body)?)).await),
+        Operation::FindLogs => Ok(frame(&reads::find_logs(admin, read(body)?, call).await?)),
         Operation::GetHeatMap => Ok(frame(&reads::heat_map(admin, read(body)?, rights).await?)),
         Operation::GetMetrics => reply(crate::history::metrics(admin, read(body)?).await.map(Response::new)),
         Operation::HoldNodes => reply(admin.hold_nodes(Request::new(read(body)?)).await),

@@ -1,7 +1,7 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
 use super::{Administration, balance, health::failed_replicas, work};
-use crate::readiness;
+use crate::{readiness, unrestricted_notice};
 use futures::future::join_all;
 use stator_admin_common::text;
 use stator_backup_service::admin::health as archive_health;
@@ -93,6 +93,7 @@ impl Administration {
                 work::warnings(&unfinished),
             ]
             .concat(),
+            notices: unrestricted_notice(&catalog).filter(|_| self.policies_are_enforced).into_iter().collect(),
             streams: Some(streams.all),
             work: work::encode(&unfinished),
             verifications,

@@ -249,9 +249,7 @@ fn failing(failing: &FailingFunction, command: FormatCommand<'_>) -> String {
              function's reserved concurrency, `--functions-memory` and the nodes' logs",
             command(&format!("logs {function}"))
         ),
-        Reason::Denied => {
-            "the stream's policy denies read access to the function's role. Change the policy or the role".to_owned()
-        }
+        Reason::Denied => "its role may not read the stream. The nodes' logs name the policy to change".to_owned(),
         Reason::Deleted => {
             format!(
                 "the function was deleted. Create it again, or run `aws lambda delete-event-source-mapping --uuid \

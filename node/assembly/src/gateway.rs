@@ -16,9 +16,11 @@ use stator_dax_service::handler::DaxControl;
 use stator_dynamodb_service::handler::{DynamoDb, DynamoDbEndpoint};
 use stator_gateway::{Gateway, GatewayDeps, Services};
 use stator_global_tables_service::Links;
+use stator_iam_service::handler::IamService;
 use stator_kms_service::handler::Kms;
 use stator_lambda_service::{Functions, handler::Lambda};
 use stator_logs_service::{Logs, handler::LogsService};
+use stator_oidc::Verifier;
 use stator_sts_service::handler::Sts;
 use stator_transactions::Coordinator;
 use std::sync::Arc;
@@ -37,6 +39,8 @@ pub struct Backends {
     pub links: Option<Arc<Links>>,
     /// The backup archive. If `None`, backups, exports and imports are unavailable.
     pub archive: Option<Arc<Archive>>,
+    /// The verifier of web identity tokens. If `None`, AssumeRoleWithWebIdentity is unavailable.
+    pub oidc: Option<Verifier>,
 }
 
 impl Backends {
@@ -51,13 +55,14 @@ impl Backends {
             logs: None,
             links: None,
             archive: None,
+            oidc: None,
         }
     }
 }
 
 /// Creates a gateway with all AWS services. `extend` adds the caller's own services, such as the admin API.
 pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services) -> Services) -> DynamoDbEndpoint {
-    let Backends { partition_client, statement_partition_client, accelerators, functions, logs, links, archive } =
+    let Backends { partition_client, statement_partition_client, accelerators, functions, logs, links, archive, oidc } =
         backends;
     let dynamodb = Arc::new(DynamoDb {
         coordinator: Coordinator::new(partition_client.clone(), deps.tables.clone(), deps.environment.clone()),
@@ -72,7 +77,9 @@ pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services
         .with(Arc::new(LogsService(logs)))
         .with(Arc::new(Lambda(functions)))
         .with(Arc::new(Kms))
-        .with(Arc::new(Sts));
+        // STS must precede IAM: both claim unsigned query requests, and AssumeRoleWithWebIdentity is unsigned.
+        .with(Arc::new(Sts(oidc)))
+        .with(Arc::new(IamService));
     let services = match links {
         Some(links) => extend(services).with_forwarder(Arc::new(LinkForwarder(links))),
         None => extend(services),

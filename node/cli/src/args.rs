@@ -59,6 +59,9 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
+    /// Explain a policy decision, or suggest a policy from the audit log
+    #[command(subcommand)]
+    Iam(crate::commands::iam::IamCommand),
     /// List or remove cluster nodes, or keep them from being replaced during maintenance
     Nodes {
         #[command(subcommand)]

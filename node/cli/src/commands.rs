@@ -10,6 +10,7 @@ pub mod connection;
 pub mod demo;
 mod dev;
 pub mod export;
+pub mod iam;
 pub mod import;
 mod insights;
 mod join_secret;
@@ -51,6 +52,7 @@ fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
         Command::Start(settings) => start::run(*settings, false),
         Command::Accelerator(settings) => start::run(*settings, true),
         Command::Keys { command, target } => run_client(keys::run(command, target)),
+        Command::Iam(command) => return iam::run(command),
         Command::Nodes { command, target } => run_client(nodes::run(command, target)),
         Command::Recover(settings) => run_client(recover::run(settings)),
         Command::Clone(settings) => clone::run(&settings),

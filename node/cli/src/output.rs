@@ -30,6 +30,12 @@ pub fn line(text: &str) {
     record(written.and_then(|()| out.flush()));
 }
 
+/// Prints a warning on stderr, so that it does not mix with output that is redirected to a file.
+pub fn warning(text: &str) {
+    // There is no other place to report a failure to write to stderr.
+    let _ = writeln!(io::stderr(), "warning: {}", escape_controls(text));
+}
+
 /// Runs `print` and returns its output instead of printing it.
 pub fn capture(print: impl FnOnce()) -> String {
     CAPTURED.set(Some(Vec::new()));

@@ -11,15 +11,19 @@ pub use parameters::{Allowlist, parameter_name};
 pub use trail::AuditTrail;
 
 use crate::{
+    authentication::Sender,
     pipeline::{Call, UNKNOWN_OPERATION},
     service::Handler,
 };
 use http::header;
-use stator_audit::{Event, Identity, OUTCOME_UNKNOWN};
+use serde_json::Value;
+use stator_audit::{Event, Identity, OUTCOME_UNKNOWN, SignedBy};
 use stator_aws::{Error, ErrorResponse};
 use std::{borrow::Cow, time::Duration};
 
 const ACCESS_DENIED: &str = "AccessDeniedException";
+/// The name of [`ACCESS_DENIED`] in the query protocol.
+const QUERY_ACCESS_DENIED: &str = "AccessDenied";
 /// Interval at which a waiting request checks whether a mandatory audit log has written its backlog.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -52,6 +56,14 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
     /// Starts auditing a request. Its outcome is recorded as unknown unless [`end`](AuditGuard::end) is called.
     pub fn start(handler: &'a H, request: &H::Request, call: &'a Call<'a>) -> Self {
         let (operation, category) = (H::operation(request), H::category(request));
+        let may_be_recorded = call.gateway.audit.as_ref().is_some_and(|audit| match category {
+            Category::Management | Category::Diagnostic => true,
+            Category::Data => audit.settings.records_items(),
+            Category::Monitoring => false,
+        });
+        if may_be_recorded {
+            call.trail.record_allowed_actions();
+        }
         AuditGuard { handler: Some(handler), call, operation, category, error: Some(OUTCOME_UNKNOWN.into()) }
     }
 
@@ -89,12 +101,16 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
     /// Builds the audit event, or returns `None` if this kind of request is not recorded.
     fn event(&self) -> Option<Event> {
         let (call, gateway) = (self.call, self.call.gateway);
-        let body = match &call.received.outcome {
-            Ok(admitted) => &*admitted.body.bytes,
+        let (body, sender) = match &call.received.outcome {
+            Ok(admitted) => (&*admitted.body.bytes, &admitted.sender),
             Err(error) => return self.unauthenticated_event(error),
         };
-        if self.category == Category::Monitoring && self.error.as_deref() != Some(ACCESS_DENIED) {
+        if self.category == Category::Monitoring && !is_access_denied(self.error.as_deref()) {
             return None;
+        }
+        if matches!(sender, Sender::Unsigned) && call.web_identity.get().is_none() {
+            let error_code = self.error.as_deref().map(str::to_owned);
+            return Some(Event { error_code, ..self.base_event(Identity::Unauthenticated(None)) });
         }
         let (name, accesses) = (self.operation.as_deref()?, call.trail.take());
         let is_data = self.category == Category::Data;
@@ -103,11 +119,6 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
         }
         // A batch of statements succeeds even if some are denied, so report the denial explicitly.
         let error = self.error.as_deref().or((is_data && accesses.denial.is_some()).then_some(ACCESS_DENIED));
-        let identity = call.caller().map_or(Identity::Unverified, |caller| {
-            let principal = call.principal(&gateway.tables.catalog()).ok().flatten();
-            let arn = principal.map(|principal| principal.arn().to_owned()).unwrap_or_default();
-            Identity::Signed { arn, access_key: caller.access_key.clone() }
-        });
         let is_loggable = !is_data || matches!(error, None | Some("ConditionalCheckFailedException"));
         let body = if is_loggable { body } else { &[] };
         let mut parameters = self.handler?.audit_parameters((name, self.category), call.head, body);
@@ -122,9 +133,11 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
             writes_items: is_data.then_some(accesses.writes),
             tables: tables.filter_map(|table| Some(owner.as_ref()?.table_arn(table))).collect(),
             parameters,
+            response: if error.is_none_or(|name| name == OUTCOME_UNKNOWN) { accesses.response } else { Value::Null },
             error_code: error.map(str::to_owned),
-            error_message: accesses.denial.filter(|_| error == Some(ACCESS_DENIED)),
-            ..self.base_event(identity)
+            error_message: accesses.denial.filter(|_| is_access_denied(error)),
+            authorizations: accesses.authorizations,
+            ..self.base_event(identity(call, sender))
         })
     }
 
@@ -137,7 +150,7 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
         // Log the access key id only if it exists, because users sometimes send the secret in place of the id.
         let key_id =
             self.header(header::AUTHORIZATION).and_then(|all| all.split_once("Credential=")?.1.split('/').next());
-        let key_id = key_id.filter(|id| self.call.gateway.tables.catalog().access_keys().get(id).is_some());
+        let key_id = key_id.filter(|id| stator_iam::credential(&self.call.gateway.tables.catalog(), id).is_some());
         let error_code = Some(ErrorResponse::from(error.clone()).short_name().to_owned());
         Some(Event { error_code, ..self.base_event(Identity::Unauthenticated(key_id.map(str::to_owned))) })
     }
@@ -157,6 +170,27 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
     fn header(&self, name: header::HeaderName) -> Option<&str> {
         self.call.head.headers.get(name)?.to_str().ok()
     }
+}
+
+fn is_access_denied(error: Option<&str>) -> bool {
+    matches!(error, Some(ACCESS_DENIED | QUERY_ACCESS_DENIED))
+}
+
+/// Returns the `userIdentity` of an admitted request.
+fn identity(call: &Call<'_>, sender: &Sender) -> Identity {
+    if let Some(caller) = call.web_identity.get() {
+        return Identity::WebIdentity { provider: caller.arn().to_owned() };
+    }
+    let Sender::Signed(signed) = sender else { return Identity::Unverified };
+    let caller = &signed.principal.identity.caller;
+    Identity::Signed(Box::new(SignedBy {
+        arn: caller.arn().to_owned(),
+        principal_id: caller.user_id(),
+        access_key: signed.caller.access_key.clone(),
+        user_name: caller.user_name().map(str::to_owned),
+        role_arn: caller.role_session().map(|(role_arn, _)| role_arn.to_owned()),
+        issued_ms: call.session().map(|session| session.issued_ms),
+    }))
 }
 
 impl<H: Handler> Drop for AuditGuard<'_, H> {

@@ -1,36 +1,64 @@
-//! Authenticates requests by verifying their signatures against the access keys in the catalog.
+//! Authenticates requests by verifying their signatures against long-term access keys and temporary credentials.
+
+mod principals;
+
+pub(crate) use principals::{CredentialKind, Principal};
+pub use principals::{OpenSession, Session};
 
 use crate::settings::Authentication;
 use http::request;
 use parking_lot::Mutex;
+use principals::Principals;
 use stator_aws::{
     Error,
-    sigv4::{self, Caller, Claim, Credential, Keyring, SignedRequest, SigningKey, SigningKeyCache},
+    sigv4::{self, Caller, Credential, Keyring, SignedRequest, SigningKey, SigningKeyCache},
 };
-use stator_catalog::Catalog;
 use stator_cluster::Tables;
 use stator_environment::Clock;
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
-/// Capacity of the signing key cache, which has one entry per access key, day and region in use.
-const SIGNING_KEYS_MAX: usize = 1_000;
+/// Capacity of the signing key cache, which has one entry per access key, day, region and service in use. It fits two
+/// keys for each of 5,000 users.
+const SIGNING_KEYS_MAX: usize = 12_000;
 
-/// Temporary credentials that a service has issued for a role, such as those of a Lambda function.
-pub struct Session {
-    pub credential: Credential,
-    pub role_arn: String,
-    /// The role session name, which is the last part of the caller's ARN.
-    pub name: String,
+/// The sender of an admitted request.
+#[derive(Clone)]
+pub enum Sender {
+    /// Authentication is disabled, so no policy applies.
+    Anyone,
+    /// The request has no signature, and its service [accepts that](crate::Service::ACCEPTS_UNSIGNED). It has no
+    /// permissions.
+    Unsigned,
+    Signed(Authenticated),
 }
 
-/// Looks up the temporary credentials with an access key id. Returns `None` if there are none that are valid at the
-/// given time, in milliseconds since the Unix epoch.
-pub type OpenSession = fn(&Catalog, &str, u64) -> Option<Session>;
+impl Sender {
+    /// Returns the access key and region of the signature, if there is one.
+    pub fn caller(&self) -> Option<&Caller> {
+        if let Sender::Signed(signed) = self { Some(&signed.caller) } else { None }
+    }
+}
+
+/// A caller whose signature was verified, with its identity and permissions at that time.
+#[derive(Clone)]
+pub struct Authenticated {
+    pub(crate) caller: Caller,
+    pub(crate) principal: Arc<Principal>,
+}
+
+/// A request whose headers name a valid credential, but whose signature has not been verified yet.
+pub(crate) struct Claim<'h> {
+    signature: sigv4::Claim<'h>,
+    principal: Arc<Principal>,
+}
 
 /// Verifies the Signature Version 4 of requests.
 pub struct Authenticator {
     authentication: Authentication,
-    keys: CatalogKeys,
+    tables: Arc<dyn Tables>,
+    clock: Arc<dyn Clock>,
+    principals: Principals,
+    signing_keys: Mutex<SigningKeyCache>,
 }
 
 impl Authenticator {
@@ -40,8 +68,8 @@ impl Authenticator {
         clock: Arc<dyn Clock>,
         sessions: Vec<OpenSession>,
     ) -> Authenticator {
-        let derived = Mutex::new(SigningKeyCache::new(SIGNING_KEYS_MAX));
-        Authenticator { authentication, keys: CatalogKeys { tables, clock, sessions, derived } }
+        let signing_keys = Mutex::new(SigningKeyCache::new(SIGNING_KEYS_MAX));
+        Authenticator { authentication, tables, clock, principals: Principals::new(sessions), signing_keys }
     }
 
     /// Returns the request's headers in the form needed to verify its signature. Empty if authentication is disabled.
@@ -60,7 +88,7 @@ impl Authenticator {
         headers
     }
 
-    /// Returns the caller identity that the request claims, or `None` if authentication is disabled. Checks everything
+    /// Returns the credential that the request claims, or `None` if authentication is disabled. Checks everything
     /// except the signature, which needs the body.
     pub(crate) fn claim<'h>(
         &self,
@@ -71,21 +99,44 @@ impl Authenticator {
         if self.authentication == Authentication::Anyone {
             return Ok(None);
         }
-        sigv4::claim(&without_body(head, headers), signing_name, &self.keys, self.keys.now()).map(Some)
+        let lookup = Lookup::new(self);
+        let signature = sigv4::claim(&without_body(head, headers), signing_name, &lookup, lookup.now())?;
+        Ok(Some(Claim { signature, principal: lookup.into_principal()? }))
     }
 
-    /// Authenticates a connection of a protocol that signs once per connection, and returns its caller and credential.
-    /// Returns `None` if authentication is disabled.
-    pub fn authenticate_connection(
-        &self,
-        signature: &sigv4::DetachedSignature<'_>,
-    ) -> Result<Option<(Caller, Credential)>, Error> {
-        self.is_enabled().then(|| sigv4::authorize_connection(signature, &self.keys, self.keys.now())).transpose()
+    /// Verifies the signature over the body as it was sent, and returns the sender. The body may have taken minutes to
+    /// arrive, so the credential and its permissions are brought up to date.
+    pub(crate) fn verify_signature(&self, claim: Option<Claim<'_>>, body: &[u8]) -> Result<Sender, Error> {
+        let Some(Claim { signature, principal }) = claim else { return Ok(Sender::Anyone) };
+        let lookup = Lookup::new(self);
+        let caller = signature.verify_signature(body, &lookup)?;
+        self.current_sender(caller, principal, lookup.now_ms)
     }
 
-    /// Returns whether the credential that authenticated a connection is still valid.
-    pub fn is_still_valid(&self, caller: &Caller, credential: &Credential) -> bool {
-        sigv4::is_still_valid(caller, credential, &self.keys)
+    /// Authenticates a connection of a protocol that signs once per connection. Pass the result to
+    /// [`refresh`](Authenticator::refresh) before each request.
+    pub fn authenticate_connection(&self, signature: &sigv4::DetachedSignature<'_>) -> Result<Sender, Error> {
+        if self.authentication == Authentication::Anyone {
+            return Ok(Sender::Anyone);
+        }
+        let lookup = Lookup::new(self);
+        let (now, now_ms) = (lookup.now(), lookup.now_ms);
+        let (caller, _) = sigv4::authorize_connection(signature, &lookup, now)?;
+        self.current_sender(caller, lookup.into_principal()?, now_ms)
+    }
+
+    /// Returns the sender that authenticated a connection, with its current permissions.
+    ///
+    /// # Errors
+    /// `ExpiredToken`, or `UnrecognizedClient` if the credential has been revoked.
+    pub fn refresh(&self, sender: &Sender) -> Result<Sender, Error> {
+        let Sender::Signed(Authenticated { caller, principal }) = sender else { return Ok(sender.clone()) };
+        self.current_sender(caller.clone(), principal.clone(), self.clock.wall_ms())
+    }
+
+    fn current_sender(&self, caller: Caller, verified: Arc<Principal>, now_ms: u64) -> Result<Sender, Error> {
+        let principal = self.principals.confirm(&self.tables.catalog(), &caller.access_key, verified, now_ms)?;
+        Ok(Sender::Signed(Authenticated { caller, principal }))
     }
 
     /// Whether requests need a signature.
@@ -100,15 +151,6 @@ impl Authenticator {
             .then(|| sigv4::signed_region(&without_body(head, &self.headers(head))))
             .flatten()
     }
-
-    /// Verifies the signature over the body as it was sent, and returns the caller.
-    pub(crate) fn verify_signature(&self, claim: &Claim<'_>, body: &[u8]) -> Result<Caller, Error> {
-        claim.verify_signature(body, &self.keys)
-    }
-
-    pub(crate) fn session(&self, catalog: &Catalog, access_key: &str) -> Option<Session> {
-        self.keys.session(catalog, access_key)
-    }
 }
 
 fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]) -> SignedRequest<'h> {
@@ -121,39 +163,53 @@ fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]
     }
 }
 
-/// Looks up access keys in the catalog and among the temporary credentials that services have issued, and caches their
-/// derived signing keys.
-struct CatalogKeys {
-    tables: Arc<dyn Tables>,
-    clock: Arc<dyn Clock>,
-    sessions: Vec<OpenSession>,
-    derived: Mutex<SigningKeyCache>,
+/// The keyring for one signature. It keeps the principal that it finds, so that a request needs only one lookup.
+struct Lookup<'a> {
+    authenticator: &'a Authenticator,
+    now_ms: u64,
+    found: Cell<Option<Arc<Principal>>>,
 }
 
-impl CatalogKeys {
+impl<'a> Lookup<'a> {
+    fn new(authenticator: &'a Authenticator) -> Lookup<'a> {
+        Lookup { authenticator, now_ms: authenticator.clock.wall_ms(), found: Cell::new(None) }
+    }
+
     fn now(&self) -> sigv4::Now {
-        sigv4::Now { ms: self.clock.wall_ms(), skew_ms: sigv4::SKEW_MS }
+        sigv4::Now { ms: self.now_ms, skew_ms: sigv4::SKEW_MS }
     }
 
-    fn session(&self, catalog: &Catalog, access_key: &str) -> Option<Session> {
-        self.sessions.iter().find_map(|open| open(catalog, access_key, self.clock.wall_ms()))
+    fn find(&self, access_key: &str, token: Option<&str>) -> Result<Option<Credential>, Error> {
+        let (principals, catalog) = (&self.authenticator.principals, self.authenticator.tables.catalog());
+        let principal = principals.find(&catalog, access_key, token, self.now_ms)?;
+        let credential = match &principal {
+            Some(principal) => Some(principal.credential.clone()),
+            // Report an inactive key as such, because an unknown short key gets the error for made-up credentials.
+            None => stator_iam::credential(&catalog, access_key).map(|known| Credential { disabled: true, ..known }),
+        };
+        self.found.set(principal);
+        Ok(credential)
+    }
+
+    fn into_principal(self) -> Result<Arc<Principal>, Error> {
+        self.found.into_inner().ok_or(Error::UnrecognizedClient)
     }
 }
 
-impl Keyring for CatalogKeys {
+impl Keyring for Lookup<'_> {
     fn credential(&self, access_key: &str) -> Option<Credential> {
-        let catalog = self.tables.catalog();
-        let Some(key) = catalog.access_keys().get(access_key) else {
-            return self.session(&catalog, access_key).map(|session| session.credential);
-        };
-        Some(Credential { secret: key.secret.0.clone(), session_token: None, disabled: key.disabled })
+        self.find(access_key, None).ok().flatten()
+    }
+
+    fn session_credential(&self, access_key: &str, token: &str) -> Result<Option<Credential>, Error> {
+        self.find(access_key, Some(token))
     }
 
     fn cached_signing_key(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
-        self.derived.lock().find(credential_scope, secret)
+        self.authenticator.signing_keys.lock().find(credential_scope, secret)
     }
 
     fn cache_signing_key(&self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
-        self.derived.lock().insert(credential_scope, secret, key);
+        self.authenticator.signing_keys.lock().insert(credential_scope, secret, key);
     }
 }

@@ -1,16 +1,22 @@
 //! Decides whether a caller may perform an action on a resource. Services name actions and resources, and never
 //! evaluate a policy themselves.
 //!
-//! An action is allowed unless the resource's own policy denies it. Admin operations have fixed rules.
+//! The rules are those of [`stator_policy::decide`]. Everything that a decision needs is in this node's catalog.
 
-use crate::{audit::for_each_string, pipeline::Call};
+mod fields;
+
+use crate::{
+    authentication::{CredentialKind, Principal, Sender},
+    pipeline::Call,
+};
 use parking_lot::Mutex;
-use stator_aws::{Error, arn::Owner, sigv4};
+use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
-use stator_policy::{Caller, Policy, Request};
+use stator_iam::{Iam, Identity, session::Session};
+use stator_policy::{Action, Caller, Context, Denial, Keys, Kind, Layer, Permissions, Policy, Request, decide};
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
-    fmt,
     net::IpAddr,
     sync::{Arc, atomic::Ordering},
 };
@@ -18,12 +24,7 @@ use std::{
 /// Capacity of the cache of parsed policies.
 const POLICIES_MAX: usize = 1_000;
 
-/// Maximum number of field values that [`Call::authorize_fields`] checks in one request. Only a body that repeats a
-/// field has more.
-const FIELD_VALUES_MAX: usize = 16;
-
-/// No resource has a longer name or ARN. A longer value is not copied into an ARN, and the service rejects it later.
-const FIELD_VALUE_BYTES_MAX: usize = 4_096;
+const PASS_ROLE: Action<'static> = Action { service: "iam", name: "PassRole" };
 
 /// Information about the client side of a connection.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +49,7 @@ impl PolicyCache {
         }
         // Policies are validated before they are stored, but a newer release may have stored one that this release
         // cannot parse.
-        let policy = Policy::parse(&stored.document).map_err(|error| {
+        let policy = Policy::parse(&stored.document, Kind::Resource).map_err(|error| {
             tracing::warn!(
                 %error,
                 revision = stored.revision,
@@ -63,21 +64,6 @@ impl PolicyCache {
     }
 }
 
-/// An IAM action, such as `dynamodb:GetItem`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Action<'a> {
-    /// The service prefix, such as `dynamodb`.
-    pub service: &'static str,
-    /// The name without the prefix, such as `GetItem`.
-    pub name: &'a str,
-}
-
-impl fmt::Display for Action<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.service, self.name)
-    }
-}
-
 /// The resource of an action. The methods are called only if the decision needs them, so most requests format no ARN.
 pub trait Resource {
     /// Returns the resource's ARN.
@@ -85,6 +71,11 @@ pub trait Resource {
 
     /// Returns the resource-based policy that applies, if there is one.
     fn policy<'a>(&'a self, _catalog: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        None
+    }
+
+    /// Returns the value of one of the resource's tags, for the condition key `aws:ResourceTag/<key>`.
+    fn tag<'a>(&'a self, _catalog: &'a Catalog, _key: &str) -> Option<&'a str> {
         None
     }
 
@@ -101,8 +92,66 @@ impl Resource for &str {
     }
 }
 
+impl Resource for String {
+    fn arn(&self, _: &Owner) -> String {
+        self.clone()
+    }
+}
+
 /// The resource of actions that apply to no particular one, such as ListTables.
 pub const ANY_RESOURCE: &str = "*";
+
+/// Looks up a tag for [`Resource::tag`]. Condition keys ignore case, but a key with the same spelling is preferred.
+pub fn find_tag<'t>(tags: &'t BTreeMap<String, String>, key: &str) -> Option<&'t str> {
+    let ignoring_case = || tags.iter().find(|(other, _)| other.eq_ignore_ascii_case(key)).map(|(_, value)| value);
+    tags.get(key).or_else(ignoring_case).map(String::as_str)
+}
+
+/// An IAM role, given by its ARN. It need not exist.
+struct RoleArn<'a>(&'a str);
+
+impl<'a> RoleArn<'a> {
+    /// Replaces an alias with the role's own ARN, so that a `Deny` on the role cannot be avoided.
+    fn canonical(catalog: &'a Catalog, arn: &'a str) -> RoleArn<'a> {
+        RoleArn(catalog.section::<Iam>().role_with_arn(arn).map_or(arn, |role| role.meta.arn.as_str()))
+    }
+}
+
+impl Resource for RoleArn<'_> {
+    fn arn(&self, _: &Owner) -> String {
+        self.0.to_owned()
+    }
+
+    fn tag<'a>(&'a self, catalog: &'a Catalog, key: &str) -> Option<&'a str> {
+        catalog.section::<Iam>().role_tag(self.0, key)
+    }
+}
+
+/// Adds the tags of a resource to the condition keys that its service supplies.
+struct WithTags<'a, R> {
+    context: &'a dyn Context,
+    resource: &'a R,
+    catalog: &'a Catalog,
+    /// Whether the tags are also available as `iam:ResourceTag/<key>`.
+    is_iam_resource: bool,
+}
+
+impl<R: Resource> Context for WithTags<'_, R> {
+    fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
+        let iam_key = || key.strip_prefix("iam:resourcetag/").filter(|_| self.is_iam_resource);
+        let tag_key = key.strip_prefix("aws:resourcetag/").or_else(iam_key);
+        match tag_key.and_then(|tag_key| self.resource.tag(self.catalog, tag_key)) {
+            Some(value) => vec![value.into()],
+            None => self.context.values(key),
+        }
+    }
+}
+
+/// A denied request: the resource's ARN, and the message for the client.
+struct Denied {
+    arn: String,
+    message: String,
+}
 
 impl Call<'_> {
     /// Decides whether the caller may perform `action` on `resource`.
@@ -110,103 +159,234 @@ impl Call<'_> {
     /// # Errors
     /// `AccessDenied`, which is also recorded for the audit log.
     pub fn authorize(&self, action: Action<'_>, resource: &impl Resource) -> Result<(), Error> {
+        self.authorize_with(action, resource, &())
+    }
+
+    /// Like [`authorize`](Call::authorize), with the condition keys that the service supplies.
+    pub fn authorize_with(
+        &self,
+        action: Action<'_>,
+        resource: &impl Resource,
+        context: &dyn Context,
+    ) -> Result<(), Error> {
+        let denied = self.evaluate(action, resource, context)?;
+        self.record(action, denied, || Some(resource.arn(&self.gateway.owner().ok()?)))
+    }
+
+    /// Like [`authorize_with`](Call::authorize_with), but the decision is not recorded. This is for replies that leave
+    /// out the parts that are denied.
+    pub fn is_allowed(&self, action: Action<'_>, resource: &impl Resource, context: &dyn Context) -> bool {
+        matches!(self.evaluate(action, resource, context), Ok(None))
+    }
+
+    /// Decides an STS action with the role's trust policy, which is `None` if the role does not exist. `caller`
+    /// replaces the request's caller. Pass it only for a web identity whose token has been verified.
+    ///
+    /// # Errors
+    /// `AccessDenied`, or `MissingAuthenticationToken` for an unsigned request without `caller`.
+    pub fn authorize_trust(
+        &self,
+        action: Action<'_>,
+        role_arn: &str,
+        trust: Option<&Policy>,
+        caller: Option<&Caller>,
+        context: &dyn Context,
+    ) -> Result<(), Error> {
+        let no_permissions = Permissions::default();
+        let (caller, permissions) = match (caller, self.sender()?) {
+            (_, Sender::Anyone) => {
+                self.skip_authorization();
+                return self.record(action, None, || Some(role_arn.to_owned()));
+            }
+            (Some(caller), _) => {
+                self.web_identity.get_or_init(|| Box::new(caller.clone()));
+                (caller, &no_permissions)
+            }
+            (None, Sender::Unsigned) => return Err(Error::MissingAuthenticationToken),
+            (None, Sender::Signed(signed)) => {
+                (&signed.principal.identity.caller, &signed.principal.identity.permissions)
+            }
+        };
+        let (catalog, owner) = (self.gateway.tables.catalog(), self.gateway.owner()?);
+        let role = RoleArn::canonical(&catalog, role_arn);
+        let role_arn = role.0;
+        let context = WithTags { context, resource: &role, catalog: &catalog, is_iam_resource: true };
+        let request = self.policy_request(caller, action, role_arn, &owner, &context);
+        let decision = match trust {
+            Some(trust) => decide(&request, permissions, Some(trust)),
+            None => Err(Denial::Implicit(Layer::Trust)),
+        };
+        let denied =
+            decision.err().map(|denial| Denied { arn: role_arn.to_owned(), message: denial.message(&request) });
+        self.record(action, denied, || Some(role_arn.to_owned()))?;
         self.is_decided.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Authorizes `iam:PassRole` for giving a role to `service`, such as `lambda.amazonaws.com`, on behalf of the
+    /// resource `resource_arn`.
+    pub fn authorize_pass_role(&self, role_arn: &str, service: &str, resource_arn: &str) -> Result<(), Error> {
+        let keys = Keys::default().with("iam:PassedToService", [service]);
+        let keys = keys.with("iam:AssociatedResourceArn", [resource_arn]);
         let catalog = self.gateway.tables.catalog();
-        let Some(policy) = resource.policy(&catalog) else { return Ok(()) };
-        let Some(caller) = self.principal(&catalog)? else { return Ok(()) };
-        if caller.is_root() && resource.exempts_root(action) {
-            return Ok(());
+        self.authorize_with(PASS_ROLE, &RoleArn::canonical(&catalog, role_arn), &keys)
+    }
+
+    /// Declares that the request needs no authorization, because it accesses no resource. An unsigned request still
+    /// fails.
+    pub fn skip_authorization(&self) {
+        if !self.is_unsigned() {
+            self.is_decided.store(true, Ordering::Relaxed);
         }
-        let arn = resource.arn(&self.gateway.owner()?);
-        if self.is_denied_by(&*self.gateway.policies.get(policy)?, &caller, action, &arn) {
-            return Err(self.trail.denied(format!(
-                "User: {} is not authorized to perform: {action} on resource: {arn} with an explicit deny in a \
-                 resource-based policy",
-                caller.arn()
-            )));
+    }
+
+    /// Returns whether the caller would be denied `action` on the resource `arn` if it had `policy`, which is not
+    /// stored yet.
+    pub fn would_be_denied(
+        &self,
+        policy: &Policy,
+        action: Action<'_>,
+        arn: &str,
+        context: &dyn Context,
+    ) -> Result<bool, Error> {
+        let Some(Principal { identity, owner, .. }) = self.signer()? else { return Ok(false) };
+        let request = self.policy_request(&identity.caller, action, arn, owner, context);
+        Ok(decide(&request, &identity.permissions, Some(policy)).is_err())
+    }
+
+    /// Fails if a `Deny` statement applies to `action` on `resource`. No `Allow` is needed, so call this only in
+    /// addition to [`authorize`](Call::authorize), for a resource that the request reaches indirectly.
+    pub fn check_not_denied(
+        &self,
+        action: Action<'_>,
+        resource: &impl Resource,
+        context: &dyn Context,
+    ) -> Result<(), Error> {
+        let (Some(denied), Some(signer)) = (self.evaluate(action, resource, context)?, self.signer()?) else {
+            return Ok(());
+        };
+        // Ask each policy, because a decision that exceeds its budget is an implicit denial that may hide a `Deny`.
+        let catalog = self.gateway.tables.catalog();
+        let stored = resource.policy(&catalog).map(|stored| self.gateway.policies.get(stored)).transpose()?;
+        let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: false };
+        let request = self.policy_request(&signer.identity.caller, action, &denied.arn, &signer.owner, &context);
+        let Permissions { identity, boundary, session } = &signer.identity.permissions;
+        let own = identity.iter().chain(boundary).chain(session.iter().flatten()).map(|named| &named.policy);
+        let is_explicit = own.chain(&stored).any(|policy| policy.denies(&request));
+        self.record(action, is_explicit.then_some(denied), || None)
+    }
+
+    /// Returns the caller as an IAM principal, or `None` if authentication is disabled.
+    ///
+    /// # Errors
+    /// As for [`identity`](Call::identity).
+    pub fn principal(&self, _: &Catalog) -> Result<Option<Caller>, Error> {
+        Ok(self.signer()?.map(|principal| principal.identity.caller.clone()))
+    }
+
+    /// Returns the caller with its permissions, as they were when the request was admitted or refreshed. Returns
+    /// `None` if authentication is disabled.
+    ///
+    /// # Errors
+    /// `MissingAuthenticationToken` for an unsigned request, or the error with which the request was rejected.
+    pub fn identity(&self) -> Result<Option<Arc<Identity>>, Error> {
+        Ok(self.signer()?.map(|principal| principal.identity.clone()))
+    }
+
+    /// Returns the session if the request was signed with temporary credentials from STS.
+    pub fn session(&self) -> Option<Arc<Session>> {
+        if let CredentialKind::Sts(session) = &self.signer().ok()??.kind { Some(session.clone()) } else { None }
+    }
+
+    /// Returns whether the request was signed with temporary credentials that a service such as Lambda holds, or
+    /// authentication is disabled. Credentials from STS do not count, because any client may be able to get them.
+    pub fn may_be_session(&self) -> bool {
+        self.signer().is_ok_and(|signer| signer.is_none_or(|signer| matches!(signer.kind, CredentialKind::Service)))
+    }
+
+    /// Fetches the leader's catalog and returns it. Later decisions use the caller's permissions in that catalog. Call
+    /// this before deciding a request that grants access, because this node may not have received a revocation yet.
+    ///
+    /// # Errors
+    /// `Unavailable` if no leader responds, `UnrecognizedClient` for a revoked credential, or `ExpiredToken`.
+    pub async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
+        let gateway = self.gateway;
+        let catalog = gateway.tables.fresh(gateway.request_deadline()).await.ok_or_else(Error::unavailable)?;
+        let sender = gateway.authenticator.refresh(&self.admitted()?.sender)?;
+        self.refreshed_sender.get_or_init(|| Box::new(sender));
+        Ok(catalog)
+    }
+
+    fn sender(&self) -> Result<&Sender, Error> {
+        match self.refreshed_sender.get() {
+            Some(sender) => Ok(sender.as_ref()),
+            None => Ok(&self.admitted()?.sender),
+        }
+    }
+
+    /// Returns the principal that signed the request, or `None` only if authentication is disabled.
+    pub(crate) fn signer(&self) -> Result<Option<&Principal>, Error> {
+        match self.sender()? {
+            Sender::Anyone => Ok(None),
+            Sender::Unsigned => Err(Error::MissingAuthenticationToken),
+            Sender::Signed(signed) => Ok(Some(&*signed.principal)),
+        }
+    }
+
+    /// Returns the denial, or `None` if the action is allowed.
+    fn evaluate(
+        &self,
+        action: Action<'_>,
+        resource: &impl Resource,
+        context: &dyn Context,
+    ) -> Result<Option<Denied>, Error> {
+        let signer = self.signer()?;
+        self.is_decided.store(true, Ordering::Relaxed);
+        let Some(Principal { identity, is_root, owner, .. }) = signer else { return Ok(None) };
+        let catalog = self.gateway.tables.catalog();
+        let stored = resource.policy(&catalog);
+        if *is_root && (stored.is_none() || resource.exempts_root(action)) {
+            return Ok(None);
+        }
+        let policy = stored.map(|stored| self.gateway.policies.get(stored)).transpose()?;
+        let arn = resource.arn(owner);
+        let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: action.service == "iam" };
+        let request = self.policy_request(&identity.caller, action, &arn, owner, &context);
+        let Err(denial) = decide(&request, &identity.permissions, policy.as_deref()) else { return Ok(None) };
+        let message = denial.message(&request);
+        Ok(Some(Denied { arn, message }))
+    }
+
+    /// Records a decision for the audit log, and converts a denial to its error. `arn` is called only if an allowed
+    /// action is recorded.
+    fn record(
+        &self,
+        action: Action<'_>,
+        denied: Option<Denied>,
+        arn: impl FnOnce() -> Option<String>,
+    ) -> Result<(), Error> {
+        if let Some(Denied { arn, message }) = denied {
+            self.trail.add_authorization(action, &arn, false);
+            return Err(self.trail.denied(message));
+        }
+        if self.trail.records_allowed_actions()
+            && let Some(arn) = arn()
+        {
+            self.trail.add_authorization(action, &arn, true);
         }
         Ok(())
     }
 
-    /// Authorizes `action` on the resources that the top-level string `fields` of the JSON body name, or on
-    /// [`ANY_RESOURCE`] if they name none. `arn` converts a field's value. A repeated field is authorized with each of
-    /// its values, so that the decision covers whichever value the service's parser keeps.
-    ///
-    /// # Errors
-    /// `AccessDenied`, or `Validation` if the fields occur more than 16 times in total.
-    pub fn authorize_fields(
+    /// Returns the input of a policy decision, with this request's time and connection.
+    pub fn policy_request<'r>(
         &self,
-        action: Action<'_>,
-        fields: &[&str],
-        arn: impl Fn(&Owner, &str) -> String,
-    ) -> Result<(), Error> {
-        let (owner, mut decision, mut count) = (self.gateway.owner()?, None, 0);
-        for_each_string(&self.admitted()?.body.bytes, fields, |value| {
-            count += 1;
-            if matches!(decision, Some(Err(_))) {
-                return;
-            }
-            decision = Some(if count > FIELD_VALUES_MAX {
-                Err(Error::validation(format!("The request repeats {}. Send each member once.", fields.join(" or "))))
-            } else if value.len() > FIELD_VALUE_BYTES_MAX {
-                self.authorize(action, &ANY_RESOURCE)
-            } else {
-                self.authorize(action, &arn(&owner, value).as_str())
-            });
-        });
-        decision.unwrap_or_else(|| self.authorize(action, &ANY_RESOURCE))
-    }
-
-    /// Authorizes an admin operation: temporary credentials may perform none, and only the root key may change the
-    /// cluster.
-    pub fn authorize_administration(&self, action: Action<'_>, changes_cluster: bool) -> Result<(), Error> {
-        self.is_decided.store(true, Ordering::Relaxed);
-        let Some(caller) = self.principal(&self.gateway.tables.catalog())? else { return Ok(()) };
-        let reason = if caller.role_session().is_some() {
-            "functions cannot administer the cluster"
-        } else if changes_cluster && !caller.is_root() {
-            "it takes the root access key, or --data on a node's machine"
-        } else {
-            return Ok(());
-        };
-        Err(self
-            .trail
-            .denied(format!("User: {} is not authorized to perform: {action} because {reason}", caller.arn())))
-    }
-
-    /// Declares that the request needs no authorization, because it accesses no resource.
-    pub fn skip_authorization(&self) {
-        self.is_decided.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether `policy`, which is not stored yet, would deny the caller `action` on the resource `arn`.
-    pub fn would_be_denied(&self, policy: &Policy, action: Action<'_>, arn: &str) -> Result<bool, Error> {
-        let caller = self.principal(&self.gateway.tables.catalog())?;
-        Ok(caller.is_some_and(|caller| self.is_denied_by(policy, &caller, action, arn)))
-    }
-
-    fn is_denied_by(&self, policy: &Policy, caller: &Caller, action: Action<'_>, resource: &str) -> bool {
-        let (Peer { is_secure, address: source, .. }, action) = (self.peer, &action.to_string());
-        let now_ms = self.gateway.environment.clock.wall_ms();
-        policy.denies(&Request { caller, action, resource, now_ms, is_secure, source })
-    }
-
-    /// Returns the caller as an IAM principal, or `None` if authentication is disabled. The cluster's first access key
-    /// is the account root, any other key is a user, and temporary credentials are a session of their role.
-    pub fn principal(&self, catalog: &Catalog) -> Result<Option<Caller>, Error> {
-        let Some(sigv4::Caller { access_key, .. }) = self.caller() else { return Ok(None) };
-        let account = &catalog.identity().ok_or_else(Error::unavailable)?.account_id;
-        if let Some(key) = catalog.access_keys().get(access_key) {
-            return Ok(Some(if key.is_root { Caller::root(account) } else { Caller::user(account, access_key) }));
-        }
-        // The access key or temporary credentials may have been deleted after the signature was verified.
-        let session = self.gateway.authenticator.session(catalog, access_key).ok_or(Error::UnrecognizedClient)?;
-        Ok(Some(Caller::session(account, &session.role_arn, &session.name)))
-    }
-
-    /// Returns whether the request was signed with temporary credentials, or authentication is disabled.
-    pub fn may_be_session(&self) -> bool {
-        let session = |key: &str| self.gateway.authenticator.session(&self.gateway.tables.catalog(), key);
-        self.caller().is_none_or(|caller| session(&caller.access_key).is_some())
+        caller: &'r Caller,
+        action: Action<'r>,
+        resource: &'r str,
+        owner: &'r Owner,
+        context: &'r dyn Context,
+    ) -> Request<'r> {
+        let (now_ms, Peer { is_secure, address: source, .. }) = (self.gateway.environment.clock.wall_ms(), self.peer);
+        Request { caller, action, resource, now_ms, is_secure, source, region: &owner.region, context }
     }
 }

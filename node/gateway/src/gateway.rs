@@ -24,6 +24,9 @@ use stator_cluster::{ChangeError, Deadline, Tables};
 use stator_environment::Environment;
 use std::{sync::Arc, time::Duration};
 
+/// Maximum number of unsigned requests that are executed at the same time.
+const UNSIGNED_REQUESTS_MAX: usize = 128;
+
 /// The dependencies of a gateway.
 pub struct GatewayDeps {
     pub environment: Environment,
@@ -49,6 +52,8 @@ pub struct Gateway {
     browsers: BrowserPolicy,
     pub(crate) unauthenticated: Arc<UnauthenticatedConnections>,
     pub(crate) requests: Arc<Budget>,
+    /// Limits unsigned requests separately, so that they cannot displace signed ones.
+    pub(crate) unsigned_requests: Arc<Budget>,
     /// The memory budget for request bodies and their parsed forms.
     pub bodies: Arc<Budget>,
     /// Held by the one request that may exceed the `bodies` budget. The mutex is fair, so requests get it in order of
@@ -78,6 +83,7 @@ impl Gateway {
             ids: RequestIds::new(&*environment.random),
             unauthenticated: UnauthenticatedConnections::new(&settings, metrics.connections.clone()),
             requests: Budget::new(settings.requests_max),
+            unsigned_requests: Budget::new(UNSIGNED_REQUESTS_MAX),
             bodies: Budget::new(settings.bodies_bytes_max),
             overdraft: tokio::sync::Mutex::new(()),
             waiters: Budget::new(settings.waiters_max),

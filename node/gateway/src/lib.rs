@@ -18,6 +18,7 @@ mod body;
 mod browsers;
 mod error;
 mod gateway;
+mod isolation;
 mod metrics;
 mod pipeline;
 mod probes;
@@ -40,10 +41,11 @@ mod unauthenticated;
 
 pub use audit::{Allowlist, Category, parameter_name};
 pub use authentication::{OpenSession, Session};
-pub use authorization::{ANY_RESOURCE, Action, Peer, Resource};
+pub use authorization::{ANY_RESOURCE, Peer, Resource, find_tag};
 pub use body::BODY_BYTES_MAX;
 pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayDeps};
+pub use isolation::IsolationDeadline;
 pub use metrics::OperationTotals;
 pub use pipeline::Call;
 pub use probes::{LiveNodes, Probes, ReadinessCheck, StaticFiles};
@@ -56,6 +58,7 @@ pub use request_memory::RequestMemory;
 pub use serve::Port;
 pub use service::{ErrorReply, Handler, Service, Services, is_form, is_json, is_query, signed_service, target};
 pub use settings::{Authentication, Settings};
+pub use stator_policy::{Action, Context, Keys};
 pub use tls::{Tls, TlsSettings, provider};
 
 /// The parts of the pipeline that a server for a protocol other than HTTP needs.
@@ -63,6 +66,7 @@ pub mod transport {
     pub use crate::{
         admission::{Reservation, shed},
         audit::AuditGuard,
+        authentication::{Authenticated, Sender},
         body::RequestBody,
         pipeline::{CompletedRequest, UNKNOWN_OPERATION, execute},
         receive::ReceivedRequest,

@@ -3,9 +3,10 @@
 
 use crate::{
     audit::{AuditGuard, AuditTrail},
+    authentication::Sender,
     authorization::Peer,
     gateway::{CloseConnection, Gateway},
-    receive::{AdmittedRequest, ReceivedRequest},
+    receive::{AdmittedRequest, ReceivedRequest, Requirements},
     regions::{self, Forwarder},
     reply::{self, ReplyEncoding},
     reply_body::ReplyBody,
@@ -43,8 +44,12 @@ pub struct Call<'c> {
     pub received: &'c ReceivedRequest,
     pub trail: AuditTrail,
     pub reply_memory: ReplyMemory<'c>,
-    /// Whether an authorization decision was made for the request.
+    /// Whether an authorization decision was made for the request. For an unsigned request, whether it was allowed.
     pub(crate) is_decided: AtomicBool,
+    /// The verified web identity that was passed to [`Call::authorize_trust`].
+    pub(crate) web_identity: OnceLock<Box<stator_policy::Caller>>,
+    /// The sender as of [`Call::refresh`], which replaces the admitted one in decisions.
+    pub(crate) refreshed_sender: OnceLock<Box<Sender>>,
     /// Whether the request writes, if the service has called [`Call::classify`].
     pub(crate) is_write: OnceLock<bool>,
     /// The connection on which the request arrived, if it came from an HTTP listener.
@@ -70,6 +75,8 @@ impl<'c> Call<'c> {
             reply_memory,
             is_write: OnceLock::new(),
             is_decided: AtomicBool::new(false),
+            web_identity: OnceLock::new(),
+            refreshed_sender: OnceLock::new(),
             connection: None,
         }
     }
@@ -85,9 +92,16 @@ impl<'c> Call<'c> {
         self.received.outcome.as_ref().map_err(Error::clone)
     }
 
-    /// Returns the authenticated caller, or `None` if authentication is disabled or the request was rejected.
+    /// Returns the access key and region of the request's signature. Returns `None` if authentication is disabled, or
+    /// the request is unsigned or was rejected. Use [`Call::identity`] to tell these cases apart.
     pub fn caller(&self) -> Option<&'c Caller> {
-        self.received.outcome.as_ref().ok()?.caller.as_ref()
+        self.received.outcome.as_ref().ok()?.sender.caller()
+    }
+
+    /// Returns whether the request was admitted without a signature, although authentication is enabled. See
+    /// [`Service::ACCEPTS_UNSIGNED`].
+    pub fn is_unsigned(&self) -> bool {
+        self.received.outcome.as_ref().is_ok_and(|admitted| matches!(admitted.sender, Sender::Unsigned))
     }
 
     /// If a request failed with 500 or 503 while a Raft group has no majority, returns an error with the same status
@@ -99,7 +113,8 @@ impl<'c> Call<'c> {
             503 => Error::Unavailable,
             _ => return None,
         };
-        self.admitted().ok()?;
+        // The error names nodes, so it is only for authenticated callers.
+        self.signer().ok()?;
         Some(error(self.gateway.probes.no_majority.as_ref()?()?.to_string()))
     }
 }
@@ -161,11 +176,14 @@ impl Gateway {
         client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         let id = if S::HAS_CHECKSUM { self.ids.next() } else { Uuid(self.environment.random.next_u128()).into() };
-        let receiving = self.receive((head, body), S::SIGNING_NAME, S::body_bytes_max(&request), client);
+        let mut memory = client.unauthenticated_memory();
+        let receiving = self.receive((head, body), Requirements::of::<S>(&request), client, &mut memory);
         let received = self.catch_panic(&id, receiving).await;
         let received = received.unwrap_or_else(|| Ok(self.refused_unread(Error::internal())))?;
         let mut call = Call::new(self, &id, head, client.peer, &received);
         call.connection = Some(client);
+        // An unsigned request counts as unauthenticated memory until it ends.
+        let _memory = call.is_unsigned().then_some(memory);
         let mut response = answer(service, request, &call).await;
         // Close the connection, because the unread rest of the body would be parsed as the next request.
         if !received.is_fully_read && head.version < Version::HTTP_2 {
@@ -235,6 +253,9 @@ async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<
         handler.authorize(request, call)?;
     }
     let reply = handler.answer(request, call).await?;
+    if call.is_unsigned() && !call.is_decided.load(Ordering::Relaxed) {
+        return Err(Error::MissingAuthenticationToken.into());
+    }
     debug_assert!(
         call.is_decided.load(Ordering::Relaxed),
         "{}:{} succeeded without an authorization decision",

@@ -1,7 +1,7 @@
 //! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery, static files and the services'
 //! downloads.
 
-use crate::{authorization::Peer, gateway::Gateway, reply, reply_body::ReplyBody};
+use crate::{authorization::Peer, gateway::Gateway, isolation::IsolationDeadline, reply, reply_body::ReplyBody};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ pub struct Probes {
     pub alive: Option<LiveNodes>,
     /// Returns the missing nodes if a Raft group has lost its majority. All services name these nodes in their errors.
     pub no_majority: Option<Box<dyn Fn() -> Option<NoMajority> + Send + Sync>>,
+    /// The time from which the node counts as isolated and rejects requests. Probes are still answered.
+    pub isolation: Arc<IsolationDeadline>,
     /// The metrics served at `/metrics`. The gateway registers its own metrics here too.
     pub registry: Mutex<Registry>,
     /// The files that the client port serves. They take precedence over the other endpoints, but not over services.
@@ -48,7 +50,8 @@ pub struct Probes {
 impl Probes {
     /// Returns a configuration that serves only readiness and metrics.
     pub fn new(ready: ReadinessCheck, registry: Registry) -> Probes {
-        Probes { ready, alive: None, no_majority: None, registry: Mutex::new(registry), static_files: None }
+        let (isolation, registry) = (Arc::default(), Mutex::new(registry));
+        Probes { ready, alive: None, no_majority: None, isolation, registry, static_files: None }
     }
 }
 

@@ -2,14 +2,16 @@
 
 use crate::{
     admission::{Permit, Reservation, shed},
+    authentication::{Claim, Sender},
     body::{BODY_BYTES_MAX, BodyError, BodyReader, BodyTimeout, REFUSED_BYTES_MAX, RequestBody},
     gateway::{CloseConnection, Gateway},
-    unauthenticated::ClientConnection,
+    service::Service,
+    unauthenticated::{ClientConnection, UnauthenticatedMemory},
 };
 use bytes::Bytes;
-use http::{HeaderMap, request};
+use http::{HeaderMap, header, request};
 use hyper::body::{Body, Incoming};
-use stator_aws::{Error, sigv4::Caller};
+use stator_aws::Error;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
@@ -17,12 +19,28 @@ use tokio::sync::SemaphorePermit;
 const LARGE_BODY_BYTES_MIN: usize = 1 << 20;
 /// How long a large body waits for memory. After this timeout the body is read anyway.
 const LARGE_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of an unsigned request's body. It fits a web identity token of 20,000 characters and a session policy.
+const UNSIGNED_BYTES_MAX: usize = 32 << 10;
+
+/// The conditions on which a service accepts a request.
+pub(crate) struct Requirements {
+    signing_name: &'static str,
+    /// Maximum size of the body, both before and after decompression.
+    bytes_max: usize,
+    accepts_unsigned: bool,
+}
+
+impl Requirements {
+    pub fn of<S: Service>(request: &S::Request) -> Requirements {
+        let bytes_max = S::body_bytes_max(request);
+        Requirements { signing_name: S::SIGNING_NAME, bytes_max, accepts_unsigned: S::ACCEPTS_UNSIGNED }
+    }
+}
 
 /// A request that has passed authentication and admission control.
 pub struct AdmittedRequest {
     pub body: RequestBody,
-    /// The authenticated caller, or `None` if authentication is disabled.
-    pub caller: Option<Caller>,
+    pub sender: Sender,
     /// Counts the request as in flight.
     _permit: Permit,
 }
@@ -37,26 +55,34 @@ pub struct ReceivedRequest {
 }
 
 impl Gateway {
-    /// Reads a request's body and authenticates the caller. `bytes_max` limits the body both before and after
-    /// decompression.
+    /// Reads a request's body and authenticates the caller. On an unauthenticated connection, the request is counted in
+    /// `unauthenticated_memory`.
     pub(crate) async fn receive(
         &self,
         (head, body): (&request::Parts, &mut Incoming),
-        signing_name: &str,
-        bytes_max: usize,
+        Requirements { signing_name, bytes_max, accepts_unsigned }: Requirements,
         client: &ClientConnection,
+        unauthenticated_memory: &mut UnauthenticatedMemory<'_>,
     ) -> Result<ReceivedRequest, CloseConnection> {
         let headers = self.authenticator.headers(head);
         let claim = match self.settings.is_starting {
             // Reject the request as unavailable, because a starting node may not have the access keys yet. The error is
             // safe to send to an unauthenticated caller, because it reveals no more than `/readyz` does.
             true => Err((self.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)),
-            false => self.authenticator.claim(head, &headers, signing_name),
+            // An isolated node may not know a new key, so it tells the client to retry instead.
+            false => {
+                let claim = self.authenticator.claim(head, &headers, signing_name);
+                claim.map_err(|error| self.check_not_isolated().err().unwrap_or(error))
+            }
         };
         if let Ok(None) = claim {
             client.mark_authenticated();
         }
-        let mut unauthenticated_memory = client.unauthenticated_memory();
+        let is_unsigned = accepts_unsigned
+            && matches!(claim, Err(Error::MissingAuthenticationToken))
+            && !head.headers.contains_key(header::AUTHORIZATION);
+        let (claim, bytes_max) =
+            if is_unsigned { (Ok(None), bytes_max.min(UNSIGNED_BYTES_MAX)) } else { (claim, bytes_max) };
         let clock = &self.environment.clock;
         let has_memory =
             client.is_authenticated() || unauthenticated_memory.grow(bytes_of(&head.headers), clock.elapsed());
@@ -85,14 +111,10 @@ impl Gateway {
                 match reader.read(bytes_max, reserve).await {
                     Ok(bytes) => {
                         self.metrics.received_bytes.inc_by(bytes.len() as u64);
-                        let caller = claim.map(|claim| self.authenticator.verify_signature(&claim, &bytes)).transpose();
-                        let outcome = caller.and_then(|caller| {
-                            client.mark_authenticated();
-                            let has_memory = reservation.grow_to(bytes.len());
-                            let body = has_memory.then(|| RequestBody::new(bytes, reservation));
-                            self.admit(body.ok_or_else(|| shed(&self.metrics))?, caller)
-                        });
-                        (true, outcome)
+                        match is_unsigned {
+                            true => (true, self.admit_unsigned(RequestBody::new(bytes, reservation))),
+                            false => (true, self.admit_signed(claim, (bytes, reservation), Some(client))),
+                        }
                     }
                     Err(BodyError::Broken) => return Err(CloseConnection),
                     Err(error) => (false, Err(self.body_refusal(error))),
@@ -104,16 +126,37 @@ impl Gateway {
         Ok(ReceivedRequest { received_at, is_fully_read, outcome })
     }
 
+    /// Verifies a request's signature, unless authentication is disabled, and admits the request.
+    fn admit_signed(
+        &self,
+        claim: Option<Claim<'_>>,
+        (bytes, mut reservation): (Bytes, Reservation),
+        client: Option<&ClientConnection>,
+    ) -> Result<AdmittedRequest, Error> {
+        let sender = self.authenticator.verify_signature(claim, &bytes)?;
+        if let Some(client) = client {
+            client.mark_authenticated();
+        }
+        if !reservation.grow_to(bytes.len()) {
+            return Err(shed(&self.metrics));
+        }
+        self.admit(RequestBody::new(bytes, reservation), sender)
+    }
+
+    /// Admits an unsigned request. Its connection stays unauthenticated.
+    fn admit_unsigned(&self, body: RequestBody) -> Result<AdmittedRequest, Error> {
+        self.check_not_isolated()?;
+        let permit = Permit::acquire(&self.unsigned_requests, &self.metrics.requests_in_flight);
+        Ok(AdmittedRequest { body, sender: Sender::Unsigned, _permit: permit.ok_or_else(|| shed(&self.metrics))? })
+    }
+
     /// Authenticates and admits a complete request that did not arrive on a listener.
     pub fn receive_complete(&self, head: &request::Parts, body: Bytes, signing_name: &str) -> ReceivedRequest {
         let received_at = self.environment.clock.elapsed();
         let headers = self.authenticator.headers(head);
         let claim = self.authenticator.claim(head, &headers, signing_name);
         let outcome = claim.and_then(|claim| {
-            let caller = claim.map(|claim| self.authenticator.verify_signature(&claim, &body)).transpose()?;
-            let mut reservation = Reservation::empty(&self.bodies);
-            let body = reservation.grow(body.len()).then(|| RequestBody::new(body, reservation));
-            let admitted = self.admit(body.ok_or_else(|| shed(&self.metrics))?, caller)?;
+            let admitted = self.admit_signed(claim, (body, Reservation::empty(&self.bodies)), None)?;
             self.decode(admitted, &head.headers, BODY_BYTES_MAX)
         });
         ReceivedRequest { received_at, is_fully_read: true, outcome }
@@ -125,6 +168,10 @@ impl Gateway {
         headers: &HeaderMap,
         bytes_max: usize,
     ) -> Result<AdmittedRequest, Error> {
+        // Do not decompress an unsigned body, because the result would use the memory of authenticated requests.
+        if matches!(admitted.sender, Sender::Unsigned) {
+            return Ok(admitted);
+        }
         let body = admitted.body.decode(headers, bytes_max).map_err(|error| self.body_refusal(error))?;
         Ok(AdmittedRequest { body, ..admitted })
     }
@@ -153,9 +200,14 @@ impl Gateway {
         }
     }
 
-    /// Admits a request unless too many are in flight.
-    pub fn admit(&self, body: RequestBody, caller: Option<Caller>) -> Result<AdmittedRequest, Error> {
-        Ok(AdmittedRequest { body, caller, _permit: self.request_permit().ok_or_else(|| shed(&self.metrics))? })
+    fn check_not_isolated(&self) -> Result<(), Error> {
+        self.probes.isolation.check(self.environment.clock.elapsed())
+    }
+
+    /// Admits a request unless the node is isolated or too many requests are in flight.
+    pub fn admit(&self, body: RequestBody, sender: Sender) -> Result<AdmittedRequest, Error> {
+        self.check_not_isolated()?;
+        Ok(AdmittedRequest { body, sender, _permit: self.request_permit().ok_or_else(|| shed(&self.metrics))? })
     }
 
     /// Counts a request as in flight, or returns `None` if too many are.

@@ -86,6 +86,9 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     const HAS_CHECKSUM: bool = false;
     /// Looks up the temporary credentials that this service issues. They are valid for every service.
     const SESSIONS: Option<OpenSession> = None;
+    /// Whether a request without any signature is admitted, with a body of at most 32 KiB. It fails unless
+    /// [`Call::authorize_trust`] allows it for a web identity. See [`Call::is_unsigned`].
+    const ACCEPTS_UNSIGNED: bool = false;
 
     /// Recognizes a request from its HTTP method, path and headers. Returns `None` if the request is for another
     /// service.

@@ -1,6 +1,8 @@
 //! Tests of the pipeline with toy services that use only the gateway's public interface. The tests with the real
 //! services are in `stator-assembly`.
 
+mod access;
+
 use crate::{
     Action, Allowlist, Call, Category, ErrorReply, Gateway, GatewayDeps, Handler, Port, Probes, ReplyBody, Resource,
     Service, Services, Settings, StaticFiles,
@@ -20,9 +22,10 @@ use stator_aws::{
     arn::Owner,
     sigv4::{SignedRequest, Signer},
 };
-use stator_catalog::{Catalog, ResourcePolicy};
+use stator_catalog::{Catalog, Change, ResourcePolicy, Secret};
 use stator_environment::Environment;
-use stator_testkit_cluster::{ACCESS_KEY, FakeCluster, SECRET};
+use stator_policy::{Caller, Kind, Policy};
+use stator_testkit_cluster::{ACCESS_KEY, FakeCluster, MemoryPartitions, SECRET};
 use std::{
     borrow::Cow,
     fs,
@@ -40,11 +43,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 const BODY: &str = r#"{"BellName":"front","Password":"secret"}"#;
+const PROVIDER: &str = "arn:aws:iam::000000000000:oidc-provider/id.example.com";
 /// The content of the static file `/file`.
 static FILE: [u8; 150 << 10] = [0; 150 << 10];
 
 /// A toy service with one resource, whose policy denies `bell:Melt`. Its operation `Forget` omits the authorization
-/// check.
+/// check, `Skip` needs none, `Assume` is allowed for a web identity, and `Grant` is decided with the leader's catalog.
 struct Bell {
     prefix: &'static str,
     policy: ResourcePolicy,
@@ -81,7 +85,20 @@ impl Handler for Bell {
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         match request.ok_or(Error::UnknownOperation)? {
-            "Forget" => Ok(()),
+            "Forget" | "Grant" => Ok(()),
+            "Skip" => {
+                call.skip_authorization();
+                Ok(())
+            }
+            "Assume" => {
+                let action = Action { service: "sts", name: "AssumeRoleWithWebIdentity" };
+                let statement =
+                    json!({ "Effect": "Allow", "Principal": { "Federated": PROVIDER }, "Action": action.to_string() });
+                let document = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string();
+                let trust = Policy::parse(&document, Kind::Trust).unwrap();
+                let caller = Caller::federated("000000000000", PROVIDER);
+                call.authorize_trust(action, "arn:aws:iam::000000000000:role/ringer", Some(&trust), Some(&caller), &())
+            }
             name @ "Find" => {
                 call.authorize_fields(Action { service: Self::NAME, name }, &["BellName"], |_, name| name.to_owned())
             }
@@ -89,8 +106,12 @@ impl Handler for Bell {
         }
     }
 
-    async fn answer(&self, _: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, Error> {
+    async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, Error> {
         call.admitted()?;
+        if *request == Some("Grant") {
+            call.refresh().await?;
+            call.authorize(Action { service: Self::NAME, name: "Grant" }, self)?;
+        }
         self.executed.fetch_add(1, Ordering::Relaxed);
         Ok(reply::typed(200, "{}", JSON_1_1))
     }
@@ -102,10 +123,11 @@ impl Handler for Bell {
 
 impl Service for Bell {
     const SIGNING_NAME: &'static str = "dynamodb";
+    const ACCEPTS_UNSIGNED: bool = true;
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
         let name = target(head)?.strip_prefix(self.prefix)?;
-        Some(["Ring", "Melt", "Find", "Forget"].into_iter().find(|known| *known == name))
+        Some(["Ring", "Melt", "Find", "Forget", "Skip", "Assume", "Grant"].into_iter().find(|known| *known == name))
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, error: Error) -> ErrorReply {
@@ -117,6 +139,7 @@ impl Service for Bell {
 /// prefix `Bell.`.
 struct Fixture {
     address: SocketAddr,
+    cluster: Arc<FakeCluster>,
     default: Arc<Bell>,
     bell: Arc<Bell>,
     audit: Arc<Audit>,
@@ -128,14 +151,19 @@ impl Fixture {
         let (folder, environment) = (tempfile::tempdir().unwrap(), Environment::system());
         let settings =
             stator_audit::Settings { folder: folder.path().into(), bytes_max: 1 << 20, ..Default::default() };
+        let settings = stator_audit::Settings { account_id: "000000000000".to_owned(), ..settings };
         let key = SealKey::from_seed(&[7; 32]).unwrap();
         let audit = Audit::start(settings, key, environment.clone(), &mut Registry::default()).unwrap();
         let files: StaticFiles = Arc::new(|head: &request::Parts| {
             (head.uri.path() == "/file").then(|| Response::new(Bytes::from_static(&FILE)))
         });
+        stator_iam::register();
+        let cluster = FakeCluster::with_partitions(Arc::<MemoryPartitions>::default(), stator_iam::FORMAT);
+        let (id, secret) = (ACCESS_KEY.into(), Secret(SECRET.into()));
+        cluster.step_at(Change::CreateAccessKey { id, secret, description: String::new(), is_root: true }, 0).unwrap();
         let deps = GatewayDeps {
             environment,
-            tables: FakeCluster::new(),
+            tables: cluster.clone(),
             probes: Probes { static_files: Some(files), ..Probes::new(Arc::new(|| Ok(())), Registry::default()) },
             settings: Settings::default(),
             audit: Some(audit.clone()),
@@ -145,7 +173,7 @@ impl Fixture {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(gateway.serve(listener, Port::Clients(None), CancellationToken::new()));
-        Fixture { address, default, bell, audit, folder }
+        Fixture { address, cluster, default, bell, audit, folder }
     }
 
     /// Sends a request on a new connection, and returns the whole response as text.
@@ -259,8 +287,8 @@ async fn reply_that_a_browser_could_render_is_sandboxed() {
 
 #[test]
 fn audit_reads_every_value_of_a_json_field_that_appears_twice() {
-    let body = br#"{"Name":"a","Other":{"Name":"nested"},"Name":"b"}"#;
+    let body = br#"{"Name":"a","Other":{"Name":"nested"},"Name":[{"Name":1}],"Name":null,"Name":"b"}"#;
     let mut values = Vec::new();
-    crate::audit::for_each_string(body, &["Name"], |value| values.push(value.to_owned()));
-    assert_eq!(values, ["a", "b"]);
+    crate::audit::for_each_string(body, &["Name"], |_, value| values.push(value.unwrap_or("none").to_owned()));
+    assert_eq!(values, ["a", "none", "none", "b"]);
 }

@@ -1,10 +1,12 @@
-//! Creates the root access key of a new cluster.
+//! Creates the root access key of a new cluster, and that of `stator dev --enforce-policies`.
 
 use crate::{error::ServerError, logging};
 use stator_admin::KeyPair;
-use stator_admin_common::text;
+use stator_admin_common::{CATALOG_TIMEOUT, text};
+use stator_catalog::{AccessKey, Change};
 use stator_cluster::Node;
 use stator_environment::Random;
+use stator_iam::{EntityKind, Iam};
 use stator_storage::replace_file;
 use std::{
     io::{self, IsTerminal},
@@ -14,19 +16,22 @@ use std::{
 /// Name of the file in the data directory that receives the root access key.
 const ROOT_FILE: &str = "root-access-key";
 const ROOT_DESCRIPTION: &str = "created at first start";
+/// Identifies a root key of `stator dev`. It is stored in data directories, so it must not change.
+const DEVELOPMENT_DESCRIPTION: &str = "created by stator dev";
+
 /// How the operator gets the root access key.
 pub enum RootKey {
     /// No root key was created, because the cluster already has access keys or authentication is off.
     NotNeeded,
     /// The operator supplied the root key.
     Given,
-    /// The root key was just generated and must be printed once.
+    /// The root key must be printed, because it was just generated or belongs to `stator dev`.
     Generated(KeyPair),
     /// The root key was just generated and written to this file.
     Written(PathBuf),
 }
 
-/// Creates the root access key if the cluster has no access keys.
+/// Creates the root access key if the cluster has no access keys, or if its only root keys are those of `stator dev`.
 ///
 /// A generated key is returned for printing only if the output is a terminal and logs are not JSON. Otherwise the
 /// output may end up in logs that others can read, so the key is written to a file in `data`, formatted by `shell`.
@@ -38,12 +43,23 @@ pub async fn ensure_root(
     shell: impl Fn(&KeyPair) -> String,
 ) -> Result<RootKey, ServerError> {
     let catalog = node.catalog();
-    if catalog.access_keys().iter().len() > 0 {
+    // Count the users' keys too. Otherwise a root key that an operator has deleted would return with the next start.
+    let users_have_keys = catalog.section::<Iam>().list(EntityKind::User).any(|user| !user.keys().is_empty());
+    let roots = || catalog.access_keys().iter().filter(|key| key.is_root);
+    let replaces_development_root = roots().next().is_some() && roots().all(is_development_root);
+    if !replaces_development_root && (catalog.access_keys().iter().len() > 0 || users_have_keys) {
         if let Some(given) = given.filter(|given| catalog.access_keys().get(&given.id).is_none()) {
             tracing::warn!(
                 id = given.id,
                 "--root-access-key is ignored because the cluster already has access keys; to create another, run {}",
                 text::command("keys create", data)
+            );
+        }
+        if roots().next().is_none() {
+            tracing::warn!(
+                "the cluster has access keys but no root key, so only users with IAM permissions can manage access; if \
+                 this data directory comes from `stator dev`, stop the node, run `stator dev --enforce-policies` on \
+                 the directory once, and the next `stator start` creates a root key"
             );
         }
         return Ok(RootKey::NotNeeded);
@@ -67,6 +83,34 @@ pub async fn ensure_root(
     };
     pair.register(node, ROOT_DESCRIPTION.to_owned(), true).await?;
     Ok(root)
+}
+
+fn is_development_root(key: &AccessKey) -> bool {
+    key.is_root && key.description == DEVELOPMENT_DESCRIPTION
+}
+
+/// Returns the root key of `stator dev --enforce-policies`, and creates it at the first start. This is never a key of
+/// `stator start`, because its secret is printed at every start.
+pub(crate) async fn ensure_development_root(node: &Node, random: &dyn Random) -> Result<KeyPair, ServerError> {
+    let catalog = node.catalog();
+    if let Some(key) = catalog.access_keys().iter().find(|key| is_development_root(key) && !key.disabled) {
+        return Ok(KeyPair { id: key.id.clone(), secret: key.secret.clone() });
+    }
+    let pair = KeyPair::generate(random);
+    pair.register(node, DEVELOPMENT_DESCRIPTION.to_owned(), true).await?;
+    Ok(pair)
+}
+
+/// Deletes the root keys of `stator dev`, because their secrets may be in terminals and logs.
+pub(crate) async fn delete_development_roots(node: &Node) -> Result<(), ServerError> {
+    let catalog = node.catalog();
+    let keys = catalog.access_keys().iter().filter(|key| is_development_root(key));
+    let ids: Vec<String> = keys.map(|key| key.id.clone()).collect();
+    for id in ids {
+        node.change(Change::DeleteAccessKey { id: id.clone() }, node.deadline(CATALOG_TIMEOUT)).await?;
+        tracing::info!(id, "deleted the root access key of `stator dev`");
+    }
+    Ok(())
 }
 
 /// Returns shell commands that point all AWS tools at this endpoint. They also unset variables that could override the

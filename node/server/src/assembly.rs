@@ -22,7 +22,7 @@ use serde_json::json;
 use stator_admin::{
     Administration, History, JoinPolicy, KeyPair, Socket,
     client::{connect, endpoint},
-    socket_path,
+    socket_path, unrestricted_notice,
 };
 use stator_admin_common::text;
 use stator_audit::{Audit, Event};
@@ -33,7 +33,7 @@ use stator_gateway::{Authentication, Tls};
 use stator_global_tables_service::Links;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
 use stator_transport::TonicNetwork;
-use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
@@ -202,7 +202,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let (administration, functions) =
         start_services(&node_settings, &mut opened, &links, &network, &audit, plain_address)?;
     let socket = Socket::serve(admin_path, administration.clone())?;
-    let gateway = (gateway, node_settings.clients.localnodes, console::files(&node_settings.clients, &region));
+    let gateway = (gateway, &node_settings.clients, console::files(&node_settings.clients, &region));
     let others = (plain, sockets.operators, accelerator);
     let listeners =
         serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
@@ -263,13 +263,15 @@ fn start_services(
         rows: opened.rows.clone(),
         memory_bytes: node_settings.memory_budget().total(),
         is_tls,
+        policies_are_enforced: node_settings.clients.authentication == Authentication::Verify,
+        isolation: Arc::default(),
         started: opened.environment.clock.elapsed(),
         stopping: CancellationToken::new(),
     });
     Ok((administration, functions))
 }
 
-/// Creates the cluster's root access key if it needs one, and records that in the audit log.
+/// Creates the cluster's root access key if it needs one, and records changes of root keys in the audit log.
 async fn root_key(
     node_settings: &mut NodeSettings,
     node: &Node,
@@ -282,11 +284,25 @@ async fn root_key(
     }
     let shell = |key: &KeyPair| aws_env_commands(endpoint_url, region, &key.id, &key.secret.0);
     let (random, given) = (&*node.environment().random, node_settings.clients.root_key.take());
-    let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
-    if !matches!(root_key, RootKey::NotNeeded) {
-        let id = node.catalog().access_keys().iter().find(|key| key.is_root).map(|key| key.id.clone());
+    let root_ids = || -> BTreeSet<String> {
+        node.catalog().access_keys().iter().filter(|key| key.is_root).map(|key| key.id.clone()).collect()
+    };
+    let before = root_ids();
+    let root_key = if node_settings.peers.is_none() {
+        RootKey::Generated(access_key::ensure_development_root(node, random).await?)
+    } else {
+        let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
+        // Delete these keys last, so that a crash cannot leave the cluster without a root key.
+        access_key::delete_development_roots(node).await?;
+        root_key
+    };
+    let after = root_ids();
+    for id in after.difference(&before) {
         let response = json!({ "accessKeyId": id });
         audit.record(Event { response, ..Event::internal("CreateKey", json!({ "root": true })) });
+    }
+    for id in before.difference(&after) {
+        audit.record(Event::internal("DeleteKey", json!({ "accessKeyId": id })));
     }
     Ok(root_key)
 }
@@ -352,6 +368,11 @@ impl RunningNode {
     pub fn data(&self) -> String {
         let new = if self.directory.is_new() { " (new)" } else { "" };
         format!("data: {}{new}", text::path(self.directory.path()))
+    }
+
+    /// Returns a line about the keys and functions that no policy restricts, if there are any.
+    pub fn unrestricted_notice(&self) -> Option<String> {
+        unrestricted_notice(&self.node.catalog())
     }
 
     /// Serves until a signal arrives or the node is removed from the cluster, then shuts down gracefully. Returns an

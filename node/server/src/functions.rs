@@ -5,8 +5,8 @@ use prometheus_client::registry::Registry;
 use stator_backup_service::ErrorLog;
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Buckets, Task};
-use stator_functions::{ForwardingEndpoint, LogSink, Runner, RunnerSettings};
-use stator_lambda_service::{FunctionCredentials, Functions, FunctionsDeps, Invoker, StoredCode};
+use stator_functions::{ForwardingEndpoint, Runner, RunnerSettings};
+use stator_lambda_service::{FunctionCredentials, FunctionOutput, Functions, FunctionsDeps, Invoker, StoredCode};
 use stator_logs_service::Logs;
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -23,14 +23,8 @@ pub struct NodeFunctions {
     log_tasks: Vec<Task>,
 }
 
-/// Writes function output and import errors to the log service.
+/// Writes import errors to the log service.
 struct LogWriter(Arc<Logs>);
-
-impl LogSink for LogWriter {
-    fn write(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>) {
-        self.0.write(group, stream, at_ms, lines);
-    }
-}
 
 impl ErrorLog for LogWriter {
     fn write<'a>(&'a self, group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
@@ -57,13 +51,14 @@ pub fn open(
     let logs =
         Logs::new(node.partition_client(), node.clone(), environment.clone(), function_settings.logs(), registry);
     let credentials = FunctionCredentials::new(node.clone(), environment.clone());
+    let output = FunctionOutput::new(logs.clone(), node.clone(), environment.clone(), settings.policies_are_enforced);
     let runner = Runner::new(
         runner_settings,
         environment.clone(),
         registry,
         Arc::new(code),
         Arc::new(credentials),
-        Arc::new(LogWriter(logs.clone())),
+        Arc::new(output),
         Arc::new(ForwardingEndpoint(local_address(plain_address))),
     );
     let runner = Arc::new(runner.map_err(ServerError::io("cannot create the directory for functions"))?);

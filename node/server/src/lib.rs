@@ -15,6 +15,7 @@ pub mod error;
 mod functions;
 pub mod identity;
 mod incarnations;
+mod isolation;
 mod listeners;
 mod local_discovery;
 pub mod logging;

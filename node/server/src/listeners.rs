@@ -1,5 +1,6 @@
 //! Starts and stops the node's client-facing servers (HTTP and DAX).
 
+use crate::{isolation, node_settings::ClientSettings, trust};
 use prometheus_client::registry::Registry;
 use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health, serve_history};
 use stator_assembly::gateway::{Backends, ForwardedRequests, build};
@@ -10,6 +11,7 @@ use stator_dax_service::{
 };
 use stator_gateway::{GatewayDeps, LiveNodes, Port, Probes, ReadinessCheck, Settings, StaticFiles, Tls};
 use stator_lambda_service::Functions;
+use stator_oidc::Verifier;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -26,7 +28,7 @@ pub struct Listeners {
 /// Starts serving clients. `plain` is a listener without TLS for functions on this machine. `operators` is the separate
 /// listener for metrics.
 pub fn serve(
-    (settings, has_local_nodes, static_files): (Settings, bool, Option<StaticFiles>),
+    (settings, clients, static_files): (Settings, &ClientSettings, Option<StaticFiles>),
     (listener, tls): (TcpListener, Option<Tls>),
     (plain, operators, accelerator): (Option<TcpListener>, Option<TcpListener>, Option<DaxPort>),
     administration: &Arc<Administration>,
@@ -34,16 +36,24 @@ pub fn serve(
     mut registry: Registry,
 ) -> Listeners {
     let Administration { node, links, accelerator: cache, logs, environment, data, .. } = &**administration;
-    let probed_node = node.clone();
-    let ready: ReadinessCheck = Arc::new(move || readiness(&probed_node));
+    isolation::start(node, administration.isolation.clone(), clients.isolation_timeout, &mut registry);
+    let (probed_node, deadline) = (node.clone(), administration.isolation.clone());
+    let ready: ReadinessCheck = Arc::new(move || {
+        readiness(&probed_node)?;
+        let is_isolated = deadline.has_passed(probed_node.environment().clock.elapsed());
+        if is_isolated { Err("the node has lost contact with the majority of its cluster".to_owned()) } else { Ok(()) }
+    });
     let probed_node = node.clone();
     let alive: LiveNodes = Arc::new(move || probed_node.alive());
     let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
     registry.register_collector(Box::new(metrics));
+    let fetcher = trust::oidc_fetcher(environment.clone(), clients.oidc_ca_file.clone());
+    let oidc = Some(Verifier::new(environment.clone(), Box::new(fetcher), &mut registry));
     let probed_node = node.clone();
     let probes = Probes {
-        alive: has_local_nodes.then_some(alive),
+        alive: clients.localnodes.then_some(alive),
         no_majority: Some(Box::new(move || NoMajority::seen_by(&probed_node))),
+        isolation: administration.isolation.clone(),
         static_files,
         ..Probes::new(ready, registry)
     };
@@ -57,6 +67,7 @@ pub fn serve(
         logs: Some(logs.clone()),
         links: Some(links.clone()),
         archive: Some(administration.archive.clone()),
+        oidc,
     };
     let dynamodb = build(deps, backends, |services| services.with(Arc::new(RemoteCalls(Some(administration.clone())))));
     let gateway = dynamodb.gateway.clone();

@@ -12,7 +12,7 @@ use stator_admin_common::Size;
 use stator_assembly::AllSettings;
 use stator_gateway::{Authentication, TlsSettings};
 use stator_transport::JoinSecret;
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 /// The settings of a node, built by `stator dev` or `stator start`.
 pub struct NodeSettings {
@@ -47,6 +47,8 @@ pub struct ClientSettings {
     pub authentication: Authentication,
     /// The root access key of a new cluster, if the operator supplied one.
     pub root_key: Option<KeyPair>,
+    /// How long the node accepts credentials without contact to a majority of its cluster. `None` sets no limit.
+    pub isolation_timeout: Option<Duration>,
     pub allowed_origins: Vec<String>,
     pub allowed_hosts: Vec<String>,
     /// Whether the `/localnodes` endpoint is served.
@@ -54,6 +56,8 @@ pub struct ClientSettings {
     /// Whether the web console is served.
     pub console: bool,
     pub tls: Option<TlsSettings>,
+    /// A PEM file with additional CAs for OpenID Connect issuers.
+    pub oidc_ca_file: Option<PathBuf>,
 }
 
 /// Defaults and limits for tables.

@@ -31,6 +31,9 @@ pub struct DevSettings {
     #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT")]
     #[arg(value_parser = address)]
     pub listen: SocketAddr,
+    /// Require access keys and enforce IAM policies
+    #[arg(long, env = "STATOR_ENFORCE_POLICIES")]
+    pub enforce_policies: bool,
     /// Additional host name that clients may use for this node; unlisted names are rejected, to keep web pages out
     #[arg(long, env = "STATOR_ALLOW_HOST", value_name = "NAME", value_delimiter = ',')]
     pub allow_host: Vec<String>,
@@ -145,6 +148,11 @@ pub struct ClientArgs {
     /// File containing the secret of the root access key
     #[arg(long, env = "STATOR_ROOT_SECRET_KEY_FILE", value_name = "FILE", help_heading = "Clients")]
     pub root_secret_key_file: Option<PathBuf>,
+    /// Reject all requests after this long without contact to a majority of the cluster, because keys may have been
+    /// revoked; at least 5s, or off
+    #[arg(long, env = "STATOR_ISOLATION_TIMEOUT", default_value = "60s", value_name = "DURATION")]
+    #[arg(help_heading = "Clients")]
+    pub isolation_timeout: time::IsolationTimeout,
     /// Serve /metrics only at this address, over plain HTTP [default: on the API port, without authentication]
     #[arg(long, env = "STATOR_METRICS_LISTEN", value_name = "HOST:PORT")]
     #[arg(help_heading = "Clients", value_parser = address)]
@@ -155,6 +163,9 @@ pub struct ClientArgs {
     /// Do not serve the web console at /console/
     #[arg(long, env = "STATOR_NO_CONSOLE", help_heading = "Clients")]
     pub no_console: bool,
+    /// Also trust these CAs (PEM) when fetching the keys of OpenID Connect issuers
+    #[arg(long, env = "STATOR_OIDC_CA_FILE", value_name = "FILE", help_heading = "Clients")]
+    pub oidc_ca_file: Option<PathBuf>,
 }
 
 /// Settings for communication with other nodes.

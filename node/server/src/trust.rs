@@ -1,5 +1,5 @@
-//! HTTPS trust roots for CLI commands and for a node's S3 calls. As in the AWS tools, they are the certificates in
-//! `AWS_CA_BUNDLE` if it is set, and the system's otherwise.
+//! HTTPS trust roots for CLI commands and for a node's calls to S3 and to OpenID Connect issuers. As in the AWS tools,
+//! they are the certificates in `AWS_CA_BUNDLE` if it is set, and the system's otherwise.
 
 use crate::{error::ServerError, settings::variable};
 use rustls::{
@@ -12,7 +12,12 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
-use std::sync::Arc;
+use stator_environment::Environment;
+use stator_oidc::HttpsFetcher;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use tokio_rustls::TlsConnector;
 use tower::BoxError;
 
@@ -24,14 +29,39 @@ pub fn client_config() -> Result<ClientConfig, ServerError> {
     let advice = |error| {
         format!("cannot read the trusted certificates: {error}. Set AWS_CA_BUNDLE to a PEM file that contains them")
     };
-    config().map_err(|error| ServerError::Usage(advice(error)))
+    config(Vec::new()).map_err(|error| ServerError::Usage(advice(error)))
 }
 
-fn config() -> Result<ClientConfig, BoxError> {
-    let trusted = match variable("AWS_CA_BUNDLE") {
-        Some(path) => CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?,
-        None => rustls_native_certs::load_native_certs().certs,
+/// Returns `path` if it is a PEM file with certificates, so that a wrong `--oidc-ca-file` stops the start.
+pub fn check_oidc_ca_file(path: PathBuf) -> Result<PathBuf, ServerError> {
+    read_oidc_ca_file(&path).map_err(ServerError::Usage)?;
+    Ok(path)
+}
+
+/// Returns the HTTPS client for OpenID Connect issuers, which also trusts the CAs in `ca_file`.
+pub(crate) fn oidc_fetcher(environment: Environment, ca_file: Option<PathBuf>) -> HttpsFetcher {
+    let load_tls = move || -> Result<ClientConfig, String> {
+        let additional = ca_file.as_deref().map(read_oidc_ca_file).transpose()?.unwrap_or_default();
+        config(additional).map_err(|error| format!("cannot read the trusted certificates: {error}"))
     };
+    HttpsFetcher { environment, load_tls: Arc::new(load_tls) }
+}
+
+fn read_oidc_ca_file(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let certificates = CertificateDer::pem_file_iter(path).and_then(|all| all.collect::<Result<Vec<_>, _>>());
+    match certificates {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        Ok(_) => Err(format!("--oidc-ca-file {}: the file has no certificate in PEM format", path.display())),
+        Err(error) => Err(format!("--oidc-ca-file {}: {error}", path.display())),
+    }
+}
+
+/// Returns a configuration that trusts the default certificates in addition to `trusted`.
+fn config(mut trusted: Vec<CertificateDer<'static>>) -> Result<ClientConfig, BoxError> {
+    trusted.extend(match variable("AWS_CA_BUNDLE") {
+        Some(path) => CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
     let (mut roots, provider) = (RootCertStore::empty(), stator_gateway::provider());
     roots.add_parsable_certificates(trusted.iter().cloned());
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;

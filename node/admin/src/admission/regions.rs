@@ -5,8 +5,10 @@ use crate::admission::{ADMIT_TIMEOUT, refusal};
 use sha2::{Digest, Sha256};
 use stator_audit::Identity;
 use stator_catalog::{Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, RegionTokenHash};
+use stator_cluster::{ChangeError, Node};
 use stator_global_tables_service::Links;
 use stator_item::RegionId;
+use stator_lambda_state::LambdaCatalog;
 use stator_transport::{Cluster, LinkRegionReply, LinkRegionRequest, Refusal};
 
 /// Links this cluster with another cluster that presents a valid secret for linking regions. Sets `caller`, for the
@@ -44,8 +46,23 @@ pub async fn accept_link(
     }
     let link = RegionChange::Link { regions, account_id: request.account_id, by: LinkOrigin::Token(token) };
     node.change(Change::Region(Box::new(link)), deadline).await.map_err(refusal)?;
+    if request.with_keys {
+        adopt(node).await.map_err(refusal)?;
+    }
     let catalog = node.catalog();
     Ok(LinkRegionReply { account_id: account_id(&catalog), clusters: to_proto(Links::known_regions(&catalog)) })
+}
+
+/// Adopts the keys and function roles that predate IAM, which must precede the replication of IAM.
+pub async fn adopt(node: &Node) -> Result<(), ChangeError> {
+    let catalog = node.catalog();
+    let function_roles = || -> Vec<String> {
+        let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
+        versions.map(|version| version.configuration.role.clone()).collect()
+    };
+    let adoption = stator_iam::adoption(&catalog, function_roles, node.environment().random.next_u128());
+    let Some(adoption) = adoption else { return Ok(()) };
+    node.change(adoption.into(), node.deadline(ADMIT_TIMEOUT)).await.map(|_| ())
 }
 
 pub fn account_id(catalog: &Catalog) -> String {

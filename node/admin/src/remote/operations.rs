@@ -1,4 +1,5 @@
-//! The admin operations that are available on the client port, with their audit categories and required keys.
+//! The admin operations that are available on the client port, with their audit categories. Each is the IAM
+//! action `stator:<name>`.
 
 use stator_gateway::Category;
 
@@ -49,22 +50,6 @@ pub(super) const OPERATIONS: [(&str, Operation); 19] = [
 ];
 
 impl Operation {
-    /// Returns whether the operation changes the cluster, and therefore needs the root key.
-    pub(super) fn changes_cluster(self) -> bool {
-        // List the reads, so that a new operation needs the root key until it is added here.
-        let is_read = matches!(
-            self,
-            Operation::FindLogs
-                | Operation::Insights
-                | Operation::ListConflicts
-                | Operation::ListNodes
-                | Operation::ListTables
-                | Operation::Status
-                | Operation::Tail
-        );
-        !is_read && self.category() != Category::Monitoring
-    }
-
     pub(super) fn category(self) -> Category {
         match self {
             Operation::DescribeCluster

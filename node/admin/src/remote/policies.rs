@@ -1,15 +1,64 @@
-//! Applies the resource policies of tables to admin calls.
+//! Authorizes admin calls, and removes the tables that the caller may not describe from their replies.
 
+use super::{operations::Operation, read};
+use stator_aws::{Error, arn::Owner};
+use stator_catalog::Catalog;
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_service::handler::Rights;
-use stator_proto::admin::{StatusReply, Table};
+use stator_gateway::{ANY_RESOURCE, Action, Call, Resource, find_tag};
+use stator_proto::{
+    admin::{
+        AccelerateTableRequest, InsightsRequest, ListConflictsRequest, MergeTableRequest, SplitTableRequest,
+        StatusReply, Table, TailRequest,
+    },
+    console::{DescribeTableBackupsRequest, DescribeTableRestoreRequest, GetHeatMapRequest},
+};
 use std::collections::BTreeSet;
 
-/// Requires permission for every DynamoDB read action. Policies cannot name admin calls, so a caller who is denied any
-/// read action is also denied the admin calls that reveal items.
-pub(super) fn check_read_access(rights: Rights<'_>, table: &str, index: Option<&str>) -> Result<(), ApiError> {
-    let actions = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
-    actions.into_iter().try_for_each(|action| rights.check_table(action, table, index))
+/// The table of an admin call. Its resource-based policy does not apply, because that covers only DynamoDB's actions.
+pub(super) struct NamedTable<'a>(pub &'a str);
+
+impl Resource for NamedTable<'_> {
+    fn arn(&self, owner: &Owner) -> String {
+        owner.table_arn(self.0)
+    }
+
+    fn tag<'a>(&'a self, catalog: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&catalog.table(self.0)?.tags, key)
+    }
+}
+
+/// Authorizes the `stator:` action of a call, on its table or on `*`.
+pub(super) fn authorize(action: Action<'_>, operation: Operation, call: &Call<'_>) -> Result<(), Error> {
+    match table_of(operation, &call.admitted()?.body.bytes).map_err(|_| Error::Serialization(None))? {
+        Some(table) => call.authorize(action, &NamedTable(&table)),
+        None => call.authorize(action, &ANY_RESOURCE),
+    }
+}
+
+/// Returns the table that a call names, or `None` for a call on the whole cluster.
+fn table_of(operation: Operation, body: &[u8]) -> Result<Option<String>, ApiError> {
+    Ok(Some(match operation {
+        Operation::AccelerateTable => read::<AccelerateTableRequest>(body)?.table,
+        Operation::DescribeTableBackups => read::<DescribeTableBackupsRequest>(body)?.table,
+        Operation::DescribeTableRestore => read::<DescribeTableRestoreRequest>(body)?.table,
+        Operation::GetHeatMap => read::<GetHeatMapRequest>(body)?.table,
+        Operation::Insights => read::<InsightsRequest>(body)?.table,
+        Operation::ListConflicts => read::<ListConflictsRequest>(body)?.table,
+        Operation::MergeTable => read::<MergeTableRequest>(body)?.table,
+        Operation::SplitTable => read::<SplitTableRequest>(body)?.table,
+        Operation::Tail => read::<TailRequest>(body)?.table,
+        Operation::DescribeCluster
+        | Operation::FindLogs
+        | Operation::GetMetrics
+        | Operation::HoldNodes
+        | Operation::ListMappingLags
+        | Operation::ListNodes
+        | Operation::ListRegions
+        | Operation::ListTables
+        | Operation::RemoveNode
+        | Operation::Status => return Ok(None),
+    }))
 }
 
 /// Runs `read` if `check` passes, and checks again afterwards, because the read may have refreshed this node's copy of
@@ -25,10 +74,10 @@ pub(super) async fn checked<T>(
 }
 
 pub(super) fn may_describe(rights: Rights<'_>, table: &str) -> bool {
-    rights.check_table("DescribeTable", table, None).is_ok()
+    rights.allows_table("DescribeTable", table)
 }
 
-/// Returns the names of the tables for which the caller is denied `DescribeTable`.
+/// Returns the names of the tables on which the caller may not call `DescribeTable`.
 pub(super) fn denied_tables(tables: &[Table], rights: Rights<'_>) -> BTreeSet<String> {
     tables.iter().filter(|table| !may_describe(rights, &table.name)).map(|table| table.name.clone()).collect()
 }

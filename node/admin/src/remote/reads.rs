@@ -1,8 +1,8 @@
-//! The reads that check a table's policy or share their results between callers.
+//! The reads that need further permissions, or share their results between callers.
 
 use super::{
     cache::reuse_time,
-    policies::{check_read_access, checked, denied_tables, hide_tables, may_describe},
+    policies::{NamedTable, checked, denied_tables, hide_tables, may_describe},
     status_to_api_error,
 };
 use crate::{
@@ -15,12 +15,13 @@ use stator_backup_service::admin::{Backups, tables as backups};
 use stator_cluster::NoMajority;
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_service::{admin::insights::top_keys, handler::Rights};
-use stator_gateway::{ANY_RESOURCE, Action};
+use stator_gateway::{ANY_RESOURCE, Action, Call};
 use stator_global_tables_service::admin::{conflicts, list_regions};
+use stator_logs_service::authorization::authorize_search;
 use stator_proto::{
     admin::{
-        InsightsReply, InsightsRequest, ListConflictsReply, ListConflictsRequest, ListRegionsReply, ListTablesReply,
-        StatusReply, StatusRequest, TailReply, TailRequest,
+        FindLogsReply, FindLogsRequest, InsightsReply, InsightsRequest, ListConflictsReply, ListConflictsRequest,
+        ListRegionsReply, ListTablesReply, StatusReply, StatusRequest, TailReply, TailRequest,
     },
     console::{
         DescribeTableBackupsReply, DescribeTableBackupsRequest, DescribeTableRestoreReply, DescribeTableRestoreRequest,
@@ -49,8 +50,8 @@ pub(super) async fn insights(
     let index = Some(&*request.index).filter(|index| !index.is_empty());
     let check = || {
         rights.check_table("DescribeContributorInsights", &request.table, index)?;
-        check_read_access(rights, &request.table, None)?;
-        check_read_access(rights, &request.table, index)
+        rights.check_all_items(&request.table)?;
+        index.map_or(Ok(()), |index| rights.check_all_index_items(&request.table, index))
     };
     checked(check, top_keys(&admin.node, request.clone())).await?.map_err(status_to_api_error)
 }
@@ -63,10 +64,9 @@ pub(super) async fn tail(
     let session = admin.open_tail(request).await.map_err(status_to_api_error)?;
     let (catalog, position) = (admin.node.catalog(), session.tail.position());
     let (table, _) = catalog.stream_of(position.table, position.stream, 0).ok_or_else(ApiError::no_such_table)?;
-    for action in ["DescribeStream", "GetShardIterator", "GetRecords"] {
-        rights.check_stream(action, table, position.stream)?;
-    }
-    check_read_access(rights, &table.name, None)?;
+    // Authorize the call again, because a resume token identifies its table by id and not by the name in the request.
+    rights.0.authorize(Action { service: stator_audit::STATOR, name: "Tail" }, &NamedTable(&table.name))?;
+    rights.check_all_records(table, position.stream)?;
     let replies = session.long_poll().await.map_err(status_to_api_error)?;
     // If the long poll returned no stream records, fail if a partition of the table has no Raft majority. The poll
     // returns before its reads time out, so an unavailable table would otherwise look idle.
@@ -83,8 +83,22 @@ pub(super) async fn list_conflicts(
     request: ListConflictsRequest,
     rights: Rights<'_>,
 ) -> Result<ListConflictsReply, ApiError> {
-    let check = || check_read_access(rights, &request.table, None);
+    let check = || rights.check_all_items(&request.table);
     checked(check, conflicts::list(&admin.links, request.clone())).await?.map_err(status_to_api_error)
+}
+
+pub(super) async fn find_logs(
+    admin: &Administration,
+    request: FindLogsRequest,
+    call: &Call<'_>,
+) -> Result<FindLogsReply, ApiError> {
+    let check = || {
+        let group = stator_lambda_service::admin::current_log_group(&admin.node.catalog(), &request.function);
+        authorize_search(call, &group).map_err(ApiError::from)
+    };
+    checked(check, stator_lambda_service::admin::find_logs(&admin.node, &admin.logs, request.clone()))
+        .await?
+        .map_err(status_to_api_error)
 }
 
 pub(super) async fn heat_map(

@@ -5,7 +5,7 @@ use clap::{Arg, Command, CommandFactory};
 
 /// The flags that `-h` shows; `--help` shows all.
 const SHORT_HELP_FLAGS: [(&str, &[&str]); 3] = [
-    ("dev", &["data", "ephemeral", "listen", "region", "account_id"]),
+    ("dev", &["data", "ephemeral", "listen", "enforce_policies", "region", "account_id"]),
     ("start", &["data", "listen", "peer_listen", "join"]),
     ("accelerator", &["data", "join", "join_secret_file", "peer_listen", "accelerator"]),
 ];

@@ -12,7 +12,7 @@ pub enum RegionsCommand {
         /// How long the secret is valid, such as 90m, 1h30m or 2d
         #[arg(long, default_value = "24h", value_name = "TIME", value_parser = lifetime)]
         expires: Duration,
-        /// Copy access keys between the two clusters, once; `stator regions add` must pass this flag too
+        /// Replicate IAM and access keys between the two clusters; `stator regions add` must pass this flag too
         #[arg(long)]
         with_keys: bool,
     },
@@ -25,7 +25,8 @@ pub enum RegionsCommand {
         /// $STATOR_REGION_SECRET]
         #[arg(long, env = "STATOR_REGION_SECRET_FILE", value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Copy access keys between the two clusters, once; the secret must have been created with this flag
+        /// Replicate IAM and access keys between the two clusters; the secret must have been created with this flag.
+        /// Link before you create users: users and groups that have the same name in both are denied everything
         #[arg(long)]
         with_keys: bool,
     },

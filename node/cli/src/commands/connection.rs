@@ -1,6 +1,7 @@
 //! Connects CLI commands to a running node, through the admin socket in its data directory or through its client port.
 
 pub mod dynamodb;
+pub mod iam;
 mod remote;
 
 pub use remote::{REGION, metrics};

@@ -5,7 +5,7 @@ use crate::output;
 use stator_format::CLUSTER_FORMAT;
 use stator_gateway::Authentication;
 use stator_server::{
-    access_key::aws_env_commands,
+    access_key::{RootKey, aws_env_commands},
     assembly::{self, RunningNode},
     error::ServerError,
     logging,
@@ -28,7 +28,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
     for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
         if !address.ip().is_loopback() {
             return Err(ServerError::Usage(format!(
-                "{flag} {address}: `stator dev` does not authenticate clients, so it listens only on loopback \
+                "{flag} {address}: `stator dev` does not authenticate clients by default, and listens only on loopback \
                  addresses such as 127.0.0.1; for other addresses, use `stator start`"
             )));
         }
@@ -45,13 +45,15 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
             listen: settings.listen,
             advertise: None,
             metrics_listen: None,
-            authentication: Authentication::Anyone,
+            authentication: if settings.enforce_policies { Authentication::Verify } else { Authentication::Anyone },
             root_key: None,
+            isolation_timeout: None,
             allowed_origins: settings.browsers.allow_origin,
             allowed_hosts: settings.allow_host,
             localnodes: false,
             console: true,
             tls: None,
+            oidc_ca_file: None,
         },
         accelerator: settings.accelerator,
         peers: None,
@@ -85,6 +87,16 @@ fn print_startup_banner(running: &RunningNode, is_ephemeral: bool) {
     output::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| output::accelerator(url));
     output::announce(&format!("Press Ctrl-C to stop; {data_note}"));
-    output::announce("\nPaste this into another terminal to point AWS tools at this node:\n");
-    output::announce(&aws_env_commands(&running.endpoint_url, &running.region, "any", "any"));
+    let commands =
+        |key_id: &str, secret: &str| aws_env_commands(&running.endpoint_url, &running.region, key_id, secret);
+    if let RootKey::Generated(root) = &running.root_key {
+        output::announce("IAM policies are enforced");
+        running.unrestricted_notice().iter().for_each(|notice| output::announce(&format!("Note: {notice}")));
+        output::announce("\nPaste this into another terminal to use this node with its root key:\n");
+        // Do not use `announce`, which would write the secret to the log if logs are JSON.
+        output::line(&commands(&root.id, &root.secret.0));
+    } else {
+        output::announce("\nPaste this into another terminal to point AWS tools at this node:\n");
+        output::announce(&commands("any", "any"));
+    }
 }

@@ -19,7 +19,9 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             let (endpoint_url, region) = endpoint(&mut admin).await?;
             let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(change_failed)?.into_inner();
             let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
-            // Print this line as a shell comment, so that `eval "$(stator keys create)"` works.
+            // Print these lines as shell comments, so that `eval "$(stator keys create)"` works.
+            output::line("# This key can read, change and delete all tables, backups and functions, but not IAM.");
+            output::line("# For a key with fewer permissions, create an IAM user: see docs/iam.md.");
             output::line("# Paste this into a terminal to configure AWS tools. The secret is shown only once.");
             output::line(&aws_env_commands(&endpoint_url, &region, &id, &reply.secret_access_key));
             output::check_output().map_err(|_| {

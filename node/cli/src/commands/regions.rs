@@ -12,7 +12,7 @@ use serde_json::json;
 use stator_admin_common::text;
 use stator_proto::admin::{
     AddRegionReply, AddRegionRequest, Conflict, LinkedRegion, ListConflictsRequest, ListKeysRequest, ListRegionsReply,
-    ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, WrittenVersion,
+    ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, StatusRequest, WrittenVersion,
 };
 use stator_server::{error::ServerError, settings::secret};
 use std::{process::ExitCode, time::Duration};
@@ -35,7 +35,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
             let AddRegionReply { regions, different_keys } = response.map_err(change_failed)?.into_inner();
             output::line(&format!("linked with {}", regions.join(", ")));
             if with_keys {
-                output::line("the access keys of each cluster were copied to the other");
+                report_shared_keys(&target).await?;
             }
             if !different_keys.is_empty() {
                 let ids = different_keys.join(", ");
@@ -86,6 +86,23 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Confirms the copy, and prints the warnings of `stator status` about IAM entities that conflict between the regions.
+async fn report_shared_keys(target: &Target) -> Result<(), ServerError> {
+    output::line("the access keys of each cluster were copied to the other");
+    let Ok(reply) = connect(target).await?.status(StatusRequest { without_partitions: true }).await else {
+        output::line("WARNING: could not check for conflicting IAM entities: run `stator status`");
+        return Ok(());
+    };
+    for warning in reply.into_inner().warnings.iter().filter(|warning| warning.contains("docs/iam.md#linked-regions")) {
+        output::line(&format!("WARNING: {warning}"));
+        output::line(
+            "Check the permissions of each user, group and role, then delete its inline policy \
+             StatorReplicationConflict. For a managed policy, set the default version.",
+        );
+    }
+    Ok(())
 }
 
 /// Exit status of `stator regions conflicts` if a node did not respond, so that the list is incomplete.

@@ -12,7 +12,7 @@ use stator_server::{
     node_settings::{ClientSettings, JoinSettings, NodeSettings, PeerSettings, TableSettings},
     objects::ObjectStores,
     settings::{StartSettings, memory_default, secret},
-    shutdown,
+    shutdown, trust,
 };
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -70,11 +70,13 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
                 settings.clients.root_access_key,
                 settings.clients.root_secret_key_file.as_deref(),
             )?,
+            isolation_timeout: settings.clients.isolation_timeout.0,
             allowed_origins: settings.browsers.allow_origin,
             allowed_hosts: Vec::new(),
             localnodes: settings.clients.localnodes,
             console: !settings.clients.no_console,
             tls,
+            oidc_ca_file: settings.clients.oidc_ca_file.map(trust::check_oidc_ca_file).transpose()?,
         },
         accelerator: settings.accelerator,
         peers: Some(PeerSettings {

@@ -120,6 +120,7 @@ fn print(status: &StatusReply, with_partitions: bool) {
         ));
     }
     output::line(&archive(status.archive.as_ref()));
+    status.notices.iter().for_each(|notice| output::line(&format!("note: {notice}")));
     status.verifications.iter().for_each(|table| output::line(&super::anti_entropy::status_line(table)));
     if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
         output::line(&streams(all));
@@ -268,7 +269,7 @@ fn as_json(status: &StatusReply) -> Value {
     json!({
         "cluster_id": status.cluster_id, "region": status.region, "account_id": status.account_id,
         "node_id": status.node_id, "version": status.version, "format": status.format,
-        "uptime_seconds": status.uptime_seconds,
+        "uptime_seconds": status.uptime_seconds, "notices": status.notices,
         "catalog_leader": non_zero(status.catalog_leader), "catalog_applied_index": status.catalog_applied_index,
         "catalog_replicas": replicas_as_json(&status.catalog_replicas),
         "nodes": nodes.collect::<Vec<_>>(), "tables": tables.collect::<Vec<_>>(),

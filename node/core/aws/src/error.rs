@@ -14,6 +14,7 @@ const INTERNAL_SERVER_ERROR: &str = "com.amazonaws.dynamodb.v20120810#InternalSe
 const REQUEST_TIMEOUT: &str = "The request's body did not arrive in time. Retry the request.";
 const MISSING_TOKEN: &str = "Request is missing Authentication Token";
 const INVALID_TOKEN: &str = "The security token included in the request is invalid.";
+const EXPIRED_TOKEN: &str = "The security token included in the request is expired";
 /// Error message for a made-up access key, which is usually copied from a `stator dev` setup.
 const DUMMY_ACCESS_KEY: &str = "The security token included in the request is invalid. Made-up credentials are \
                                 for `stator dev` only. Create an access key with `stator keys create --data DIR`";
@@ -50,6 +51,9 @@ pub enum Error {
     /// The request has a session token, but its access key does not use one.
     #[error("the request has a session token, but its access key does not use one: unset AWS_SESSION_TOKEN")]
     UnexpectedSessionToken,
+    /// The request is signed with temporary credentials that have expired. SDKs renew them and retry.
+    #[error("the temporary credentials have expired")]
+    ExpiredToken,
     /// The signature is wrong, or too old.
     #[error("{0}")]
     InvalidSignature(String),
@@ -103,6 +107,7 @@ impl Error {
                 | Error::UnrecognizedClient
                 | Error::DummyAccessKey
                 | Error::UnexpectedSessionToken
+                | Error::ExpiredToken
                 | Error::InvalidSignature(_)
                 | Error::AccessDenied(_)
         )
@@ -127,6 +132,7 @@ impl From<Error> for ErrorResponse {
             Error::UnrecognizedClient => bad_request(UNRECOGNIZED_CLIENT, INVALID_TOKEN),
             Error::DummyAccessKey => bad_request(UNRECOGNIZED_CLIENT, DUMMY_ACCESS_KEY),
             Error::UnexpectedSessionToken => bad_request(UNRECOGNIZED_CLIENT, UNEXPECTED_SESSION_TOKEN),
+            Error::ExpiredToken => bad_request(coral!("ExpiredTokenException"), EXPIRED_TOKEN),
             Error::InvalidSignature(text) => bad_request(coral!("InvalidSignatureException"), &text),
             Error::AccessDenied(text) => bad_request(coral!("AccessDeniedException"), &text).capitalized(),
             Error::Throttled(text) => bad_request(ErrorResponse::THROTTLING, &text),

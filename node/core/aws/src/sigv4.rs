@@ -19,7 +19,7 @@ mod signing_key;
 #[cfg(test)]
 mod tests;
 
-pub use detached::{DetachedSignature, authorize_connection, is_still_valid};
+pub use detached::{DetachedSignature, authorize_connection};
 pub use signer::{Signer, SignerHeaders};
 pub use signing_key::{SigningKey, SigningKeyCache};
 
@@ -85,6 +85,12 @@ pub trait Keyring {
     /// Returns the credential of an access key, or `None` if the key does not exist.
     fn credential(&self, access_key: &str) -> Option<Credential>;
 
+    /// Returns the credential for a request that has a session token. Override this method if the secret is derived
+    /// from the token, or if credentials expire. The caller compares `token` with [`Credential::session_token`].
+    fn session_credential(&self, access_key: &str, _token: &str) -> Result<Option<Credential>, Error> {
+        Ok(self.credential(access_key))
+    }
+
     /// Returns the cached signing key for `credential_scope` (`access key/date/region/service/aws4_request`) and the
     /// secret. Deriving a key costs more than verifying with it, so implement this method and
     /// [`Keyring::cache_signing_key`] with a [`SigningKeyCache`].
@@ -95,6 +101,17 @@ pub trait Keyring {
     /// Caches a signing key. Called only after a signature has been verified, so unauthenticated clients cannot fill
     /// the cache.
     fn cache_signing_key(&self, _credential_scope: &str, _secret: &Arc<str>, _key: SigningKey) {}
+}
+
+/// Compares two session tokens in a time that depends only on their lengths.
+pub fn is_same_token(left: &str, right: &str) -> bool {
+    // Compare eight bytes at a time, because a token has up to some thousand bytes and is compared for each request.
+    let (left_words, left_rest) = left.as_bytes().as_chunks::<8>();
+    let (right_words, right_rest) = right.as_bytes().as_chunks::<8>();
+    let words = left_words.iter().zip(right_words);
+    let difference =
+        words.fold(0u64, |all, (left, right)| all | (u64::from_ne_bytes(*left) ^ u64::from_ne_bytes(*right)));
+    left.len() == right.len() && bool::from(difference.ct_eq(&0) & left_rest.ct_eq(right_rest))
 }
 
 /// The authenticated sender of a request.
@@ -182,7 +199,11 @@ fn claim_of<'a>(
 ) -> Result<Claim<'a>, Error> {
     check_time(&claims, now)?;
     let access_key = claims.scope().access_key;
-    let credential = keyring.credential(access_key).ok_or(match access_key.len() {
+    let credential = match claims.session_token.as_deref() {
+        Some(token) => keyring.session_credential(access_key, token)?,
+        None => keyring.credential(access_key),
+    };
+    let credential = credential.ok_or(match access_key.len() {
         ..ACCESS_KEY_LENGTH_MIN => Error::DummyAccessKey,
         _ => Error::UnrecognizedClient,
     })?;
@@ -192,13 +213,18 @@ fn claim_of<'a>(
     match (credential.session_token.as_deref(), claims.session_token.as_deref()) {
         (None, None) => {}
         (None, Some(_)) => return Err(Error::UnexpectedSessionToken),
-        (Some(expected), Some(sent)) if expected.as_bytes().ct_eq(sent.as_bytes()).into() => {}
+        (Some(expected), Some(sent)) if is_same_token(expected, sent) => {}
         (Some(_), _) => return Err(Error::UnrecognizedClient),
     }
     Ok(Claim { head, claims, credential })
 }
 
 impl Claim<'_> {
+    /// Returns the credential that the access key had when the headers were checked.
+    pub fn credential(&self) -> &Credential {
+        &self.credential
+    }
+
     /// Verifies the signature over the request with `body`, and returns the authenticated sender.
     pub fn verify_signature(&self, body: &[u8], keyring: &dyn Keyring) -> Result<Caller, Error> {
         let Claim { head, claims, credential } = self;

@@ -96,6 +96,11 @@ pub trait Section: Data + Default + Record {
     fn streams_in_use(&self) -> Vec<TableId> {
         Vec::new()
     }
+
+    /// Returns whether this service stores an access key with this id. The catalog then accepts no key with that id.
+    fn has_access_key(&self, _id: &str) -> bool {
+        false
+    }
 }
 
 /// An uninhabited type for a service that defines no catalog changes, results or errors of its own.
@@ -155,6 +160,7 @@ pub(crate) struct Vtable {
     on_event: fn(&mut Catalog, Event<'_>),
     chains_in_use: fn(&Payload) -> Vec<(ChainId, u64)>,
     streams_in_use: fn(&Payload) -> Vec<TableId>,
+    has_access_key: fn(&Payload, &str) -> bool,
     refusal_text: fn(&Payload) -> Option<String>,
 }
 
@@ -176,6 +182,7 @@ fn vtable<S: Section>() -> &'static Vtable {
             on_event: S::on_event,
             chains_in_use: |state| state.typed::<S>().chains_in_use(),
             streams_in_use: |state| state.typed::<S>().streams_in_use(),
+            has_access_key: |state, id| state.typed::<S>().has_access_key(id),
             refusal_text: |refusal| refusal.get::<S::Refusal>().map(ToString::to_string),
         }
     }
@@ -344,6 +351,17 @@ impl Catalog {
     pub(crate) fn chains_in_use(&self) -> impl Iterator<Item = (ChainId, u64)> {
         self.sections.values().flat_map(|state| (state.section.chains_in_use)(state))
     }
+}
+
+/// Returns whether any service stores an access key with this id. See [`Section::has_access_key`].
+pub(crate) fn has_access_key(catalog: &Catalog, id: &str) -> bool {
+    catalog.sections.values().any(|state| (state.section.has_access_key)(state, id))
+}
+
+/// Removes an access key from the catalog, so that a service can store it instead. Only [`Section::apply`] may use
+/// this, or the catalog's replicas would diverge.
+pub fn take_access_key(catalog: &mut Catalog, id: &str) -> Option<crate::AccessKey> {
+    Arc::make_mut(&mut catalog.access_keys.0).remove(id)
 }
 
 /// A pattern that matches every `Change` variant that belongs to a service, and binds the type-erased change in it.

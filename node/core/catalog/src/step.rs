@@ -19,7 +19,10 @@ pub(crate) mod tests;
 mod time_to_live;
 mod vector_indexes;
 
-use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, section::section_change};
+use crate::{
+    AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp,
+    section::{has_access_key, section_change},
+};
 pub(crate) use tables::begin_deletion;
 
 /// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog
@@ -73,6 +76,7 @@ impl Catalog {
                 partitions::members_changed(self, partition, epoch, members)
             }
             Change::ReplicaLost { replica } => Ok(partitions::replica_lost(self, replica)),
+            Change::CreateAccessKey { id, .. } if has_access_key(self, &id) => Err(CatalogRefusal::AccessKeyExists(id)),
             Change::CreateAccessKey { id, secret, description, is_root } => {
                 let created_ms = at.now_ms;
                 self.access_keys.create(AccessKey { id, secret, created_ms, disabled: false, description, is_root })

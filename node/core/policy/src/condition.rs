@@ -1,66 +1,33 @@
-//! The `Condition` element of a policy statement, all of whose tests must hold. The tables `KEYS` and `OPERATORS` list
-//! the supported condition keys and operators.
+//! The `Condition` element of a statement, all of whose tests must hold.
+//!
+//! Source: IAM User Guide, "IAM JSON policy elements: Condition operators" and "Single-valued vs. multivalued context
+//! keys".
 
 mod value;
 
 use crate::{
-    PolicyError, Request,
-    members::{malformed, one_or_many},
-    statement::has_variable,
+    PolicyError,
+    key::{Global, Key},
+    members::{malformed, one_or_many, syntax},
+    request::{EVERY_VALUE, Evaluation},
+    template::{OPENING, Template},
 };
-use stator_item::json::{Entries, Json};
-use value::{PolicyValue, Relation, RequestValue};
+use stator_item::json::Json;
+use std::{borrow::Cow, iter};
+use value::{Comparison, Matching, PolicyValues, Relation};
 
-/// A supported condition key, that is, a request property that a condition can test.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Key {
-    CurrentTime,
-    EpochTime,
-    PrincipalAccount,
-    PrincipalArn,
-    PrincipalType,
-    SecureTransport,
-    SourceIp,
-    UserName,
-}
-
-/// How a condition operator parses and compares its values.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Comparison {
-    Text,
-    TextIgnoreCase,
-    Pattern,
-    Arn,
-    Number(Relation),
-    Date(Relation),
-    Flag,
-    Network,
-}
-
-/// The supported condition keys by name. Names are case-insensitive.
-const KEYS: [(&str, Key); 8] = [
-    ("aws:CurrentTime", Key::CurrentTime),
-    ("aws:EpochTime", Key::EpochTime),
-    ("aws:PrincipalAccount", Key::PrincipalAccount),
-    ("aws:PrincipalArn", Key::PrincipalArn),
-    ("aws:PrincipalType", Key::PrincipalType),
-    ("aws:SecureTransport", Key::SecureTransport),
-    ("aws:SourceIp", Key::SourceIp),
-    ("aws:username", Key::UserName),
-];
-
-/// The supported condition operators: name, comparison, and whether the result is negated.
-const OPERATORS: [(&str, Comparison, bool); 25] = [
-    ("StringEquals", Comparison::Text, false),
-    ("StringNotEquals", Comparison::Text, true),
-    ("StringEqualsIgnoreCase", Comparison::TextIgnoreCase, false),
-    ("StringNotEqualsIgnoreCase", Comparison::TextIgnoreCase, true),
-    ("StringLike", Comparison::Pattern, false),
-    ("StringNotLike", Comparison::Pattern, true),
-    ("ArnEquals", Comparison::Arn, false),
-    ("ArnLike", Comparison::Arn, false),
-    ("ArnNotEquals", Comparison::Arn, true),
-    ("ArnNotLike", Comparison::Arn, true),
+/// The condition operators: name, comparison, and whether the result is negated.
+const OPERATORS: [(&str, Comparison, bool); 27] = [
+    ("StringEquals", Comparison::Text(Matching::Exact), false),
+    ("StringNotEquals", Comparison::Text(Matching::Exact), true),
+    ("StringEqualsIgnoreCase", Comparison::Text(Matching::IgnoreCase), false),
+    ("StringNotEqualsIgnoreCase", Comparison::Text(Matching::IgnoreCase), true),
+    ("StringLike", Comparison::Text(Matching::Wildcards), false),
+    ("StringNotLike", Comparison::Text(Matching::Wildcards), true),
+    ("ArnEquals", Comparison::Text(Matching::Arn), false),
+    ("ArnLike", Comparison::Text(Matching::Arn), false),
+    ("ArnNotEquals", Comparison::Text(Matching::Arn), true),
+    ("ArnNotLike", Comparison::Text(Matching::Arn), true),
     ("NumericEquals", Comparison::Number(Relation::Equal), false),
     ("NumericNotEquals", Comparison::Number(Relation::Equal), true),
     ("NumericLessThan", Comparison::Number(Relation::Less), false),
@@ -76,124 +43,144 @@ const OPERATORS: [(&str, Comparison, bool); 25] = [
     ("Bool", Comparison::Flag, false),
     ("IpAddress", Comparison::Network, false),
     ("NotIpAddress", Comparison::Network, true),
+    ("BinaryEquals", Comparison::Binary, false),
+    ("Null", Comparison::Null, false),
 ];
 
-/// The operator that tests whether a condition key is absent or present.
-const NULL: &str = "Null";
-/// The operator suffix that makes a test also hold if the key is absent.
-const IF_EXISTS: &str = "IfExists";
+/// The prefix of an operator that compares a list of request values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SetOperator {
+    ForAllValues,
+    ForAnyValue,
+}
+
+/// One test of a `Condition` element, as the policy spells it.
+pub(crate) struct Entry<'a> {
+    operator: &'a str,
+    key: &'a str,
+    values: Vec<String>,
+}
+
+impl Entry<'_> {
+    pub(crate) fn has_variable(&self) -> bool {
+        self.values.iter().any(|value| value.contains(OPENING))
+    }
+
+    fn invalid(&self, value: &str) -> PolicyError {
+        syntax(format!("Invalid value for {} of {}: {value}", self.operator, self.key))
+    }
+}
 
 /// One test of a `Condition` element: an operator applied to one condition key.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Condition {
-    key: Key,
-    test: Test,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-enum Test {
-    /// The `Null` operator: `true` requires the key to be absent, `false` requires it to be present.
-    IsAbsent(bool),
-    Compare {
-        /// The values from the policy. The comparison succeeds if any of them matches.
-        expected: Vec<PolicyValue>,
-        is_negated: bool,
-        holds_if_absent: bool,
-    },
+    pub(crate) key: Key,
+    pub(crate) set_operator: Option<SetOperator>,
+    /// A request value satisfies the operator if it matches one of these, or none if the operator is negated.
+    values: PolicyValues,
+    is_negated: bool,
+    /// The result for a request that lacks the key.
+    pub(crate) holds_if_absent: bool,
+    /// Whether releases without IAM reject this test in a `Deny` statement.
+    pub(crate) needs_iam_format: bool,
 }
 
 impl Condition {
-    pub(crate) fn read_all(json: &Json<'_>) -> Result<Vec<Condition>, PolicyError> {
-        let operators = json.as_object().into_iter().flat_map(Entries::iter);
-        let keys = operators.flat_map(|(operator, keys)| {
-            keys.as_object().into_iter().flat_map(Entries::iter).map(move |(key, values)| (operator, key, values))
-        });
-        keys.map(|(operator, key, values)| Condition::read(operator, key, values)).collect()
-    }
-
-    fn read(operator: &str, name: &str, values: &Json<'_>) -> Result<Condition, PolicyError> {
-        let key = KEYS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| *key);
-        let key = key.ok_or_else(|| PolicyError::Unsupported(format!("The condition key {name}")))?;
-        let values: Vec<String> = one_or_many(values).iter().filter_map(text_of).collect();
-        if let Some(value) = values.iter().find(|value| has_variable(value)) {
-            return Err(PolicyError::Unsupported(format!("The policy variable in {value}")));
-        }
-        let invalid = |value: &str| malformed(format!("Invalid value for {operator} of {name}: {value}"));
-        if operator == NULL {
-            let [value] = &values[..] else { return Err(malformed(format!("{NULL} of {name} must have one value"))) };
-            let is_absent = value.parse().map_err(|_| invalid(value))?;
-            return Ok(Condition { key, test: Test::IsAbsent(is_absent) });
-        }
-        let plain = operator.strip_suffix(IF_EXISTS);
+    pub(crate) fn read(entry: &Entry<'_>, has_variables: bool) -> Result<Condition, PolicyError> {
+        let (set_operator, operator) = match entry.operator.split_once(':') {
+            Some(("ForAllValues", operator)) => (Some(SetOperator::ForAllValues), operator),
+            Some(("ForAnyValue", operator)) => (Some(SetOperator::ForAnyValue), operator),
+            _ => (None, entry.operator),
+        };
+        let plain = operator.strip_suffix("IfExists").filter(|plain| *plain != "Null");
         let found = OPERATORS.iter().find(|(known, ..)| *known == plain.unwrap_or(operator));
         let (_, comparison, is_negated) =
-            *found.ok_or_else(|| PolicyError::Unsupported(format!("The condition operator {operator}")))?;
-        if !key.supports(comparison) {
-            return Err(PolicyError::Unsupported(format!("The condition operator {operator} of {name}")));
+            *found.ok_or_else(|| syntax(format!("Invalid condition operator: {}", entry.operator)))?;
+        if !entry.key.contains(':') {
+            return Err(malformed("Conditions must be prefaced by a vendor."));
         }
-        let read = |value: &String| PolicyValue::read(comparison, value).ok_or_else(|| invalid(value));
-        let expected = values.iter().map(read).collect::<Result<_, _>>()?;
-        // A condition key that is absent from the request matches no value, so negated operators such as
-        // `StringNotEquals` are true.
-        let test = Test::Compare { expected, is_negated, holds_if_absent: plain.is_some() || is_negated };
-        Ok(Condition { key, test })
+        let key = Key::new(entry.key);
+        let values = PolicyValues::read(entry, comparison, &key, has_variables)?;
+        let holds_if_absent = plain.is_some()
+            || match (set_operator, &values) {
+                (Some(set_operator), _) => set_operator == SetOperator::ForAllValues,
+                (None, PolicyValues::Null(flags)) => flags.contains(&true),
+                // An absent key matches no value, so negated operators such as `StringNotEquals` are true.
+                (None, _) => is_negated,
+            };
+        let needs_iam_format = set_operator.is_some() || !is_supported_without_iam(entry, comparison, &key);
+        Ok(Condition { key, set_operator, values, is_negated, holds_if_absent, needs_iam_format })
     }
 
-    pub(crate) fn holds(&self, request: &Request<'_>) -> bool {
-        match (&self.test, self.key.request_value(request)) {
-            (Test::IsAbsent(is_absent), request_value) => request_value.is_none() == *is_absent,
-            (Test::Compare { holds_if_absent, .. }, None) => *holds_if_absent,
-            (Test::Compare { expected, is_negated, .. }, Some(request_value)) => {
-                expected.iter().any(|expected| expected.is_satisfied_by(&request_value)) != *is_negated
+    pub(crate) fn holds(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
+        let actual = evaluation.values(&self.key);
+        if actual.is_empty() {
+            return self.holds_if_absent;
+        }
+        if actual.iter().any(|value| value == EVERY_VALUE) {
+            return !is_allow;
+        }
+        let patterns: Vec<_> = self.values.templates().iter().filter_map(|text| text.expand(evaluation)).collect();
+        let is_satisfied = |value: &Cow<'_, str>| {
+            evaluation.budget.spend(self.values.count())
+                && self.values.contain(value, &patterns, &evaluation.budget) != self.is_negated
+        };
+        if !is_allow && !self.is_negated && self.key.global == Some(Global::PrincipalArn) {
+            let mut aliases = evaluation.request.caller.role_aliases();
+            if aliases.any(|alias| is_satisfied(&Cow::Borrowed(alias))) {
+                return true;
             }
+        }
+        // IAM does not define a list of request values without a set operator. Choose the result that allows less.
+        let needs_all = self.set_operator.map_or(is_allow, |set_operator| set_operator == SetOperator::ForAllValues);
+        if needs_all { actual.iter().all(is_satisfied) } else { actual.iter().any(is_satisfied) }
+    }
+
+    /// Returns whether the operator is `Null`, which compares no values.
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self.values, PolicyValues::Null(_))
+    }
+
+    /// Returns the tested condition key, and the keys of the variables.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        iter::once(&self.key).chain(self.values.templates().iter().flat_map(Template::keys))
+    }
+}
+
+/// Returns whether releases without IAM accept a valid test that has no set operator in a `Deny` statement.
+fn is_supported_without_iam(entry: &Entry<'_>, comparison: Comparison, key: &Key) -> bool {
+    use Global::{
+        CurrentTime, EpochTime, PrincipalAccount, PrincipalArn, PrincipalType, SecureTransport, SourceIp, UserName,
+    };
+    let Some(global) = key.global.filter(|_| !entry.has_variable()) else { return false };
+    let is_text = matches!(global, PrincipalAccount | PrincipalArn | PrincipalType | UserName);
+    match comparison {
+        Comparison::Text(Matching::Arn) => global == PrincipalArn,
+        Comparison::Text(_) => is_text,
+        Comparison::Number(_) => global == EpochTime,
+        Comparison::Date(_) => matches!(global, CurrentTime | EpochTime),
+        Comparison::Flag => global == SecureTransport,
+        Comparison::Network => global == SourceIp,
+        Comparison::Binary => false,
+        Comparison::Null => {
+            (is_text || matches!(global, CurrentTime | EpochTime | SecureTransport | SourceIp))
+                && matches!(&entry.values[..], [value] if value == "true" || value == "false")
         }
     }
 }
 
-impl Key {
-    fn supports(self, comparison: Comparison) -> bool {
-        match comparison {
-            Comparison::Text | Comparison::TextIgnoreCase | Comparison::Pattern => {
-                matches!(self, Key::PrincipalAccount | Key::PrincipalArn | Key::PrincipalType | Key::UserName)
-            }
-            Comparison::Arn => self == Key::PrincipalArn,
-            Comparison::Number(_) => self == Key::EpochTime,
-            Comparison::Date(_) => matches!(self, Key::CurrentTime | Key::EpochTime),
-            Comparison::Flag => self == Key::SecureTransport,
-            Comparison::Network => self == Key::SourceIp,
+/// Checks the structure of a `Condition` element (operators, then keys, then values), and returns its tests.
+pub(crate) fn entries<'a>(json: &'a Json<'a>) -> Result<Vec<Entry<'a>>, PolicyError> {
+    let wrong = || syntax("A statement's Condition must map each operator to condition keys and their values");
+    let mut entries = Vec::new();
+    for (operator, keys) in json.as_object().ok_or_else(wrong)?.iter() {
+        for (key, values) in keys.as_object().ok_or_else(wrong)?.iter() {
+            let values: Option<Vec<String>> = one_or_many(values).iter().map(text_of).collect();
+            let values = values.filter(|values| !values.is_empty()).ok_or_else(wrong)?;
+            entries.push(Entry { operator, key, values });
         }
     }
-
-    /// Returns the value of this condition key for `request`, or `None` if the key is absent.
-    fn request_value<'r>(self, request: &Request<'r>) -> Option<RequestValue<'r>> {
-        let caller = request.caller;
-        Some(match self {
-            Key::CurrentTime => RequestValue::Timestamp(request.now_ms),
-            Key::EpochTime => RequestValue::Timestamp(request.now_ms / 1_000 * 1_000),
-            Key::PrincipalAccount => RequestValue::Text(&caller.account),
-            Key::PrincipalArn => RequestValue::Text(&caller.principal_arn),
-            Key::PrincipalType => RequestValue::Text(caller.kind),
-            Key::SecureTransport => RequestValue::Flag(request.is_secure),
-            Key::SourceIp => RequestValue::Address(request.source?.to_canonical()),
-            Key::UserName => RequestValue::Text(caller.user_name.as_deref()?),
-        })
-    }
-}
-
-/// Checks the structure of a `Condition` element (operators, then keys, then values), without checking that they are
-/// supported.
-pub(crate) fn check_structure(json: &Json<'_>) -> Result<(), PolicyError> {
-    let wrong =
-        || malformed("A statement's Condition must map each operator to condition keys and their values".to_owned());
-    for (_, keys) in json.as_object().ok_or_else(wrong)?.iter() {
-        for (_, values) in keys.as_object().ok_or_else(wrong)?.iter() {
-            let values = one_or_many(values);
-            if values.is_empty() || values.iter().any(|value| text_of(value).is_none()) {
-                return Err(wrong());
-            }
-        }
-    }
-    Ok(())
+    Ok(entries)
 }
 
 /// Converts a scalar condition value to text. Policies may write numbers and booleans without quotes.

@@ -1,106 +1,189 @@
-//! IAM's policy language. Parses a resource-based policy into a validated [`Policy`] and evaluates whether it denies a
-//! request.
+//! IAM's policy language. Parses identity-based, resource-based and trust policies into a validated [`Policy`], and
+//! decides requests with them: see [`decide`] and [`explain`].
 //!
-//! Every caller belongs to the cluster's single account and is allowed everything by default, so `Allow` statements
-//! have no effect and only their syntax is checked. A `Deny` statement is never ignored: it is either fully supported,
-//! or parsing fails with an error that names the unsupported feature.
+//! Guarantees: for any text, parsing terminates and does not panic. The work of one decision is bounded, and a decision
+//! that exceeds the bound denies. This crate does not depend on tables, access keys or the clock.
 //!
-//! Guarantees: for any text, parsing terminates and does not panic. This crate does not depend on tables, access keys
-//! or the clock.
-//!
-//! Source: IAM User Guide, "IAM JSON policy element reference" and "Grammar of the IAM JSON policy language".
+//! Source: IAM User Guide, "IAM JSON policy element reference", "Grammar of the IAM JSON policy language" and "Policy
+//! evaluation logic".
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]
 
+mod actions;
 mod caller;
 mod condition;
-mod matching;
+mod decision;
+mod explanation;
+mod key;
 mod members;
+mod pattern;
+mod position;
 mod principals;
+mod request;
+mod resources;
 mod statement;
+mod template;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
+pub use actions::Action;
 pub use caller::Caller;
+pub use decision::{Denial, Layer, NamedPolicy, Permissions, decide};
+pub use explanation::{Explanation, Match, explain};
+pub use position::Position;
+pub use request::{Context, EVERY_VALUE, Keys, Request};
+pub use statement::StatementId;
+pub use warnings::Warning;
 
-use members::{Members, one_or_many};
-use statement::Denial;
+use members::{Members, malformed, one_or_many, syntax};
+use request::Evaluation;
+use statement::Statement;
 use stator_item::json::Json;
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 
 /// Maximum size of a policy in bytes, including white space. This is DynamoDB's quota of 20 KB.
 pub const POLICY_BYTES_MAX: usize = 20 * 1_024;
 
-/// The reason why a policy is invalid or cannot be enforced.
+/// The version of the policy language that has variables.
+const VERSION: &str = "2012-10-17";
+
+/// The use of a policy, which determines the elements that its statements have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// An identity-based policy, a permissions boundary or a session policy. It has no `Principal`.
+    Identity,
+    /// The policy of a table or a stream. It has both `Principal` and `Resource`.
+    Resource,
+    /// The trust policy of a role. It has no `Resource`.
+    Trust,
+}
+
+/// The reason why a policy is invalid. For identity-based and trust policies, the text is the message of IAM's
+/// `MalformedPolicyDocument`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PolicyError {
     /// The policy has this many bytes, which exceeds [`POLICY_BYTES_MAX`].
     #[error("The policy has {0} bytes, white space included, but at most {POLICY_BYTES_MAX} are allowed")]
     TooLong(usize),
-    /// The policy text is not valid JSON.
-    #[error("The policy is not valid JSON")]
-    NotJson,
-    /// A JSON object in the policy has two members with the same name.
-    #[error("The policy has a duplicate member in a JSON object")]
-    DuplicateMember,
-    /// The policy violates IAM's policy grammar. Holds the error message.
+    /// The text is not JSON or violates the policy grammar. Holds the error message.
+    #[error("{0}")]
+    Syntax(String),
+    /// The policy violates a rule for which IAM has a specific message. Holds that message.
     #[error("{0}")]
     Malformed(String),
-    /// A `Deny` statement uses the named IAM feature, which Stator cannot evaluate.
-    #[error("{0} is not supported yet in a Deny statement")]
-    Unsupported(String),
 }
 
-/// A validated policy. Only its `Deny` statements are kept.
+/// A validated policy.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Policy {
-    denials: Vec<Denial>,
+    kind: Kind,
+    statements: Vec<Statement>,
 }
 
-/// A request to evaluate against a policy: a caller performs an action on a resource.
-#[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
-    /// The identity that sent the request.
-    pub caller: &'a Caller,
-    /// The IAM action, such as `dynamodb:GetItem`.
-    pub action: &'a str,
-    /// The ARN of the accessed resource.
-    pub resource: &'a str,
-    /// The time of the request, in milliseconds since the Unix epoch.
-    pub now_ms: u64,
-    /// Whether the request arrived over TLS or did not cross a network (`aws:SecureTransport`).
-    pub is_secure: bool,
-    /// The client's IP address, if known (`aws:SourceIp`).
-    pub source: Option<IpAddr>,
+/// The properties of a policy that determine how its statements are parsed.
+#[derive(Clone, Copy)]
+struct Grammar {
+    kind: Kind,
+    /// Whether `${...}` is a variable. Without [`VERSION`] it is literal text.
+    has_variables: bool,
 }
 
 impl Policy {
-    /// Parses and validates the JSON text of a policy.
-    pub fn parse(text: &str) -> Result<Policy, PolicyError> {
+    /// Parses and validates the JSON text of a policy. Checks no quota except [`POLICY_BYTES_MAX`].
+    ///
+    /// A resource-based policy also parses if an `Allow` statement has an invalid condition or variable, because
+    /// releases without IAM stored such policies. That statement allows nothing. Call [`Policy::validate`] to reject it
+    /// in a new policy.
+    pub fn parse(text: &str, kind: Kind) -> Result<Policy, PolicyError> {
         if text.len() > POLICY_BYTES_MAX {
             return Err(PolicyError::TooLong(text.len()));
         }
-        let json = Json::parse(text.as_bytes()).ok_or(PolicyError::NotJson)?;
-        if members::has_duplicate_member(text, &json) {
-            return Err(PolicyError::DuplicateMember);
+        match read_statements(text, kind) {
+            Ok(statements) => Ok(Policy { kind, statements }),
+            Err(PolicyError::Syntax(_)) if kind != Kind::Resource => Err(syntax("Syntax errors in policy.")),
+            Err(error) => Err(error),
         }
-        let policy = Members::read(&json, "The policy", &["Version", "Id", "Statement"])?;
-        if let Some(version) = policy.text("Version")?
-            && !["2012-10-17", "2008-10-17"].contains(&version)
-        {
-            return Err(PolicyError::Malformed(format!("The policy's Version must be 2012-10-17, but is {version}")));
-        }
-        policy.text("Id")?;
-        let mut denials = Vec::new();
-        for statement in one_or_many(policy.required("Statement")?) {
-            denials.extend(Denial::read(statement)?);
-        }
-        Ok(Policy { denials })
     }
 
-    /// Returns whether any statement of the policy denies the request.
-    pub fn denies(&self, request: &Request<'_>) -> bool {
-        self.denials.iter().any(|denial| denial.applies(request))
+    /// Returns the error of the first invalid `Allow` statement that [`Policy::parse`] tolerated.
+    pub fn validate(&self) -> Result<(), PolicyError> {
+        self.statements.iter().find_map(|statement| statement.error.clone()).map_or(Ok(()), Err)
     }
+
+    /// Returns a policy that denies every request. It can take the place of a stored policy that does not parse.
+    pub fn deny_all() -> Policy {
+        Policy { kind: Kind::Resource, statements: vec![Statement::deny_all()] }
+    }
+
+    /// Returns whether any `Deny` statement of the policy applies to the request.
+    pub fn denies(&self, request: &Request<'_>) -> bool {
+        let evaluation = Evaluation::new(request, false);
+        self.statements.iter().any(|statement| !statement.is_allow && statement.evaluate(&evaluation).is_some())
+            || evaluation.budget.is_exhausted()
+    }
+
+    /// Returns the parts of the policy that are valid, but probably do not do what the author intends.
+    pub fn warnings(&self) -> Vec<Warning> {
+        self.statements.iter().flat_map(warnings::of_statement).collect()
+    }
+
+    /// Returns the ARNs of the users and roles that `Principal` elements name, sorted and without duplicates.
+    pub fn principal_arns(&self) -> Vec<&str> {
+        let principals = self.statements.iter().filter_map(|statement| statement.principals.as_ref());
+        principals.flat_map(|principals| principals.users_and_roles()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns whether a release without IAM cannot parse this policy. A node of that release rejects every request
+    /// that such a policy covers, so the policy must not be stored until the cluster has IAM's format.
+    pub fn needs_iam_format(&self) -> bool {
+        self.kind != Kind::Resource || self.statements.iter().any(Statement::needs_iam_format)
+    }
+}
+
+fn read_statements(text: &str, kind: Kind) -> Result<Vec<Statement>, PolicyError> {
+    let json = Json::parse(text.as_bytes()).ok_or_else(|| match kind {
+        Kind::Trust => malformed("This policy contains invalid Json"),
+        Kind::Identity | Kind::Resource => syntax("The policy is not valid JSON"),
+    })?;
+    if members::has_duplicate_member(text, &json) {
+        return Err(syntax("The policy has a duplicate member in a JSON object"));
+    }
+    let policy = Members::read(&json, "The policy", &["Version", "Id", "Statement"])?;
+    let version = policy.text("Version")?;
+    if let Some(version) = version.filter(|version| ![VERSION, "2008-10-17"].contains(version)) {
+        return Err(syntax(format!("The policy's Version must be {VERSION}, but is {version}")));
+    }
+    policy.text("Id")?;
+    let grammar = Grammar { kind, has_variables: version == Some(VERSION) };
+    let mut spans = position::statement_spans(text).into_iter();
+    let mut statements = Vec::new();
+    for (index, json) in one_or_many(policy.required("Statement")?).iter().enumerate() {
+        let (start, end) = spans.next().unwrap_or_default();
+        statements.push(Statement::read(json, StatementId { index, sid: None, start, end }, grammar)?);
+    }
+    if kind != Kind::Resource && statements.is_empty() {
+        return Err(syntax("Statement must not be empty"));
+    }
+    if kind == Kind::Identity {
+        check_sids(&statements)?;
+    }
+    Ok(statements)
+}
+
+fn check_sids(statements: &[Statement]) -> Result<(), PolicyError> {
+    let mut seen = BTreeSet::new();
+    for sid in statements.iter().filter_map(|statement| statement.id.sid.as_deref()) {
+        if !sid.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return Err(malformed(
+                "Statement IDs (SID) must be alpha-numeric. Check that your input satisfies the regular expression \
+                 [0-9A-Za-z]*",
+            ));
+        }
+        if !seen.insert(sid) {
+            return Err(malformed("Statement IDs (SID) in a single policy must be unique."));
+        }
+    }
+    Ok(())
 }

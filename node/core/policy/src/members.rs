@@ -13,9 +13,9 @@ pub(crate) struct Members<'a> {
 
 impl<'a> Members<'a> {
     pub(crate) fn read(json: &'a Json<'a>, subject: &'static str, known: &[&str]) -> Result<Members<'a>, PolicyError> {
-        let entries = json.as_object().ok_or_else(|| malformed(format!("{subject} must be an object")))?;
+        let entries = json.as_object().ok_or_else(|| syntax(format!("{subject} must be an object")))?;
         match entries.iter().find(|(name, _)| !known.contains(name)) {
-            Some((name, _)) => Err(malformed(format!("{subject} cannot have {name}"))),
+            Some((name, _)) => Err(syntax(format!("{subject} cannot have {name}"))),
             None => Ok(Members { entries, subject }),
         }
     }
@@ -25,7 +25,7 @@ impl<'a> Members<'a> {
     }
 
     pub(crate) fn required(self, name: &str) -> Result<&'a Json<'a>, PolicyError> {
-        self.get(name).ok_or_else(|| malformed(format!("{} must have {name}", self.subject)))
+        self.get(name).ok_or_else(|| syntax(format!("{} must have {name}", self.subject)))
     }
 
     pub(crate) fn text(self, name: &str) -> Result<Option<&'a str>, PolicyError> {
@@ -33,19 +33,26 @@ impl<'a> Members<'a> {
     }
 
     /// Returns the element `name` or its negated form, such as `Action` or `NotAction`, and whether it is the negated
-    /// one. Exactly one of the two must be present.
-    pub(crate) fn either(self, name: &str) -> Result<(&'a Json<'a>, bool), PolicyError> {
-        let opposite = format!("Not{name}");
-        match (self.get(name), self.get(&opposite)) {
-            (Some(json), None) => Ok((json, false)),
-            (None, Some(json)) => Ok((json, true)),
-            _ => Err(malformed(format!("{} must have either {name} or {opposite}", self.subject))),
+    /// one. Fails if both are present.
+    pub(crate) fn either(self, name: &str) -> Result<Option<(&'a Json<'a>, bool)>, PolicyError> {
+        match (self.get(name), self.get(&format!("Not{name}"))) {
+            (Some(_), Some(_)) => Err(self.needs_either(name)),
+            (Some(json), None) => Ok(Some((json, false))),
+            (None, negated) => Ok(negated.map(|json| (json, true))),
         }
+    }
+
+    pub(crate) fn needs_either(self, name: &str) -> PolicyError {
+        syntax(format!("{} must have either {name} or Not{name}", self.subject))
     }
 }
 
-pub(crate) fn malformed(text: String) -> PolicyError {
-    PolicyError::Malformed(text)
+pub(crate) fn syntax(text: impl Into<String>) -> PolicyError {
+    PolicyError::Syntax(text.into())
+}
+
+pub(crate) fn malformed(text: impl Into<String>) -> PolicyError {
+    PolicyError::Malformed(text.into())
 }
 
 /// Returns the elements of a JSON array, or a single value as a one-element slice. The policy grammar allows both
@@ -57,11 +64,11 @@ pub(crate) fn one_or_many<'a>(json: &'a Json<'a>) -> &'a [Json<'a>] {
 /// Reads a string or a non-empty list of strings.
 pub(crate) fn texts<'a>(json: &'a Json<'a>, name: &str) -> Result<Vec<&'a str>, PolicyError> {
     let texts = one_or_many(json).iter().map(|json| text_of(json, name)).collect::<Result<Vec<_>, _>>()?;
-    if texts.is_empty() { Err(malformed(format!("{name} must not be empty"))) } else { Ok(texts) }
+    if texts.is_empty() { Err(syntax(format!("{name} must not be empty"))) } else { Ok(texts) }
 }
 
 fn text_of<'a>(json: &'a Json<'a>, name: &str) -> Result<&'a str, PolicyError> {
-    json.as_str().ok_or_else(|| malformed(format!("{name} must be a string")))
+    json.as_str().ok_or_else(|| syntax(format!("{name} must be a string")))
 }
 
 /// Returns whether any object in `text`, which was parsed into `json`, has a duplicate member. The JSON parser keeps

@@ -1,6 +1,13 @@
 //! Tests policy parsing and the evaluation of requests.
 
+mod conditions;
+mod decisions;
+mod grammar;
+mod unnamed;
+mod warnings;
+
 use super::*;
+use crate::pattern::{Budget, Pattern};
 use proptest::prelude::*;
 
 const ACCOUNT: &str = "000000000000";
@@ -12,7 +19,9 @@ const NOW_MS: u64 = 1_791_504_000_000;
 
 fn request<'a>(caller: &'a Caller, action: &'a str, resource: &'a str) -> Request<'a> {
     let source = Some("203.0.113.9".parse().expect("the IP address should be valid"));
-    Request { caller, action, resource, now_ms: NOW_MS, is_secure: false, source }
+    let (service, name) = action.split_once(':').expect("the action should have a service");
+    let action = Action { service, name };
+    Request { caller, action, resource, now_ms: NOW_MS, is_secure: false, source, region: "eu-central-1", context: &() }
 }
 
 fn denying(members: &str) -> String {
@@ -20,7 +29,24 @@ fn denying(members: &str) -> String {
 }
 
 fn parsed(text: &str) -> Policy {
-    Policy::parse(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+    Policy::parse(text, Kind::Resource).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Returns the text of a policy with these comma-separated statements.
+fn document(statements: &str) -> String {
+    format!(r#"{{"Version": "2012-10-17", "Statement": [{statements}]}}"#)
+}
+
+fn policy_of(kind: Kind, statements: &str) -> Policy {
+    Policy::parse(&document(statements), kind).unwrap_or_else(|error| panic!("{error}: {statements}"))
+}
+
+fn named(statements: &str) -> NamedPolicy {
+    NamedPolicy { name: "test".into(), policy: policy_of(Kind::Identity, statements).into() }
+}
+
+fn permissions(statements: &str) -> Permissions {
+    Permissions { identity: vec![named(statements)], ..Permissions::default() }
 }
 
 /// Returns whether a Deny statement with these members denies an IAM user's GetItem on the test table.
@@ -178,7 +204,7 @@ fn absent_condition_key_satisfies_only_negated_operators_ifexists_and_null_check
 }
 
 #[test]
-fn allow_statement_is_ignored_even_if_it_uses_unsupported_policy_features() {
+fn allow_statement_neither_denies_nor_overrides_a_deny() {
     let allow = r#"{"Sid": "a", "Effect": "Allow", "Principal": "*", "Action": "dynamodb:*",
         "Resource": ["*", "arn:aws:dynamodb:*:*:table/${aws:username}"],
         "Condition": {"StringLike": {"aws:SourceVpc": "*"}}}"#;
@@ -207,10 +233,6 @@ fn invalid_policy_is_rejected_with_a_specific_message() {
         (denying(r#""Principal": "*", "Action": "GetItem", "Resource": "*""#), "invalid action: GetItem"),
         (denying(r#""Principal": "*", "Action": "*", "Resource": "music""#), "invalid resource: music"),
         (
-            denying(r#""Principal": "*", "Action": "*", "Resource": "arn:aws:dynamodb""#),
-            "invalid resource: arn:aws:dynamodb",
-        ),
-        (
             with(r#"{"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::*"}}"#),
             "Invalid value for ArnLike of aws:PrincipalArn",
         ),
@@ -223,17 +245,18 @@ fn invalid_policy_is_rejected_with_a_specific_message() {
         (with(r#"{"Bool": "x"}"#), "must map each operator to condition keys"),
         (with(r#"{"Bool": {"aws:SecureTransport": "maybe"}}"#), "Invalid value for Bool of aws:SecureTransport: maybe"),
         (with(r#"{"IpAddress": {"aws:SourceIp": "10.0.0.0/33"}}"#), "Invalid value"),
-        (with(r#"{"StringEquals": {"aws:SourceVpc": "x"}}"#), "condition key aws:SourceVpc is not supported yet"),
-        (with(r#"{"BinaryEquals": {"aws:username": "x"}}"#), "condition operator BinaryEquals is not supported yet"),
-        (with(r#"{"ForAnyValue:StringEquals": {"aws:username": "x"}}"#), "ForAnyValue:StringEquals is not supported"),
-        (with(r#"{"DateEquals": {"aws:username": "x"}}"#), "operator DateEquals of aws:username is not supported yet"),
-        (with(r#"{"StringEquals": {"aws:username": "${aws:userid}"}}"#), "The policy variable in ${aws:userid}"),
+        (with(r#"{"DateEquals": {"aws:username": "x"}}"#), "Invalid value for DateEquals of aws:username: x"),
+        (with(r#"{"BinaryEquals": {"a:b": "!"}}"#), "Invalid value for BinaryEquals"),
+        (with(r#"{"StringIs": {"aws:username": "x"}}"#), "Invalid condition operator: StringIs"),
+        (with(r#"{"NullIfExists": {"aws:username": true}}"#), "Invalid condition operator: NullIfExists"),
+        (with(r#"{"ForEach:StringEquals": {"a:b": "x"}}"#), "Invalid condition operator: ForEach:StringEquals"),
+        (with(r#"{"StringEquals": {"aws:username": "${aws:userid"}}"#), "Invalid value for StringEquals"),
         (
-            denying(r#""Principal": "*", "Action": "*", "Resource": "arn:aws:dynamodb:*:*:table/${aws:username}""#),
-            "The policy variable in arn:aws:dynamodb:*:*:table/${aws:username} is not supported yet",
+            denying(r#""Principal": "*", "Action": "*", "Resource": "arn:aws:dynamodb:*:*:table/${a:b, x}""#),
+            "Invalid policy variable in arn:aws:dynamodb:*:*:table/${a:b, x}",
         ),
     ] {
-        let message = Policy::parse(&text).expect_err(&text).to_string();
+        let message = Policy::parse(&text, Kind::Resource).expect_err(&text).to_string();
         assert!(message.contains(error), "{message}: {text}");
     }
 }
@@ -242,8 +265,8 @@ fn invalid_policy_is_rejected_with_a_specific_message() {
 fn policy_over_20_kb_including_white_space_is_rejected() {
     let text = denying(r#""Principal": "*", "Action": "*", "Resource": "*""#);
     let padded = |bytes: usize| text.clone() + &" ".repeat(bytes - text.len());
-    assert!(Policy::parse(&padded(20_480)).is_ok());
-    assert_eq!(Policy::parse(&padded(20_481)), Err(PolicyError::TooLong(20_481)));
+    assert!(Policy::parse(&padded(20_480), Kind::Resource).is_ok());
+    assert_eq!(Policy::parse(&padded(20_481), Kind::Resource), Err(PolicyError::TooLong(20_481)));
 }
 
 /// Generates random JSON from the vocabulary of policies. Most results are not valid policies.
@@ -296,8 +319,11 @@ proptest! {
     fn parsing_and_evaluating_arbitrary_text_never_panics(text in prop_oneof![any::<String>(), policy_like_json()]) {
         let statement = format!(r#""Principal": "*", "Action": "*", "Resource": "*", "Condition": {text}"#);
         for text in [text.clone(), denying(&statement)] {
-            if let Ok(policy) = Policy::parse(&text) {
-                policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE));
+            for kind in [Kind::Identity, Kind::Resource, Kind::Trust] {
+                if let Ok(policy) = Policy::parse(&text, kind) {
+                    let root = Caller::root(ACCOUNT);
+                    explain(&request(&root, "dynamodb:GetItem", TABLE), &Permissions::default(), Some(&policy));
+                }
             }
         }
     }
@@ -316,23 +342,25 @@ proptest! {
     ) {
         let condition = format!(r#""Condition": {{"{operator}": {{"{key}": "{value}"}}}}"#);
         let text = denying(&format!(r#""Principal": "*", "Action": "*", "Resource": "*", {condition}"#));
-        if let Ok(policy) = Policy::parse(&text) {
+        if let Ok(policy) = Policy::parse(&text, Kind::Resource) {
             policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE));
         }
     }
 
     /// Compares the wildcard matcher with a naive recursive implementation.
     #[test]
-    fn wildcard_matcher_agrees_with_naive_implementation(pattern in "[ab?*]{0,8}", text in "[ab]{0,8}") {
-        fn naive_matches(pattern: &[u8], text: &[u8]) -> bool {
+    fn wildcard_matcher_agrees_with_naive_implementation(pattern in "[aäö€?*]{0,8}", text in "[aäö€*]{0,8}") {
+        fn naive_matches(pattern: &[char], text: &[char]) -> bool {
             match (pattern, text) {
                 ([], text) => text.is_empty(),
-                ([b'*', rest @ ..], text) => (0..=text.len()).any(|taken| naive_matches(rest, &text[taken..])),
-                ([b'?', rest @ ..], [_, text @ ..]) => naive_matches(rest, text),
-                ([expected, rest @ ..], [byte, text @ ..]) => expected == byte && naive_matches(rest, text),
+                (['*', rest @ ..], text) => (0..=text.len()).any(|taken| naive_matches(rest, &text[taken..])),
+                (['?', rest @ ..], [_, text @ ..]) => naive_matches(rest, text),
+                ([expected, rest @ ..], [first, text @ ..]) => expected == first && naive_matches(rest, text),
                 _ => false,
             }
         }
-        prop_assert_eq!(matching::matches(&pattern, &text), naive_matches(pattern.as_bytes(), text.as_bytes()));
+        let expected = naive_matches(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
+        prop_assert_eq!(Pattern::new(&pattern).matches(&text, &Budget::default()), expected);
+        prop_assert_eq!(Pattern::new(&pattern).matches_ignoring_case(&text, &Budget::default()), expected);
     }
 }

@@ -1,6 +1,6 @@
 //! An audit event, which records one performed or rejected action, and its JSON encoding.
 
-use crate::settings::Settings;
+use crate::{authorizations::Authorizations, settings::Settings};
 use serde_json::{Value, json};
 use stator_environment::Environment;
 use stator_item::Uuid;
@@ -23,8 +23,10 @@ pub enum Identity {
     /// The node itself.
     #[default]
     Node,
-    /// A caller that signed the request with this access key. `arn` is empty if the key has since been deleted.
-    Signed { arn: String, access_key: String },
+    /// A caller whose signature was verified.
+    Signed(Box<SignedBy>),
+    /// A caller that presented a valid token of the OpenID Connect provider with this ARN.
+    WebIdentity { provider: String },
     /// An operator who presented the admin token from the data directory.
     Operator,
     /// A caller that presented a join secret or a region secret.
@@ -33,6 +35,21 @@ pub enum Identity {
     Unverified,
     /// A caller that failed to authenticate. Holds the access key ID that it claimed, if the cluster has that key.
     Unauthenticated(Option<String>),
+}
+
+/// The root user, IAM user or role session that signed a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SignedBy {
+    pub arn: String,
+    /// The account id of the root, the unique id of a user, or `<role id>:<session name>`.
+    pub principal_id: String,
+    pub access_key: String,
+    /// The name of an IAM user.
+    pub user_name: Option<String>,
+    /// The role of a role session.
+    pub role_arn: Option<String>,
+    /// The time at which STS issued the credentials, in milliseconds since the Unix epoch.
+    pub issued_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -52,6 +69,7 @@ pub struct Event {
     pub response: Value,
     /// ARNs of the tables that the action involves.
     pub tables: Vec<String>,
+    pub authorizations: Authorizations,
 }
 
 /// Truncates a client-supplied string to at most 512 bytes, at a character boundary.
@@ -69,14 +87,13 @@ impl Event {
     /// limiting has suppressed since the last recorded one.
     pub(crate) fn json(self, suppressed: u64, settings: &Settings, environment: &Environment) -> String {
         let (account, is_management) = (&settings.account_id, self.writes_items.is_none());
-        let time = OffsetDateTime::from_unix_timestamp((environment.clock.wall_ms() / 1_000) as i64).ok();
         let source = if self.service == STATOR { STATOR.to_owned() } else { format!("{}.amazonaws.com", self.service) };
         let writes =
             self.writes_items.unwrap_or_else(|| !READ_ONLY_PREFIXES.iter().any(|verb| self.name.starts_with(verb)));
         let table = |arn| json!({ "accountId": account, "type": "AWS::DynamoDB::Table", "ARN": arn });
         let mut all = json!({
             "eventVersion": "1.08",
-            "eventTime": time.and_then(|time| time.format(&Rfc3339).ok()),
+            "eventTime": timestamp(environment.clock.wall_ms()),
             "eventSource": source,
             "eventName": truncate_text(&self.name),
             "eventID": Uuid::random(environment.random.next_u128()).to_string(),
@@ -104,8 +121,12 @@ impl Event {
                 all[name] = truncate_text(&text).into();
             }
         }
+        let mut additional = self.authorizations.json();
         if suppressed > 0 {
-            all["additionalEventData"] = json!({ "suppressedCount": suppressed });
+            additional.insert("suppressedCount".to_owned(), suppressed.into());
+        }
+        if !additional.is_empty() {
+            all["additionalEventData"] = additional.into();
         }
         all.to_string()
     }
@@ -119,22 +140,40 @@ impl Identity {
             Identity::SecretHolder => json!({ "type": "SecretHolder" }),
             Identity::Unverified | Identity::Unauthenticated(None) => json!({ "type": "Unknown" }),
             Identity::Unauthenticated(Some(named)) => json!({ "type": "Unknown", "accessKeyId": named }),
-            Identity::Signed { arn, access_key } => {
-                let path: Vec<&str> = arn.splitn(6, ':').last().unwrap_or_default().split('/').collect();
-                let mut all = match path[..] {
-                    ["root"] => json!({ "type": "Root", "principalId": account }),
-                    ["user", name] => json!({ "type": "IAMUser", "principalId": name, "userName": name }),
-                    ["assumed-role", role, session] => json!({
-                        "type": "AssumedRole", "principalId": format!("{role}:{session}"),
-                        "sessionContext": {
-                            "sessionIssuer": { "type": "Role", "accountId": account, "userName": role }
-                        },
-                    }),
-                    _ => json!({ "type": "Unknown" }),
-                };
-                (all["arn"], all["accountId"], all["accessKeyId"]) = (json!(arn), json!(account), json!(access_key));
-                all
-            }
+            Identity::WebIdentity { provider } => json!({ "type": "WebIdentityUser", "identityProvider": provider }),
+            Identity::Signed(signed) => signed.json(account),
         }
     }
+}
+
+impl SignedBy {
+    /// Source: AWS CloudTrail User Guide, "CloudTrail userIdentity element".
+    fn json(&self, account: &str) -> Value {
+        let mut all = json!({
+            "type": "Root",
+            "principalId": self.principal_id,
+            "arn": self.arn,
+            "accountId": account,
+            "accessKeyId": self.access_key,
+        });
+        if let Some(role_arn) = &self.role_arn {
+            let (role_id, role_name) = (self.principal_id.split(':').next(), role_arn.rsplit('/').next());
+            all["type"] = "AssumedRole".into();
+            all["sessionContext"]["sessionIssuer"] = json!({
+                "type": "Role", "principalId": role_id, "arn": role_arn, "accountId": account, "userName": role_name,
+            });
+        } else if let Some(name) = &self.user_name {
+            (all["type"], all["userName"]) = (json!("IAMUser"), json!(name));
+        }
+        if let Some(issued_ms) = self.issued_ms {
+            all["sessionContext"]["attributes"] =
+                json!({ "creationDate": timestamp(issued_ms), "mfaAuthenticated": "false" });
+        }
+        all
+    }
+}
+
+/// Formats a time in milliseconds since the Unix epoch as RFC 3339, in whole seconds.
+fn timestamp(ms: u64) -> Option<String> {
+    OffsetDateTime::from_unix_timestamp((ms / 1_000) as i64).ok()?.format(&Rfc3339).ok()
 }

@@ -6,6 +6,7 @@
 //!
 //! This crate does not inspect requests. Code that creates an [`Event`] must keep secrets and item values out of it.
 
+mod authorizations;
 mod chain;
 mod event;
 mod queue;
@@ -15,8 +16,9 @@ mod tests;
 mod verify;
 mod writer;
 
+pub use authorizations::Authorizations;
 pub use chain::SealKey;
-pub use event::{Event, Identity, OUTCOME_UNKNOWN, STATOR, truncate_text};
+pub use event::{Event, Identity, OUTCOME_UNKNOWN, STATOR, SignedBy, truncate_text};
 pub use queue::Audit;
 pub use settings::Settings;
 pub use verify::{VerifiedRange, VerifyError, verify};

@@ -97,7 +97,9 @@ impl Audit {
     /// Rate-limits the events of unauthenticated callers, so that they cannot fill the disk. Returns `None` if `event`
     /// must be suppressed, and otherwise the number of similar events suppressed before it.
     fn rate_limit(&self, event: &Event) -> Option<u64> {
-        if !matches!(event.identity, Identity::Unauthenticated(_)) {
+        // Anyone may be able to get a token from a public identity provider, so their failures are limited too.
+        let is_refused_token = matches!(event.identity, Identity::WebIdentity { .. }) && event.error_code.is_some();
+        if !is_refused_token && !matches!(event.identity, Identity::Unauthenticated(_)) {
             return Some(0);
         }
         let (now, mut rate_limits) = (self.environment.clock.elapsed(), self.rate_limits.lock());

@@ -138,7 +138,12 @@ impl Heartbeats {
     /// suspended. It could not receive their responses during that time.
     fn discount_pause(&self, pause: Duration) {
         if !pause.is_zero() {
-            self.seen.lock().values_mut().filter(|seen| !seen.is_reported_dead).for_each(|seen| seen.at += pause);
+            let mut seen = self.seen.lock();
+            let now = self.client.environment.clock.elapsed();
+            for seen in seen.values_mut().filter(|seen| !seen.is_reported_dead) {
+                // A response may have been processed since the pause ended, and must not move into the future.
+                seen.at = now.min(seen.at + pause);
+            }
         }
     }
 
@@ -186,13 +191,14 @@ impl Heartbeats {
             round_trip: at.saturating_sub(sent_at),
             at,
         });
+        // Record the revision first, so that it is known by the time the node counts as alive.
+        client.copy.record_reported(revision);
         let before = self.seen.lock().insert(node, LastSeen { at, is_reported_dead: false, clock });
         if before.is_some_and(|before| before.is_reported_dead) {
             tracing::info!(%node, "a node that was considered dead is responding again");
         }
         self.host.accelerators.record_address(node, accelerator);
         self.host.impairments.record(node, Some(impairments));
-        client.copy.record_reported(revision);
         self.update_cluster_time();
     }
 

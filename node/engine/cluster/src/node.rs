@@ -73,6 +73,11 @@ pub struct Node {
     tasks: Mutex<Vec<Task>>,
 }
 
+/// Returns the newest catalog revision that another node has reported in a heartbeat response, or 0 if none has.
+pub fn newest_reported_revision(node: &Node) -> u64 {
+    node.client.copy.newest_reported()
+}
+
 impl Node {
     /// Starts a node, and returns once the cluster has registered the start in the catalog. Replicas open afterwards.
     /// Registration blocks while the catalog's Raft group has no majority, so the callback receives the node before

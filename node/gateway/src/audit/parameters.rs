@@ -1,6 +1,6 @@
 //! Reads selected top-level fields of a JSON request body, without parsing the rest into memory.
 
-use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use stator_audit::truncate_text;
 use std::fmt;
@@ -49,14 +49,15 @@ pub fn parameter_name(field: &str) -> String {
     name
 }
 
-/// Calls `visit` with each value of the named string fields of `body`, including repeated ones.
-pub(crate) fn for_each_string(body: &[u8], names: &[&str], mut visit: impl FnMut(&str)) {
+/// Calls `visit` with the name and each value of the named fields of `body`, including repeated ones. A value that is
+/// not a string is passed as `None`.
+pub(crate) fn for_each_string(body: &[u8], names: &[&str], mut visit: impl FnMut(&str, Option<&str>)) {
     let select = |name: &str| names.contains(&name).then_some(FieldType::String);
-    read_fields(body, select, |_, value| value.as_str().into_iter().for_each(&mut visit));
+    read_fields(body, select, |name, value| visit(name, value.as_str()));
 }
 
 enum FieldType {
-    /// A string or null. A value of any other type stops the parsing of the body.
+    /// A string. A value of any other type is skipped and read as null.
     String,
     Any,
 }
@@ -88,10 +89,62 @@ impl<'de, S: Fn(&str) -> Option<FieldType>, V: FnMut(&str, Value)> Visitor<'de> 
         while let Some(name) = members.next_key::<String>()? {
             match (self.select)(&name) {
                 Some(FieldType::Any) => (self.visit)(&name, members.next_value()?),
-                Some(FieldType::String) => (self.visit)(&name, members.next_value::<Option<String>>()?.into()),
+                Some(FieldType::String) => (self.visit)(&name, members.next_value_seed(StringOrNull)?),
                 None => members.next_value::<IgnoredAny>().map(drop)?,
             }
         }
         Ok(())
+    }
+}
+
+/// Reads a string, and any other value as null. It must not fail on other values: a later duplicate of the field
+/// replaces them, so the service would act on fields that were never read here.
+struct StringOrNull;
+
+impl<'de> DeserializeSeed<'de> for StringOrNull {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for StringOrNull {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Value, A::Error> {
+        IgnoredAny.visit_seq(elements).map(|_| Value::Null)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Value, A::Error> {
+        IgnoredAny.visit_map(members).map(|_| Value::Null)
     }
 }

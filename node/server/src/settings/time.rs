@@ -41,6 +41,24 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "expected a duration such as 30s, 10m, 1h30m or 2d".to_owned())
 }
 
+/// The value of `--isolation-timeout`. `None` turns the timeout off.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct IsolationTimeout(pub Option<Duration>);
+
+impl FromStr for IsolationTimeout {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<IsolationTimeout, String> {
+        /// A shorter timeout would expire on a connected node, whose heartbeats confirm contact with some delay.
+        const MIN: Duration = Duration::from_secs(5);
+        match duration(text) {
+            Ok(timeout) if timeout >= MIN => Ok(IsolationTimeout(Some(timeout))),
+            _ if text == "off" => Ok(IsolationTimeout(None)),
+            _ => Err("expected `off` or a duration of at least 5s, such as 60s or 10m".to_owned()),
+        }
+    }
+}
+
 /// Log retention in days. `None` keeps logs until they are deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(pub Option<u32>);
@@ -78,6 +96,15 @@ mod tests {
         }
         for text in ["", "10", "m", "-1m", "0", "10M", "500ms", "99999999999999999999d", "18446744073709551615d"] {
             assert!(text.parse::<Ago>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn isolation_timeout_is_off_or_at_least_five_seconds() {
+        assert_eq!("5s".parse(), Ok(IsolationTimeout(Some(Duration::from_secs(5)))));
+        assert_eq!("off".parse(), Ok(IsolationTimeout(None)));
+        for text in ["", "0", "0s", "4s", "60"] {
+            assert!(text.parse::<IsolationTimeout>().is_err(), "{text}");
         }
     }
 

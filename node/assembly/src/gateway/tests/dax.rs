@@ -1,6 +1,7 @@
 //! Tests of the DAX protocol on a real listener, using raw bytes.
 
 mod attribute_lists;
+mod sessions;
 
 use super::fixture::{ACCESS_KEY, Edge, SECRET, no_auth, with_timeout};
 use hmac::{Hmac, KeyInit, Mac};

@@ -213,7 +213,7 @@ async fn recreated_function_gets_no_events_of_the_deleted_function() {
     until(|| counter(&node, "events_discarded") == 1).await;
 
     let credentials = FunctionCredentials::new(cluster, Environment::system());
-    let issued = stator_functions::CredentialIssuer::issue(&credentials, old.id.0).await;
+    let issued = credentials.session(old.id, &old.latest.configuration.role);
     assert!(issued.is_err(), "an instance of the deleted function should get no credentials");
 }
 

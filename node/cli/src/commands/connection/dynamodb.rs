@@ -3,6 +3,7 @@
 
 use super::{
     CALL_TIMEOUT, connect,
+    iam::Iam,
     remote::{self, Remote, Sender},
 };
 use crate::args::AnyTarget;
@@ -84,6 +85,11 @@ impl DynamoDb {
     pub fn with_key(url: &str, region: &str, key: KeyPair) -> Result<DynamoDb, ServerError> {
         let remote = Remote::new(url, region.to_owned())?.with_key(key);
         Ok(DynamoDb { remote: Arc::new(remote), sender: None, has_answered: true })
+    }
+
+    /// Returns an IAM client with the same endpoint and credentials.
+    pub fn iam(&self) -> Iam {
+        Iam(self.remote.clone())
     }
 
     /// Calls `operation` with retries. The operation must be idempotent.

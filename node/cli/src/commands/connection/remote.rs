@@ -104,25 +104,39 @@ impl Remote {
     }
 
     pub(super) fn signed(&self, target: &str, body: Bytes) -> Result<Request<Full<Bytes>>, http::Error> {
-        let mut headers = vec![("host", self.authority.as_str().as_bytes()), ("x-amz-target", target.as_bytes())];
+        self.signed_for("dynamodb", ("x-amz-target", target), body)
+    }
+
+    /// Builds a request with one header of the service's protocol, and signs it for `service`.
+    pub(super) fn signed_for(
+        &self,
+        service: &'static str,
+        (name, value): (&str, &str),
+        body: Bytes,
+    ) -> Result<Request<Full<Bytes>>, http::Error> {
+        let mut headers = vec![("host", self.authority.as_str().as_bytes()), (name, value.as_bytes())];
         headers.extend(self.session_token.as_ref().map(|token| ("x-amz-security-token", token.as_bytes())));
         let mut request =
             headers.iter().fold(Request::post("/"), |request, (name, value)| request.header(*name, *value));
         if let Some(KeyPair { id, secret }) = &self.key {
             let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: &body };
             let signed = Signer::new(id.as_str(), &*secret.0, self.region.as_str())
+                .with_service(service)
                 .sign(&unsigned, Environment::system().clock.wall_ms());
             request = request.header(header::AUTHORIZATION, signed.authorization).header("x-amz-date", signed.date);
         }
         request.body(Full::new(body))
     }
 
+    /// Returns the message for a node that has refused an unsigned request.
+    pub(super) fn missing_key(&self) -> String {
+        format!("{} requires an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", self.authority)
+    }
+
     pub(super) fn refusal(&self, status: StatusCode, body: &[u8]) -> Status {
         let (error, at): (Value, _) = (serde_json::from_slice(body).unwrap_or_default(), &self.authority);
         if error["__type"].as_str().is_some_and(|name| name.ends_with("#MissingAuthenticationTokenException")) {
-            return Status::unauthenticated(format!(
-                "{at} requires an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-            ));
+            return Status::unauthenticated(self.missing_key());
         }
         match error["message"].as_str().or(error["Message"].as_str()) {
             Some(text) if status == StatusCode::SERVICE_UNAVAILABLE => Status::unavailable(text),

@@ -113,6 +113,8 @@ impl<'a> Cluster<'a> {
         command.args(["--partitions", "4", "--balance-interval", "1s"]);
         // Let point-in-time recovery work seconds after the user enables it.
         command.args(["--archive-interval", "1s", "--archive"]).arg(folder.join(format!("{}-archive", self.region)));
+        // Keep showing what a minority can and cannot do, however long the user leaves it cut off.
+        command.args(["--isolation-timeout", "off"]);
         command.args(self.nodes.first().map(|first| format!("--join={}", first.proxy.address)));
         // Clear the environment so that the user's settings do not apply, and keep temporary files in the demo's
         // folder.

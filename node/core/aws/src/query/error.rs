@@ -48,6 +48,7 @@ impl From<Error> for QueryError {
             Error::UnrecognizedClient | Error::DummyAccessKey | Error::UnexpectedSessionToken => {
                 (403, "InvalidClientTokenId")
             }
+            Error::ExpiredToken => (403, "ExpiredToken"),
             Error::InvalidSignature(_) => (403, "SignatureDoesNotMatch"),
             Error::AccessDenied(_) => (403, "AccessDenied"),
             Error::Throttled(_) => (400, "Throttling"),

@@ -58,12 +58,6 @@ pub fn authorize_connection(
     Err(refusal)
 }
 
-/// Returns whether the access key that authorized a connection still exists, is enabled and has the same secret.
-pub fn is_still_valid(caller: &Caller, credential: &Credential, keyring: &dyn Keyring) -> bool {
-    let now = keyring.credential(&caller.access_key);
-    now.is_some_and(|now| !now.disabled && now.secret == credential.secret)
-}
-
 #[cfg(test)]
 mod tests {
     use super::{super::SKEW_MS, *};
@@ -122,5 +116,9 @@ mod tests {
         let with_token = DetachedSignature { session_token: Some("token"), ..signed() };
         assert_eq!(check(&with_token, Some("token"), SIGNED_MS), Ok("AKID".to_owned()));
         assert_eq!(check(&with_token, None, SIGNED_MS), Err(Error::UnexpectedSessionToken));
+        for wrong in ["Session-token", "session-tokeN", "session-session-token", "token", ""] {
+            let given = DetachedSignature { session_token: Some(wrong), ..signed() };
+            assert_eq!(check(&given, Some("session-token"), SIGNED_MS), Err(Error::UnrecognizedClient), "{wrong}");
+        }
     }
 }

@@ -9,6 +9,8 @@ use stator_item::RegionId;
 
 /// First cluster format that supports regions.
 const REGIONS_FORMAT: u32 = 2;
+/// First cluster format in which a direct link must confirm all stored CAs of the region.
+const CONFIRMED_CAS_FORMAT: u32 = 9;
 /// Maximum number of unexpired tokens for linking regions.
 const REGION_TOKENS_MAX: usize = 100;
 /// Maximum number of unlinked regions to remember. A record is needed only while some other region still advertises the
@@ -41,7 +43,10 @@ impl RegionChange {
                 link(catalog, regions, by, at)
             }
             RegionChange::Unlink { id } => unlink(catalog, id, at),
-            RegionChange::CopyAccessKeys(keys) => catalog.access_keys.copy(keys),
+            RegionChange::CopyAccessKeys(mut keys) => {
+                keys.retain(|key| !crate::section::has_access_key(catalog, &key.id));
+                catalog.access_keys.copy(keys)
+            }
             RegionChange::ReplaceCa { id, ca_pem, version } => replace_authority(catalog, id, ca_pem, version),
         }
     }
@@ -148,6 +153,11 @@ fn link(
             }
         }
         let known = linked.remove(&region.id);
+        // Only the first region describes itself. The others are that region's view of its own links.
+        let is_direct = by != LinkOrigin::Region && first == Some(region.cluster_id);
+        if is_direct && catalog.format >= CONFIRMED_CAS_FORMAT {
+            known.as_ref().map_or(Ok(()), |known| check_cas_are_confirmed(known, &region))?;
+        }
         linked.insert(region.id, merge_with_known(region, known)?);
     }
     if linked.len() > REGIONS_MAX {
@@ -177,10 +187,26 @@ fn merge_with_known(mut region: LinkedRegion, known: Option<LinkedRegion>) -> Re
     Ok(region)
 }
 
+/// Checks that a region presents every CA that is stored for it. A third region may have announced it with an extra CA,
+/// in order to pose as it once it shares keys.
+///
+/// Storing the presented CAs instead would be unsafe. The other side of a link can claim any cluster id, so it could
+/// add its CA to a region that shares keys. And the holder of a removed CA could restore it with a concurrent report.
+fn check_cas_are_confirmed(known: &LinkedRegion, presented: &LinkedRegion) -> Result<(), RegionRefusal> {
+    let is_confirmed = certificates(&known.ca_pem).all(|stored| has_certificate(&presented.ca_pem, stored));
+    if is_confirmed { Ok(()) } else { Err(RegionRefusal::CaMismatch(presented.name.clone())) }
+}
+
 fn share_certificate(one: &str, other: &str) -> bool {
-    let certificates = |pem| str::split_inclusive(pem, "-----END CERTIFICATE-----").map(str::trim);
-    certificates(one)
-        .any(|certificate| !certificate.is_empty() && certificates(other).any(|other| other == certificate))
+    certificates(one).any(|certificate| has_certificate(other, certificate))
+}
+
+fn has_certificate(pem: &str, certificate: &str) -> bool {
+    certificates(pem).any(|other| other == certificate)
+}
+
+fn certificates(pem: &str) -> impl Iterator<Item = &str> {
+    pem.split_inclusive("-----END CERTIFICATE-----").map(str::trim).filter(|certificate| !certificate.is_empty())
 }
 
 fn replace_authority(

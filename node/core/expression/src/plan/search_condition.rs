@@ -2,6 +2,7 @@
 
 use crate::evaluate::number_as_f64;
 use crate::plan::condition::{Comparator, Condition, ConditionStep, Test};
+use crate::plan::path::Path;
 use serde::{Deserialize, Serialize};
 use stator_item::{KeyPart, KeyType, Value};
 
@@ -10,6 +11,13 @@ use stator_item::{KeyPart, KeyType, Value};
 pub struct SearchCondition {
     /// Each predicate has one top-level attribute as its first operand. All other operands are literals.
     pub(crate) condition: Condition,
+}
+
+impl SearchCondition {
+    /// Returns the paths that the condition tests, in source order.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.condition.paths()
+    }
 }
 
 /// `SearchSchema` of a vector index: names and types of its partition key and its inline filter attributes.

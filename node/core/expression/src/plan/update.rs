@@ -61,6 +61,15 @@ impl Update {
         sets.chain(&self.removes).chain(operands)
     }
 
+    /// Returns every path that the update changes or reads.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        let read = self.sets.iter().flat_map(|assignment| &assignment.value).filter_map(|step| match step {
+            ValueStep::Path(path) | ValueStep::IfNotExists(path) => Some(path),
+            ValueStep::Value(_) | ValueStep::ListAppend | ValueStep::Plus | ValueStep::Minus => None,
+        });
+        self.touched_paths().chain(read)
+    }
+
     /// Returns the value that the update assigns to the top-level attribute `name`, if that value is a literal.
     pub fn literal(&self, name: &str) -> Option<&Value> {
         let assignment = self.sets.iter().find(|set| set.path.name() == name && set.path.steps().is_empty())?;

@@ -1,10 +1,37 @@
 //! The values in a policy condition, and their comparison with the values of a request.
 
-use super::Comparison;
-use crate::matching::{is_complete_arn, matches, matches_arn};
-use std::{cmp::Ordering, net::IpAddr};
+use super::Entry;
+use crate::{
+    PolicyError,
+    key::{Global, Key},
+    pattern::{Budget, Pattern, is_complete_arn},
+    template::{OPENING, Template},
+};
+use stator_item::Number;
+use std::{borrow::Cow, cmp::Ordering, net::IpAddr};
 use time::{Date, OffsetDateTime, format_description::well_known::Iso8601};
 
+/// The way in which a condition operator parses and compares its values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Comparison {
+    Text(Matching),
+    Number(Relation),
+    Date(Relation),
+    Flag,
+    Network,
+    Binary,
+    Null,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Matching {
+    Exact,
+    IgnoreCase,
+    Wildcards,
+    Arn,
+}
+
+/// The relation that the request's value must have to the policy's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Relation {
     Equal,
@@ -12,30 +39,6 @@ pub(super) enum Relation {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-}
-
-/// The value of a condition key for one request.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum RequestValue<'r> {
-    Text(&'r str),
-    /// A time in milliseconds since the Unix epoch.
-    Timestamp(u64),
-    Flag(bool),
-    Address(IpAddr),
-}
-
-/// A value from a policy condition, parsed for its operator.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum PolicyValue {
-    Text(String),
-    TextIgnoreCase(String),
-    Pattern(String),
-    Arn(String),
-    /// A time in milliseconds since the Unix epoch, and the relation that the request's time must have to it.
-    Timestamp(Relation, i128),
-    Flag(bool),
-    /// A CIDR block: an address and its prefix length in bits.
-    Network(IpAddr, u32),
 }
 
 impl Relation {
@@ -50,43 +53,116 @@ impl Relation {
     }
 }
 
-impl PolicyValue {
-    /// Parses `value` for `comparison`. Returns `None` if the value is invalid for that comparison.
-    pub(super) fn read(comparison: Comparison, value: &str) -> Option<PolicyValue> {
-        Some(match comparison {
-            Comparison::Text => PolicyValue::Text(value.to_owned()),
-            Comparison::TextIgnoreCase => PolicyValue::TextIgnoreCase(value.to_owned()),
-            Comparison::Pattern => PolicyValue::Pattern(value.to_owned()),
-            // Reject an incomplete ARN: it could never match, so a Deny that uses it would silently have no effect.
-            Comparison::Arn => (value == "*" || is_complete_arn(value)).then(|| PolicyValue::Arn(value.to_owned()))?,
-            Comparison::Number(relation) => PolicyValue::Timestamp(relation, read_seconds(value)?),
-            Comparison::Date(relation) => PolicyValue::Timestamp(relation, read_date(value)?),
-            Comparison::Flag => PolicyValue::Flag(value.to_ascii_lowercase().parse().ok()?),
-            Comparison::Network => {
-                let (address, bits) = match value.split_once('/') {
-                    Some((address, bits)) => (address.parse::<IpAddr>().ok()?, Some(bits.parse().ok()?)),
-                    None => (value.parse().ok()?, None),
-                };
-                let bits_max = if address.is_ipv4() { 32 } else { 128 };
-                PolicyValue::Network(address, bits.or(Some(bits_max)).filter(|bits| *bits <= bits_max)?)
+/// The values of one test, parsed for its operator.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum PolicyValues {
+    Texts(Matching, Vec<Template>),
+    Numbers(Relation, Vec<Number>),
+    /// Times in milliseconds since the Unix epoch.
+    Dates(Relation, Vec<i128>),
+    Flags(Vec<bool>),
+    /// CIDR blocks: an address and its prefix length in bits.
+    Networks(Vec<(IpAddr, u32)>),
+    /// Base64 text without padding.
+    Binaries(Vec<String>),
+    /// `true` matches an absent key, and `false` a present one.
+    Null(Vec<bool>),
+}
+
+impl PolicyValues {
+    pub(super) fn read(
+        entry: &Entry<'_>,
+        comparison: Comparison,
+        key: &Key,
+        has_variables: bool,
+    ) -> Result<PolicyValues, PolicyError> {
+        Ok(match comparison {
+            Comparison::Text(matching) => {
+                PolicyValues::Texts(matching, read_each(entry, |value| read_text(value, matching, has_variables))?)
             }
+            // Stored policies may compare this key with floats that exceed the range or the precision of `Number`.
+            Comparison::Number(relation) if key.global == Some(Global::EpochTime) => {
+                PolicyValues::Dates(relation, read_each(entry, read_seconds)?)
+            }
+            Comparison::Number(relation) => {
+                PolicyValues::Numbers(relation, read_each(entry, |value| Number::parse(value).ok())?)
+            }
+            Comparison::Date(relation) => PolicyValues::Dates(relation, read_each(entry, read_date)?),
+            Comparison::Flag => PolicyValues::Flags(read_each(entry, read_flag)?),
+            Comparison::Network => PolicyValues::Networks(read_each(entry, read_network)?),
+            Comparison::Binary => PolicyValues::Binaries(read_each(entry, read_base64)?),
+            Comparison::Null => PolicyValues::Null(read_each(entry, read_flag)?),
         })
     }
 
-    pub(super) fn is_satisfied_by(&self, actual: &RequestValue<'_>) -> bool {
-        match (self, actual) {
-            (PolicyValue::Text(text), RequestValue::Text(actual)) => text == actual,
-            (PolicyValue::TextIgnoreCase(text), RequestValue::Text(actual)) => text.eq_ignore_ascii_case(actual),
-            (PolicyValue::Pattern(pattern), RequestValue::Text(actual)) => matches(pattern, actual),
-            (PolicyValue::Arn(pattern), RequestValue::Text(actual)) => matches_arn(pattern, actual),
-            (PolicyValue::Timestamp(relation, timestamp), RequestValue::Timestamp(actual)) => {
-                relation.holds(i128::from(*actual).cmp(timestamp))
-            }
-            (PolicyValue::Flag(flag), RequestValue::Flag(actual)) => flag == actual,
-            (PolicyValue::Network(network, bits), RequestValue::Address(actual)) => is_within(*network, *bits, *actual),
-            _ => false,
+    pub(super) fn templates(&self) -> &[Template] {
+        if let PolicyValues::Texts(_, templates) = self { templates } else { &[] }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        match self {
+            PolicyValues::Texts(_, values) => values.len(),
+            PolicyValues::Numbers(_, values) => values.len(),
+            PolicyValues::Dates(_, values) => values.len(),
+            PolicyValues::Flags(values) | PolicyValues::Null(values) => values.len(),
+            PolicyValues::Networks(values) => values.len(),
+            PolicyValues::Binaries(values) => values.len(),
         }
     }
+
+    /// Returns whether the request's value `actual` matches any of the values. A value of the wrong type matches none.
+    /// `patterns` are the expanded [`PolicyValues::templates`].
+    pub(super) fn contain(&self, actual: &str, patterns: &[Cow<'_, Pattern>], budget: &Budget) -> bool {
+        match self {
+            PolicyValues::Texts(matching, _) => patterns.iter().any(|pattern| match matching {
+                Matching::Exact | Matching::Wildcards => pattern.matches(actual, budget),
+                Matching::IgnoreCase => pattern.equals_ignoring_case(actual, budget),
+                Matching::Arn => pattern.matches_arn(actual, budget),
+            }),
+            PolicyValues::Numbers(relation, numbers) => Number::parse(actual)
+                .is_ok_and(|actual| numbers.iter().any(|number| relation.holds(actual.cmp(number)))),
+            PolicyValues::Dates(relation, dates) => {
+                read_date(actual).is_some_and(|actual| dates.iter().any(|date| relation.holds(actual.cmp(date))))
+            }
+            PolicyValues::Flags(flags) => read_flag(actual).is_some_and(|actual| flags.contains(&actual)),
+            PolicyValues::Networks(networks) => actual
+                .parse::<IpAddr>()
+                .is_ok_and(|actual| networks.iter().any(|(network, bits)| is_within(*network, *bits, actual))),
+            PolicyValues::Binaries(values) => values.iter().any(|value| value == actual.trim_end_matches('=')),
+            PolicyValues::Null(flags) => flags.contains(&false),
+        }
+    }
+}
+
+fn read_each<T>(entry: &Entry<'_>, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, PolicyError> {
+    entry.values.iter().map(|value| read(value).ok_or_else(|| entry.invalid(value))).collect()
+}
+
+fn read_text(text: &str, matching: Matching, has_variables: bool) -> Option<Template> {
+    // Reject an incomplete ARN: it could never match, so a Deny that uses it would silently have no effect.
+    if matching == Matching::Arn && text != "*" && !is_complete_arn(text) && !text.contains(OPENING) {
+        return None;
+    }
+    Template::read(text, has_variables, matches!(matching, Matching::Wildcards | Matching::Arn)).ok()
+}
+
+fn read_flag(text: &str) -> Option<bool> {
+    [true, false].into_iter().find(|flag| text.eq_ignore_ascii_case(if *flag { "true" } else { "false" }))
+}
+
+fn read_network(text: &str) -> Option<(IpAddr, u32)> {
+    let (address, bits) = match text.split_once('/') {
+        Some((address, bits)) => (address.parse::<IpAddr>().ok()?, Some(bits.parse().ok()?)),
+        None => (text.parse().ok()?, None),
+    };
+    let bits_max = if address.is_ipv4() { 32 } else { 128 };
+    let bits = bits.unwrap_or(bits_max);
+    (bits <= bits_max).then_some((address, bits))
+}
+
+fn read_base64(text: &str) -> Option<String> {
+    let digits = text.trim_end_matches('=');
+    digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/')).then(|| digits.to_owned())
 }
 
 /// Parses seconds since the Unix epoch, with an optional fraction, into milliseconds.

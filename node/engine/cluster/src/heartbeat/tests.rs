@@ -78,7 +78,7 @@ fn heartbeat_omits_fields_that_the_cluster_format_version_does_not_support() {
             let advertised = (format >= ACCELERATOR_FORMAT).then_some((NodeId(2), address(2)));
             assert_eq!(node.accelerators.advertised(&node.catalog()), Vec::from_iter(advertised));
             assert_eq!(node.impairments.of(NodeId(2)).contains(&Impairment::DiskFull), format >= OPERATIONS_FORMAT);
-            assert_eq!(node.client.copy.newest_reported(), node.catalog().revision());
+            assert_eq!(crate::newest_reported_revision(&node), node.catalog().revision());
             let machines = [2, 3].map(|id| cluster.machines[&id].clock.wall_ms() - 1);
             assert_eq!(node.clocks(), machines, "expected the clocks as read 1 ms before the responses arrived");
 
@@ -90,6 +90,20 @@ fn heartbeat_omits_fields_that_the_cluster_format_version_does_not_support() {
             assert_eq!(node.clocks().len(), 1);
         });
     }
+}
+
+#[test]
+fn peer_that_responded_right_after_a_pause_is_marked_dead_after_the_usual_timeout() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        let node = cluster.node(1);
+        sleep(2 * SECOND).await;
+        node.heartbeats.discount_pause(60 * SECOND);
+        cluster.network.isolate(2);
+        assert_eq!(node.alive(), nodes(&[1, 2]));
+        sleep(ms(1_300)).await;
+        assert_eq!(node.alive(), nodes(&[1]));
+    });
 }
 
 #[test]

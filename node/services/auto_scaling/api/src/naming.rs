@@ -40,7 +40,7 @@ pub(crate) fn resource_id(resource: &ScalingResource) -> String {
 }
 
 /// Returns the `ScalableDimension` of a resource.
-pub(crate) fn dimension(resource: &ScalingResource) -> &'static str {
+pub fn dimension(resource: &ScalingResource) -> &'static str {
     match (resource.index.is_some(), resource.capacity_kind) {
         (false, CapacityKind::Read) => "dynamodb:table:ReadCapacityUnits",
         (false, CapacityKind::Write) => "dynamodb:table:WriteCapacityUnits",
@@ -61,13 +61,13 @@ pub(crate) fn uuid(kind: &str, number: u64, owner: &Owner) -> String {
 }
 
 /// Returns the ARN of the scalable target with id `number`.
-pub(crate) fn target_arn(number: u64, owner: &Owner) -> String {
+pub fn target_arn(number: u64, owner: &Owner) -> String {
     owner.arn("application-autoscaling", format_args!("{TARGET}{number:016x}"))
 }
 
 /// Extracts the id from a scalable target's ARN. Returns `None` if the ARN is malformed or has another region or
 /// account.
-pub(crate) fn target_number(arn: &str, owner: &Owner) -> Option<u64> {
+pub fn target_number(arn: &str, owner: &Owner) -> Option<u64> {
     let (_, text) = arn.rsplit_once(TARGET)?;
     let number = u64::from_str_radix(text, 16).ok()?;
     (target_arn(number, owner) == arn).then_some(number)

@@ -1,6 +1,7 @@
 //! The Application Auto Scaling API, which reads and changes scalable targets and scaling policies in the catalog. The
 //! catalog leader does the scaling.
 
+use crate::authorization;
 use http::{Response, request};
 use serde_json::Value;
 use stator_auto_scaling_api::{
@@ -8,10 +9,10 @@ use stator_auto_scaling_api::{
 };
 use stator_aws::{Error, memory};
 use stator_dynamodb_api::{ApiError, Operation as DynamoDbOperation};
-use stator_dynamodb_service::handler::{Extension, OperationHandler};
+use stator_dynamodb_service::handler::{Extension, OperationHandler, Rights};
 use stator_environment::BoxFuture;
 use stator_gateway::{
-    Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
+    Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
     reply::{self, JSON_1_1},
     target,
 };
@@ -37,21 +38,15 @@ impl Handler for AutoScaling {
         request.map(|operation| operation.metric_name().into())
     }
 
-    /// Only the tag operations name a target by its ARN. The others act on `*`.
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        let Some(operation) = request else { return Ok(()) };
-        let is_on_tags =
-            matches!(operation, Operation::ListTagsForResource | Operation::TagResource | Operation::UntagResource);
-        let fields: &[&str] = if is_on_tags { &["ResourceARN"] } else { &[] };
-        let action = Action { service: Self::NAME, name: operation.name() };
-        call.authorize_fields(action, fields, |_, arn| arn.to_owned())
+        request.map_or(Ok(()), |operation| authorization::authorize_request(operation, call))
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, ApiError> {
         let operation = request.ok_or(ApiError::UnknownOperation)?;
         let body = &call.admitted()?.body.bytes;
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
-        Ok(reply::typed(200, execute(call.gateway, operation, body).await?, JSON_1_1))
+        Ok(reply::typed(200, execute(call, operation, body).await?, JSON_1_1))
     }
 
     fn audit_parameters(&self, _: (&str, Category), _: &request::Parts, body: &[u8]) -> Value {
@@ -83,11 +78,13 @@ impl Service for AutoScaling {
 }
 
 /// Executes an operation and returns its reply body.
-async fn execute(gateway: &Gateway, operation: Operation, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+async fn execute(call: &Call<'_>, operation: Operation, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+    let gateway = call.gateway;
     let (deadline, owner) = (gateway.request_deadline(), gateway.owner()?);
     let Plan { change, reply } = operation.plan(body, &owner)?;
     let catalog = match change {
         Some(change) => {
+            authorization::authorize_change(operation, &change, call, deadline).await?;
             gateway.change_catalog(change, deadline, catalog_error).await?;
             gateway.tables.catalog()
         }
@@ -114,6 +111,7 @@ async fn replica_scaling(handler: &mut OperationHandler<'_>) -> Result<(), ApiEr
         DynamoDbOperation::UpdateTableReplicaAutoScaling => {
             let input = UpdateReplicaAutoScaling::parse(handler.body)?;
             let (owner, table) = (gateway.owner()?, handler.require_table(&input.table).await?);
+            Rights(handler.call).check_table(DynamoDbOperation::UpdateTable.name(), &table.name, None)?;
             for change in input.changes(&owner)? {
                 gateway.change_catalog(change, handler.deadline, catalog_error).await?;
             }

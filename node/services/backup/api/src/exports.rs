@@ -111,6 +111,11 @@ impl ExportTable {
         Ok(ExportTable { table, request, filter })
     }
 
+    /// Returns the bucket and the key prefix that the export writes to.
+    pub fn destination(&self) -> (&str, Option<&str>) {
+        (&self.request.bucket, self.request.prefix.as_deref())
+    }
+
     /// Rejects an export filter that does not match the table's key schema.
     pub fn check(&self, table: &TableDescription) -> Result<(), ApiError> {
         self.filter.as_ref().map_or(Ok(()), |filter| filter.check(&table.key))
@@ -216,6 +221,11 @@ impl DescribeExport {
             Some(DescribeExport { table: TableReference { given: table.to_owned(), name }, id: id.parse().ok()? })
         };
         request.members().text("ExportArn").and_then(parts).ok_or_else(|| ApiError::validation("Invalid Export ARN"))
+    }
+
+    /// Returns the export's ARN in its canonical form, which the request need not have used.
+    pub fn arn(&self, owner: &Owner) -> String {
+        format!("{}/export/{}", owner.table_arn(&self.table.name), self.id)
     }
 
     /// Writes the response body. Fails with `ExportNotFoundException` if the export does not exist.

@@ -14,7 +14,7 @@ use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_aws::render::{self, List, Object};
 use stator_backup_state::{
     BackupCatalog,
-    import::{Import, ImportChange, InputFormat, Request, TableParameters},
+    import::{Import, ImportChange, InputFormat, Request, Source, TableParameters},
 };
 use stator_catalog::{Catalog, Change, JobId, TableSpec};
 use stator_dynamodb_api::ApiError;
@@ -116,6 +116,11 @@ impl ImportTable {
         &self.spec.name
     }
 
+    /// Returns the objects to read.
+    pub fn source(&self) -> &Source {
+        &self.request.source
+    }
+
     /// Returns the catalog change that starts the import. `number` is the random part of the import's id.
     pub fn change(self, number: u32) -> Change {
         ImportChange::Start { request: self.request, table: Box::new(self.spec.into()), number }.into()
@@ -181,6 +186,11 @@ impl DescribeImport {
             Some(DescribeImport { table: table_reference(table).ok()?, id: id.parse().ok()? })
         };
         request.members().text("ImportArn").and_then(parts).ok_or_else(|| ApiError::validation("Invalid Import ARN"))
+    }
+
+    /// Returns the import's ARN in its canonical form, which the request need not have used.
+    pub fn arn(&self, owner: &Owner) -> String {
+        format!("{}/import/{}", owner.table_arn(&self.table.name), self.id)
     }
 
     /// Writes the response body. Fails with `ImportNotFoundException` if the import does not exist.

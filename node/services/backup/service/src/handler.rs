@@ -2,6 +2,7 @@
 //! leader does the work.
 
 mod backups;
+mod buckets;
 mod exports;
 mod imports;
 
@@ -10,9 +11,10 @@ use stator_backup_api::{BackupError, ContinuousBackups};
 use stator_catalog::CatalogRefusal;
 use stator_catalog::{Change, Outcome};
 use stator_cluster::ChangeError;
-use stator_dynamodb_api::{ApiError, Operation};
+use stator_dynamodb_api::{ApiError, Operation, operation::TableReference};
 use stator_dynamodb_service::handler::{Extension, OperationHandler};
 use stator_environment::BoxFuture;
+use stator_gateway::{ANY_RESOURCE, Action};
 use std::sync::Arc;
 
 /// The backup, export, import and bulk operations of DynamoDB's API. Without an archive, backups are unavailable.
@@ -57,6 +59,18 @@ impl BackupOperations {
     fn archive(&self) -> Result<&Archive, ApiError> {
         self.0.as_deref().ok_or_else(ApiError::unavailable)
     }
+}
+
+/// Authorizes ListExports or ListImports: on the table if the request names one, and otherwise on all resources.
+fn authorize_list(handler: &OperationHandler<'_>, table: Option<&TableReference>) -> Result<(), ApiError> {
+    let Some(table) = table else { return authorize_on(handler, ANY_RESOURCE) };
+    handler.check_owner(table)?;
+    handler.authorize_arn(&handler.gateway.owner()?.table_arn(&table.name), &table.name)
+}
+
+/// Authorizes the operation on a resource that belongs to no table.
+fn authorize_on(handler: &OperationHandler<'_>, arn: &str) -> Result<(), ApiError> {
+    Ok(handler.call.authorize(Action { service: "dynamodb", name: handler.operation.name() }, &arn)?)
 }
 
 /// Applies a catalog change of an export, import or bulk operation.

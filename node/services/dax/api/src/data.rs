@@ -26,9 +26,7 @@ use bytes::Bytes;
 use stator_catalog::{KeySchema, TableDescription};
 use stator_dax_protocol::{KeyTypes, Method, Request, Values, WireError, read_key};
 use stator_dynamodb_api::ApiError;
-use stator_dynamodb_api::operation::attributes::refuse_paths_into_keys;
 use stator_dynamodb_api::operation::{TableReference, Tables};
-use stator_expression::Projection;
 use stator_item::{Item, Key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,12 +108,6 @@ impl References {
         let mut item: Item = names.iter().cloned().zip(values.values.iter().cloned()).collect();
         item.extend(self.key(table, key)?);
         Ok(item)
-    }
-
-    /// Rejects projection paths that descend into key attributes. The partition cannot check this, because it does not
-    /// receive the projections of DAX requests.
-    fn check_projection(&self, table: &str, projection: Option<&Projection>) -> Result<(), ApiError> {
-        refuse_paths_into_keys(projection.into_iter().flat_map(Projection::paths), self.table(table)?)
     }
 }
 

@@ -3,12 +3,17 @@
 
 use http::{Response, request};
 use serde_json::Value;
-use stator_aws::{Error, memory};
-use stator_catalog::Change;
+use stator_aws::{Error, arn::Owner, memory, model::Input};
+use stator_catalog::{Catalog, Change};
 use stator_cluster::Accelerators;
-use stator_dax_api::control::{DaxFault, Operation, PlanOutcome, View};
+use stator_dax_api::{
+    control::{DaxFault, Operation, PlanOutcome, View},
+    generated::DescribeClustersRequest,
+};
+use stator_dax_state::DaxResources;
 use stator_gateway::{
-    Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
+    ANY_RESOURCE, Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Resource,
+    Service, find_tag, is_json,
     reply::{self, JSON_1_1},
     target,
 };
@@ -35,20 +40,43 @@ impl Handler for DaxControl {
 
     /// Only clusters have ARNs. Operations on parameter groups, subnet groups and events act on `*`.
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        let Some(operation) = request else { return Ok(()) };
-        let action = Action { service: Self::NAME, name: operation.name() };
-        call.authorize_fields(action, &["ClusterName", "ResourceName"], |owner, cluster| {
-            match cluster.starts_with("arn:") {
-                true => cluster.to_owned(),
-                false => owner.arn(Self::NAME, format_args!("cache/{}", cluster.to_ascii_lowercase())),
+        let Some(operation) = *request else { return Ok(()) };
+        let fields: &[&str] = match operation {
+            // `answer` authorizes it, because it has a list of names.
+            Operation::DescribeClusters => return Ok(()),
+            Operation::CreateCluster
+            | Operation::DecreaseReplicationFactor
+            | Operation::DeleteCluster
+            | Operation::IncreaseReplicationFactor
+            | Operation::RebootNode
+            | Operation::UpdateCluster => &["ClusterName"],
+            Operation::ListTags | Operation::TagResource | Operation::UntagResource => {
+                return call.authorize_fields(action(operation), &["ResourceName"], |_, arn| {
+                    Cluster::named(arn.split_once(":cache/").map_or(arn, |(_, name)| name))
+                });
             }
-        })
+            Operation::CreateParameterGroup
+            | Operation::CreateSubnetGroup
+            | Operation::DeleteParameterGroup
+            | Operation::DeleteSubnetGroup
+            | Operation::DescribeDefaultParameters
+            | Operation::DescribeEvents
+            | Operation::DescribeParameterGroups
+            | Operation::DescribeParameters
+            | Operation::DescribeSubnetGroups
+            | Operation::UpdateParameterGroup
+            | Operation::UpdateSubnetGroup => &[],
+        };
+        call.authorize_fields(action(operation), fields, |_, name| Cluster::named(name))
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, DaxFault> {
         let (gateway, body) = (call.gateway, &call.admitted()?.body.bytes);
         let operation = request.ok_or(Error::UnknownOperation)?;
         let _memory = RequestMemory::new(gateway, memory::of_json(body)).await?;
+        if operation == Operation::DescribeClusters {
+            authorize_describe_clusters(body, call)?;
+        }
         let deadline = gateway.request_deadline();
         let (owner, serving) = (gateway.owner()?, self.0.advertised(&gateway.tables.catalog()));
         let (is_secure, now_ms) = (gateway.settings.clients_use_tls, gateway.environment.clock.wall_ms());
@@ -79,5 +107,38 @@ impl Service for DaxControl {
 
     fn refuse(_: &Self::Request, _: &Gateway, fault: DaxFault) -> ErrorReply {
         reply::json_error(fault, JSON_1_1)
+    }
+}
+
+fn action(operation: Operation) -> Action<'static> {
+    Action { service: DaxControl::NAME, name: operation.name() }
+}
+
+/// Authorizes DescribeClusters on each cluster that it names, or on `*` if it lists all.
+fn authorize_describe_clusters(body: &[u8], call: &Call<'_>) -> Result<(), DaxFault> {
+    let action = action(Operation::DescribeClusters);
+    let names = DescribeClustersRequest::parse(body)?.cluster_names.unwrap_or_default();
+    if names.is_empty() {
+        call.authorize(action, &ANY_RESOURCE)?;
+    }
+    Ok(names.iter().try_for_each(|name| call.authorize(action, &Cluster::named(name)))?)
+}
+
+/// A DAX cluster as an IAM resource. Holds its name in lower case, as it is stored.
+struct Cluster(String);
+
+impl Cluster {
+    fn named(name: &str) -> Cluster {
+        Cluster(name.to_ascii_lowercase())
+    }
+}
+
+impl Resource for Cluster {
+    fn arn(&self, owner: &Owner) -> String {
+        owner.arn(DaxControl::NAME, format_args!("cache/{}", self.0))
+    }
+
+    fn tag<'a>(&'a self, catalog: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&catalog.section::<DaxResources>().clusters.get(&self.0)?.tags, key)
     }
 }

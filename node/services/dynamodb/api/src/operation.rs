@@ -7,6 +7,7 @@ pub mod attributes;
 pub mod batch_execute_statement;
 pub mod batch_get_item;
 pub mod batch_write_item;
+mod condition_keys;
 pub mod delete_item;
 pub mod execute_statement;
 pub mod execute_transaction;
@@ -39,6 +40,7 @@ pub mod write;
 pub use batch_execute_statement::{BatchExecuteStatement, FoundTables};
 pub use batch_get_item::BatchGetItem;
 pub use batch_write_item::BatchWriteItem;
+pub use condition_keys::{ConditionKeys, ItemAccess};
 pub use delete_item::DeleteItem;
 pub use execute_statement::{ExecuteStatement, Execution};
 pub use execute_transaction::{ExecuteTransaction, Transaction};
@@ -237,6 +239,9 @@ pub trait OneItem: Sized {
     /// [`Owner`](stator_aws::arn::Owner).
     fn table(&self) -> &TableReference;
 
+    /// Returns the IAM action that the request performs.
+    fn action(&self) -> TableAction<'_>;
+
     /// Returns the required read consistency. Writes return `Strong`.
     fn consistency(&self) -> ReadConsistency {
         ReadConsistency::Strong
@@ -263,8 +268,8 @@ pub trait ManyItems: Sized {
     /// [`Owner`](stator_aws::arn::Owner).
     fn table(&self) -> &TableReference;
 
-    /// Returns the name of the index to read, or `None` if the request reads the table itself.
-    fn index(&self) -> Option<&str>;
+    /// Returns the IAM action that the request performs.
+    fn action(&self) -> TableAction<'_>;
 
     /// Returns the requested read consistency.
     fn consistency(&self) -> ReadConsistency;

@@ -6,7 +6,7 @@ use stator_catalog::{Change, ExpectedPolicy, ResourcePolicy, ResourcePolicyChang
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_api::operation::streams::StreamReference;
 use stator_dynamodb_api::operation::{TableReference, model};
-use stator_policy::Policy;
+use stator_policy::{Kind, Policy};
 use std::sync::Arc;
 
 const EXPECTED_REVISION_ID: Member = Member::optional("ExpectedRevisionId", &Shape::String(StringRule::Length(1, 255)));
@@ -84,7 +84,8 @@ pub struct PolicyDocument {
 
 impl PolicyDocument {
     pub(crate) fn read(text: &str) -> Result<PolicyDocument, ApiError> {
-        let policy = Policy::parse(text).map_err(|error| ApiError::Validation(error.to_string()))?;
+        let policy = Policy::parse(text, Kind::Resource).and_then(|policy| policy.validate().map(|()| policy));
+        let policy = policy.map_err(|error| ApiError::Validation(error.to_string()))?;
         Ok(PolicyDocument { text: text.into(), policy })
     }
 }

@@ -7,6 +7,7 @@ use stator_aws::tags::TagChange;
 use stator_catalog::{Change, TableDescription};
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_api::operation::{TableReference, model};
+use stator_policy::Keys;
 
 static TAG_INPUT: Structure = Structure {
     name: "TagResourceInput",
@@ -58,6 +59,16 @@ impl ChangeTags {
             return Err(ApiError::validation("Atleast one Tag Key needs to be provided as Input."));
         }
         Ok(ChangeTags { table, tags: TagChange::untag(remove) })
+    }
+
+    /// Returns the request's `aws:RequestTag` and `aws:TagKeys` condition keys.
+    pub fn condition_keys(&self) -> Keys {
+        let TagChange { set, remove } = &self.tags;
+        if remove.is_empty() {
+            Keys::default().with_request_tags(set.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        } else {
+            Keys::default().with("aws:TagKeys", remove)
+        }
     }
 
     /// Returns the catalog change that sets or removes the tags.

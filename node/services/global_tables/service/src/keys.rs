@@ -1,4 +1,5 @@
-//! Copies access keys between two clusters when they are linked as regions, if both operators have opted in.
+//! Copies access keys between two clusters when they are linked as regions, if both operators have opted in. Only
+//! clusters whose format predates IAM do this. Others replicate their keys continuously (`iam.rs`).
 //!
 //! Keys are sent only over the connection between the clusters, on which both are authenticated by certificates. To
 //! link, one cluster issues a secret and the other presents it. The issuer sends its keys only to the cluster that
@@ -12,11 +13,10 @@ use crate::{
 use stator_catalog::{AccessKey, Catalog, RegionChange};
 use stator_cluster::Node;
 use stator_environment::RegionError;
+use stator_iam::replication::ORIGIN_MARKER;
 use stator_item::RegionId;
 use std::time::Duration;
 
-/// Appended to a copied key's description, followed by the name of the source region.
-const ORIGIN_MARKER: &str = ", copied from ";
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Total timeout for exchanging access keys with another region. It allows for retries, because the nodes of both
 /// clusters need a moment to learn that the regions are now linked.
@@ -28,6 +28,10 @@ pub(crate) async fn answer(node: &Node, from: RegionId, keys: Vec<AccessKey>) ->
     let Some(catalog) = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await else {
         return Answer::Refused("the remote region's catalog is unavailable".to_owned());
     };
+    // A copy would leave out the users' keys, or give them unrestricted access in the other region.
+    if catalog.format() >= stator_iam::FORMAT {
+        return Answer::Refused("the other cluster has IAM: upgrade all nodes of this cluster first".to_owned());
+    }
     let now_ms = node.environment().clock.wall_ms();
     let Some(region) = catalog.regions().with_id(from).filter(|region| region.may_copy_keys(&catalog, now_ms)) else {
         return Answer::Refused(

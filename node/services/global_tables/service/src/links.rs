@@ -7,6 +7,7 @@
 use crate::{
     conflicts::{self, ClusterConflicts, ConflictQuery},
     handshake,
+    iam::Progress,
     messages::{Answer, Message},
     metrics::Metrics,
     replica_health::ReplicaFailures,
@@ -63,12 +64,13 @@ impl HandshakeResult {
 pub struct Links {
     node: Arc<Node>,
     network: Arc<dyn Network>,
-    service: RegionService,
+    pub(crate) service: RegionService,
     pub(crate) metrics: Metrics,
     /// Limits the number of client requests that are being forwarded to other regions.
     pub(crate) forward_permits: Semaphore,
     pub(crate) split_tables: Mutex<SplitTables>,
     pub(crate) replica_failures: Mutex<ReplicaFailures>,
+    pub(crate) iam_progress: Mutex<Progress>,
     /// The latest error of each region whose recent handshakes with this node failed, by region name.
     pub(crate) unreachable: Mutex<BTreeMap<String, String>>,
 }
@@ -89,11 +91,13 @@ impl Links {
             forward_permits,
             split_tables,
             replica_failures,
+            iam_progress: Mutex::default(),
             unreachable,
         });
         node.run("split tables", links.clone().watch_split_tables());
         node.run("links", links.clone().sync_linked_regions());
         node.run("region handshakes", links.clone().run_handshakes());
+        node.run("IAM replication", links.clone().run_iam_replication());
         links
     }
 

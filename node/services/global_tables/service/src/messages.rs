@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{AccessKey, GlobalTable, LinkedRegion, TableDescription, TokenRange};
 use stator_commands::regions::ItemVersion;
 use stator_format::first_version;
+use stator_iam::replication::{Page, VersionVector};
 
 /// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub enum Message {
     /// is missing from the list, the sender has unlinked it.
     Handshake(Vec<LinkedRegion>),
     /// Sends the sender's access keys and requests the receiver's. Refused unless the regions were linked with key
-    /// copying enabled.
+    /// copying enabled, and refused by a cluster that has IAM.
     CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
@@ -37,6 +38,8 @@ pub enum Message {
     CopyPolicy { group: u128, document: String },
     /// Asks for the receiver's tables whose replica in the sender's region was deleted.
     ListFormerReplicas,
+    /// A request about the replication of IAM and access keys.
+    Iam(Box<crate::iam::Request>),
 }
 
 /// One region's view of a global table.
@@ -73,6 +76,9 @@ pub enum Answer {
     Denied(String),
     /// The global table id and the name of each table whose replica in the requesting region was deleted.
     FormerReplicas(Vec<(u128, String)>),
+    /// The IAM changes that the receiver has applied.
+    IamVersion(VersionVector),
+    IamPage(Box<Page>),
 }
 
 first_version!(1, Message => "cross-region message", Answer => "cross-region response");

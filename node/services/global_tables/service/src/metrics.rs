@@ -12,7 +12,7 @@ use prometheus_client::{
     },
 };
 use stator_catalog::Catalog;
-use std::{collections::BTreeSet, sync::atomic::AtomicU64};
+use std::{collections::BTreeSet, sync::atomic::AtomicU64, time::Duration};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct RegionLabel {
@@ -30,6 +30,8 @@ stator_environment::metrics! {
             "Client requests that were signed for the region, forwarded to it and answered",
         forwarded_requests_failed: Family<RegionLabel, Counter> =>
             "Client requests that were forwarded to the region and got no response",
+        iam_lag_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> =>
+            "Time since this node last found the same IAM changes here and in the region, in seconds",
         pub failing_replicas: Gauge => "Replicas in other regions that do not accept this node's writes",
         /// The region names that currently have metric series.
         labelled_regions: Mutex<BTreeSet<String>>,
@@ -55,6 +57,16 @@ impl Metrics {
             }
             is_linked
         });
+    }
+
+    /// Sets the lag of IAM replication with a region. `None` removes the series.
+    pub fn record_iam_lag(&self, region: &str, lag: Option<Duration>) {
+        let label = RegionLabel { region: region.to_owned() };
+        if let Some(lag) = lag {
+            self.iam_lag_seconds.get_or_create(&label).set(lag.as_secs_f64());
+        } else {
+            self.iam_lag_seconds.remove(&label);
+        }
     }
 
     /// Counts a client request that was forwarded to the region.

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, Change, ExpectedPolicy, ResourcePolicyChange, global_table};
 use stator_cluster::Node;
 use stator_item::{RegionId, TableId};
-use stator_policy::{Caller, Policy, Request};
-use std::{net::IpAddr, time::Duration};
+use stator_policy::{Action, Caller, Denial, Keys, Kind, Layer, Policy, Request};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 /// Timeout for another region's authorization decision. A client is waiting for the result.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,13 +35,65 @@ pub struct ReplicaAccess {
     pub is_secure: bool,
 }
 
-/// The sender of a request.
+/// The sender of a request. Add new variants at the end, because variants are encoded by position. A region that does
+/// not know a variant returns no decision.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Principal {
     /// The id of an access key. Each region decides for itself whether that is its root key.
     AccessKey(String),
-    /// The role session of a Lambda function.
+    /// The role session of a Lambda function, in a region without IAM.
     Session { role_arn: String, name: String },
+    /// An IAM user.
+    User { name: String, path: String, attributes: PrincipalAttributes },
+    /// A session of an IAM role. `aliases` are the other ARNs of an adopted role.
+    RoleSession { role_arn: String, name: String, aliases: Vec<String>, attributes: PrincipalAttributes },
+}
+
+/// The properties of a user or role session that a policy's conditions can test.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct PrincipalAttributes {
+    unique_id: Option<String>,
+    tags: BTreeMap<String, String>,
+    /// Condition keys such as `aws:SourceIdentity`, with their values.
+    keys: Vec<(String, Vec<String>)>,
+}
+
+impl PrincipalAttributes {
+    fn apply(&self, mut caller: Caller) -> Caller {
+        if let Some(id) = &self.unique_id {
+            caller = caller.with_id(id);
+        }
+        let caller = caller.with_tags(self.tags.clone());
+        self.keys.iter().fold(caller, |caller, (key, values)| caller.with_key(key, values.clone()))
+    }
+}
+
+impl Principal {
+    /// Describes `caller`, whose credentials are the long-term key `access_key` or were issued to it. The root and the
+    /// callers that predate IAM use the variants that older releases know.
+    pub fn of(caller: &Caller, access_key: &str) -> Principal {
+        let attributes = PrincipalAttributes {
+            unique_id: caller.unique_id().map(str::to_owned),
+            tags: caller.tags().clone(),
+            keys: caller.keys().entries().to_vec(),
+        };
+        if let Some((role_arn, name)) = caller.role_session() {
+            let (role_arn, name) = (role_arn.to_owned(), name.to_owned());
+            // Only a role that does not exist in IAM lacks an id.
+            if attributes.unique_id.is_none() {
+                return Principal::Session { role_arn, name };
+            }
+            let aliases = caller.role_aliases().map(str::to_owned).collect();
+            return Principal::RoleSession { role_arn, name, aliases, attributes };
+        }
+        let has_attributes = !attributes.tags.is_empty() || !attributes.keys.is_empty();
+        match caller.user_name().zip(caller.user_path()) {
+            Some((name, path)) if has_attributes || name != access_key || path != "/" => {
+                Principal::User { name: name.to_owned(), path: path.to_owned(), attributes }
+            }
+            _ => Principal::AccessKey(access_key.to_owned()),
+        }
+    }
 }
 
 /// Another region's decision on a [`ReplicaAccess`].
@@ -76,21 +128,22 @@ pub(crate) async fn authorize(node: &Node, access: &ReplicaAccess) -> Answer {
     else {
         return Answer::Done;
     };
-    let policy = match Policy::parse(&stored.document) {
+    let policy = match Policy::parse(&stored.document, Kind::Resource) {
         Ok(policy) => policy,
         Err(error) => return Answer::Refused(error.to_string()),
     };
     let caller = &caller(&catalog, &identity.account_id, &access.principal);
     let resource = &format!("arn:aws:dynamodb:{}:{}:table/{}", identity.region, identity.account_id, table.name);
     let (now_ms, is_secure, source) = (node.environment().clock.wall_ms(), access.is_secure, access.address);
-    let mut actions = access.actions.iter().map(|name| format!("dynamodb:{name}"));
-    match actions.find(|action| policy.denies(&Request { caller, action, resource, now_ms, is_secure, source })) {
+    let add_tag = |keys: Keys, (key, value): (&String, &String)| keys.with(&format!("aws:ResourceTag/{key}"), [value]);
+    let tags = table.tags.iter().fold(Keys::default(), add_tag);
+    let mut requests = access.actions.iter().map(|name| {
+        let action = Action { service: "dynamodb", name };
+        Request { caller, action, resource, now_ms, is_secure, source, region: &identity.region, context: &tags }
+    });
+    match requests.find(|request| policy.denies(request)) {
         None => Answer::Done,
-        Some(action) => Answer::Denied(format!(
-            "User: {} is not authorized to perform: {action} on resource: {resource} with an explicit deny in a \
-             resource-based policy",
-            caller.arn()
-        )),
+        Some(request) => Answer::Denied(Denial::Explicit(Layer::Resource).message(&request)),
     }
 }
 
@@ -101,6 +154,10 @@ fn caller(catalog: &Catalog, account: &str, principal: &Principal) -> Caller {
         }
         Principal::AccessKey(id) => Caller::user(account, id),
         Principal::Session { role_arn, name } => Caller::session(account, role_arn, name),
+        Principal::User { name, path, attributes } => attributes.apply(Caller::user(account, name).with_path(path)),
+        Principal::RoleSession { role_arn, name, aliases, attributes } => {
+            attributes.apply(Caller::session(account, role_arn, name).with_role_aliases(aliases))
+        }
     }
 }
 
@@ -132,7 +189,7 @@ pub(crate) async fn store_copied_policy(node: &Node, from: RegionId, group: u128
         return Answer::Done;
     }
     let document = document.replace(&format!(":dynamodb:{}:", source.name), &format!(":dynamodb:{}:", identity.region));
-    if let Err(error) = Policy::parse(&document) {
+    if let Err(error) = Policy::parse(&document, Kind::Resource) {
         return Answer::Refused(error.to_string());
     }
     let current = catalog.resource_policies().get(table.id, None);

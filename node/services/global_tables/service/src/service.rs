@@ -2,7 +2,7 @@
 
 use crate::{
     conflicts::Conflicts,
-    handshake, keys,
+    handshake, iam, keys,
     messages::{Answer, Message},
     policies,
     requests::{ClientRequest, ForwardedRequestHandler},
@@ -21,6 +21,7 @@ pub struct RegionService {
     pub(crate) node: Arc<Node>,
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) conflicts: Arc<Conflicts>,
+    pub(crate) iam_writer: Arc<iam::Writer>,
     /// The handler for forwarded client requests. Unset until the node serves clients.
     pub(crate) client_handler: Arc<OnceLock<Arc<dyn ForwardedRequestHandler>>>,
 }
@@ -28,7 +29,8 @@ pub struct RegionService {
 impl RegionService {
     pub fn new(node: Arc<Node>, registry: &mut Registry) -> RegionService {
         let conflicts = Arc::new(Conflicts::new(node.id(), registry));
-        RegionService { partition_client: node.partition_client(), node, conflicts, client_handler: Arc::default() }
+        let (partition_client, iam_writer) = (node.partition_client(), Arc::default());
+        RegionService { partition_client, node, conflicts, iam_writer, client_handler: Arc::default() }
     }
 
     async fn answer(&self, from: RegionId, message: Message) -> Answer {
@@ -45,6 +47,7 @@ impl RegionService {
                 policies::store_copied_policy(&self.node, from, group, &document).await
             }
             Message::ListFormerReplicas => split_tables::list_former_replicas(&self.node.catalog(), from),
+            Message::Iam(request) => iam::answer(&self.node, &self.iam_writer, from, *request).await,
         }
     }
 

@@ -29,9 +29,9 @@ pub(crate) type SplitTables = BTreeMap<RegionId, BTreeSet<TableId>>;
 
 impl Links {
     /// Returns one `problem: advice` line for each table that reuses the name of a global table without being part of
-    /// it.
+    /// it, and for each problem of IAM replication.
     pub fn warnings(&self, catalog: &Catalog) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.iam_warnings(catalog);
         for (region, tables) in self.split_tables.lock().iter() {
             let Some(region) = catalog.regions().with_id(*region) else { continue };
             let tables = tables.iter().filter_map(|table| catalog.table_by_id(*table));

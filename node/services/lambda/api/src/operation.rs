@@ -40,7 +40,7 @@ pub use layers::{
 pub use mappings::{
     create_mapping, create_mapping_error, describe_mapping, list_mappings, read_mapping_id, update_mapping,
 };
-pub use permissions::{add_permission, get_policy, remove_permission};
+pub use permissions::{add_permission, get_policy, policy_document, remove_permission};
 pub use provisioned::{ProvisionedView, configure_provisioned, put_provisioned, read_provisioned};
 pub use settings::{
     check_runtime_management, delete_concurrency, get_account_settings, get_concurrency, get_recursion_config,
@@ -89,6 +89,12 @@ impl ChangeRequest {
     pub fn runtime(&self) -> Option<&str> {
         let FunctionChangeKind::UpdateConfiguration(update) = &self.kind else { return None };
         update.runtime.as_deref()
+    }
+
+    /// Returns the execution role that an update sets, if any. The caller must check that it may be passed.
+    pub fn role(&self) -> Option<&str> {
+        let FunctionChangeKind::UpdateConfiguration(update) = &self.kind else { return None };
+        update.role.as_deref()
     }
 
     /// Returns the layers that the change sets, if any. The caller must check their total size.

@@ -93,7 +93,7 @@ impl CodeSource for Stubs {
 }
 
 impl CredentialIssuer for Stubs {
-    fn issue(&self, _: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
+    fn issue(&self, _: &Deployment) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
         let text = || "x".to_owned();
         let credentials = SessionCredentials {
             access_key_id: text(),
@@ -106,7 +106,7 @@ impl CredentialIssuer for Stubs {
 }
 
 impl LogSink for Stubs {
-    fn write(&self, _: &str, _: &str, _: u64, _: Vec<String>) {}
+    fn write(&self, _: &Deployment, _: &str, _: u64, _: Vec<String>) {}
 }
 
 fn zip(name: &str, content: &[u8]) -> Result<([u8; 32], Bytes), Box<dyn Error>> {
@@ -180,6 +180,7 @@ async fn measure_runtime(
         is_provisioned: false,
         revision: "1".to_owned(),
         open_network: false,
+        role: String::new(),
         log_group: "/aws/lambda/measured".to_owned(),
     });
     let invoke = |number: usize| {

@@ -17,6 +17,8 @@ pub struct Deployment {
     pub function_id: u64,
     /// The function version: `$LATEST` or a number.
     pub version: String,
+    /// The ARN of the version's execution role.
+    pub role: String,
     /// The runtime identifier from CreateFunction, such as `python3.12`, `nodejs22.x` or `provided.al2023`.
     pub runtime: String,
     pub handler: String,
@@ -175,15 +177,15 @@ pub struct CredentialsError(pub String);
 
 /// Issues temporary credentials for function instances.
 pub trait CredentialIssuer: Send + Sync + 'static {
-    /// Issues credentials for one instance of the function with this [`Deployment::function_id`].
-    fn issue(&self, function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>>;
+    /// Issues credentials for one instance of a function version.
+    fn issue(&self, deployment: &Deployment) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>>;
 }
 
 /// Receives the log lines that functions print.
 pub trait LogSink: Send + Sync + 'static {
-    /// Appends lines to a log stream in order. Must not block: if its buffer is full, the sink drops lines and counts
-    /// them.
-    fn write(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>);
+    /// Appends lines in order to a stream of the deployment's log group. Must not block: if its buffer is full, the
+    /// sink drops lines and counts them.
+    fn write(&self, deployment: &Deployment, stream: &str, at_ms: u64, lines: Vec<String>);
 }
 
 /// Serves Stator's API to functions.

@@ -1,7 +1,7 @@
 //! Captures an instance's output. Sends complete lines to the log sink, and keeps the last 4 KB for the Invoke
 //! response.
 
-use crate::deployment::LogSink;
+use crate::deployment::{Deployment, LogSink};
 use parking_lot::Mutex;
 use rustix::{fd::OwnedFd, io::Errno};
 use stator_environment::Clock;
@@ -32,7 +32,7 @@ pub(crate) struct InstanceLog {
     lines: Mutex<LineBuffer>,
     sink: Arc<dyn LogSink>,
     clock: Arc<dyn Clock>,
-    group: String,
+    deployment: Arc<Deployment>,
     stream: String,
 }
 
@@ -42,13 +42,13 @@ impl InstanceLog {
         pipe: Option<OwnedFd>,
         sink: Arc<dyn LogSink>,
         clock: Arc<dyn Clock>,
-        group: String,
+        deployment: Arc<Deployment>,
         stream: String,
     ) -> io::Result<InstanceLog> {
         let buffer = if pipe.is_some() { vec![0; PIPE_BYTES] } else { Vec::new() };
         let lines = LineBuffer { tail: VecDeque::new(), unfinished: Vec::new(), ended: false, buffer };
         let pipe = pipe.map(pipe::Receiver::from_owned_fd).transpose()?;
-        Ok(InstanceLog { pipe, lines: Mutex::new(lines), sink, clock, group, stream })
+        Ok(InstanceLog { pipe, lines: Mutex::new(lines), sink, clock, deployment, stream })
     }
 
     /// Reads the instance's output until every process has closed the pipe.
@@ -134,7 +134,7 @@ impl InstanceLog {
 
     fn send_to_sink(&self, lines: Vec<String>) {
         if !lines.is_empty() {
-            self.sink.write(&self.group, &self.stream, self.clock.wall_ms(), lines);
+            self.sink.write(&self.deployment, &self.stream, self.clock.wall_ms(), lines);
         }
     }
 }

@@ -129,7 +129,7 @@ impl Starter {
             RuntimeFamily::Provided | RuntimeFamily::Wasm => None,
         };
         let (code, layers) = self.phase("code", acquire_code(&machine.code, deployment)).await?;
-        let credentials = self.phase("credentials", self.credentials.issue(deployment.function_id)).await?;
+        let credentials = self.phase("credentials", self.credentials.issue(deployment)).await?;
         let id = format!("{:032x}", self.environment.random.next_u128());
         let stream = self.log_stream_name(deployment, &id);
         let start = |error: io::Error| RunError::Start(error.to_string());
@@ -158,14 +158,9 @@ impl Starter {
             None => take_listeners(&mut sandbox).map_err(start)?,
         };
         let pipe = sandbox.log.take().ok_or_else(|| RunError::Start("the sandbox has no log pipe".to_owned()))?;
-        let log = InstanceLog::new(
-            Some(pipe),
-            self.logs.clone(),
-            self.environment.clock.clone(),
-            deployment.log_group.clone(),
-            stream,
-        )
-        .map_err(start)?;
+        let log =
+            InstanceLog::new(Some(pipe), self.logs.clone(), self.environment.clock.clone(), deployment.clone(), stream)
+                .map_err(start)?;
         let scratch = (!machine.layers.namespaces).then_some(layout.scratch);
         Ok(self.spawn_instance_tasks(
             deployment,
@@ -196,8 +191,8 @@ impl Starter {
         let program = self.phase("compile", program).await?;
         let stream = self.log_stream_name(deployment, &format!("{:032x}", self.environment.random.next_u128()));
         let variables = module_variables(deployment, &self.settings.region, &stream);
-        let (clock, group) = (self.environment.clock.clone(), deployment.log_group.clone());
-        let log = InstanceLog::new(None, self.logs.clone(), clock, group, stream).map_err(start)?;
+        let clock = self.environment.clock.clone();
+        let log = InstanceLog::new(None, self.logs.clone(), clock, deployment.clone(), stream).map_err(start)?;
         let (exchange, started) = Exchange::new();
         // A WebAssembly module has no network access and cannot use credentials. So it gets none, and its instance
         // never has to be replaced because they expire.

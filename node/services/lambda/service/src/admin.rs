@@ -7,6 +7,7 @@ pub use lags::{list_mapping_lags, own_mapping_lags};
 use crate::log_group;
 use stator_admin_common::{newest_catalog, unavailable};
 use stator_aws::ErrorResponse;
+use stator_catalog::Catalog;
 use stator_cluster::Node;
 use stator_lambda_state::LambdaCatalog;
 use stator_logs_api::LogsError;
@@ -14,13 +15,18 @@ use stator_logs_service::Logs;
 use stator_proto::admin::{FindLogsReply, FindLogsRequest, LogEvent};
 use tonic::Status;
 
+/// Returns the name of the log group that [`find_logs`] searches.
+pub fn current_log_group(catalog: &Catalog, function: &str) -> String {
+    let version = catalog.functions().get(function).and_then(|record| record.version(None));
+    log_group(function, version.map(|version| &**version))
+}
+
 /// Returns a function's log events. This also works for a deleted function while its log is retained.
 pub async fn find_logs(node: &Node, logs: &Logs, request: FindLogsRequest) -> Result<FindLogsReply, Status> {
     let FindLogsRequest { function, filter, start_ms, next_token } = request;
     let catalog = newest_catalog(node).await;
     let record = catalog.functions().get(&function);
-    let version = record.and_then(|record| record.version(None)).map(|version| &**version);
-    let group = log_group(&function, version);
+    let group = current_log_group(&catalog, &function);
     let token = (!next_token.is_empty()).then_some(next_token);
     match logs.find(&group, &filter, start_ms, token.as_deref()).await {
         Ok(found) => {

@@ -3,12 +3,14 @@
 mod changes;
 mod layers;
 mod mappings;
+mod permissions;
 mod provisioned;
 mod tags;
 
 use crate::{
     code::CODE_PATH,
     functions::{Functions, LambdaResponse, RequestContext},
+    permissions::{FunctionResource, caller::lambda_action},
 };
 use bytes::Bytes;
 use stator_aws::{
@@ -18,6 +20,7 @@ use stator_aws::{
 };
 use stator_catalog::Catalog;
 use stator_cluster::{ChangeError, Deadline};
+use stator_gateway::Call;
 use stator_lambda_api::{FunctionReference, LambdaError, generated::*, operation::*};
 use stator_lambda_state::{Function, LambdaCatalog};
 use std::sync::Arc;
@@ -35,9 +38,10 @@ pub(crate) fn change_error(error: ChangeError) -> LambdaError {
 }
 
 impl Functions {
-    /// Handles an authenticated Lambda API request.
+    /// Handles a Lambda API request whose own action has been authorized.
     pub async fn answer(
         &self,
+        call: &Call<'_>,
         operation: Operation,
         request: &HttpRequest<'_>,
         context: RequestContext<'_>,
@@ -53,8 +57,9 @@ impl Functions {
             }
             _ => self.settings.control_timeout,
         };
-        let call = ControlCall { functions: self, request, owner: self.owner()?, deadline: self.deadline(timeout) };
-        let body = call.answer(operation, context.host).await?;
+        let (owner, deadline) = (self.owner()?, self.deadline(timeout));
+        let body =
+            ControlCall { functions: self, call, request, owner, deadline }.answer(operation, context.host).await?;
         let content_type = ("content-type", CONTENT_TYPE.to_owned());
         let headers = if body.is_empty() { Vec::new() } else { vec![content_type] };
         Ok(LambdaResponse { status: operation.status(), headers, body: body.into(), stream: None })
@@ -74,14 +79,15 @@ impl Functions {
 }
 
 /// One request that reads or changes functions or event source mappings.
-struct ControlCall<'a> {
+struct ControlCall<'a, 'c> {
     functions: &'a Functions,
+    call: &'a Call<'c>,
     request: &'a HttpRequest<'a>,
     owner: Owner,
     deadline: Deadline,
 }
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     async fn answer(&self, operation: Operation, host: &str) -> Body {
         let (owner, code_bytes_max) = (&self.owner, self.functions.settings.code_bytes_max);
         match operation {
@@ -207,7 +213,12 @@ impl ControlCall<'_> {
     async fn get_function(&self, host: &str) -> Body {
         let (function, reference) = self.read_function().await?;
         let view = VersionView::resolve(&function, reference.qualifier.as_deref())?;
-        Ok(get_function(&view, self.code_location(&view.version.code.sha256, host)?, &self.owner).to_json())
+        let mut response = get_function(&view, self.code_location(&view.version.code.sha256, host)?, &self.owner);
+        // As in Lambda, the tags need their own permission.
+        if !self.call.is_allowed(lambda_action("ListTags"), &FunctionResource::new(&function.name, None), &()) {
+            response.tags = None;
+        }
+        Ok(response.to_json())
     }
 
     /// Returns a temporary URL on `host` for downloading the zip file with this hash.

@@ -7,13 +7,14 @@ use crate::{
     events::{AGE_S_MAX, STEP_TIMEOUT, event_settings},
     functions::Functions,
     invoke::{CompletedCall, Event, function_error_header},
+    permissions::RoleSession,
     queue::{Delivery, QueueEntry, STORED_BYTES_MAX},
 };
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use stator_aws::{arn::Owner, date_time};
-use stator_catalog::{Catalog, TableDescription};
+use stator_catalog::TableDescription;
 use stator_changelog::{ChangedBy, HOPS_MAX};
 use stator_cluster::{Consistency, Deadline};
 use stator_commands::{
@@ -26,8 +27,8 @@ use stator_lambda_api::{
     LambdaError, function_arn, lineage,
     operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
 };
-use stator_lambda_state::{Function, LATEST};
-use stator_policy::{Caller, Policy, Request};
+use stator_lambda_state::{Function, FunctionVersion, LATEST, ResolvedQualifier};
+use std::sync::Arc;
 
 /// Maximum size of the `record` attribute in a destination table. Leaves space for the item's key and other attributes.
 const ITEM_RECORD_BYTES_MAX: usize = ITEM_BYTES_MAX - 1_024;
@@ -110,18 +111,24 @@ impl Destinations<'_> {
             // The destination is itself part of this recursive loop, so a message to it would continue the loop.
             return Vec::new();
         }
+        // The messages are sent as the role of the version that ran.
+        let executed = match outcome {
+            FinalOutcome::Succeeded(call) | FinalOutcome::Failed(call) => version_of(function, Some(&call.version)),
+            FinalOutcome::TooOld | FinalOutcome::RecursiveLoop => None,
+        };
+        let version = version_of(function, queued.qualifier.as_deref());
+        let role = executed.or(version).map(|version| version.configuration.role.clone()).unwrap_or_default();
         let message = |arn: String, payload: Bytes| {
             let trace_id = lineage::with_hops(&queued.event.trace_id, &function.name, hops.saturating_add(1));
             let event = Event { request_id: self.functions.new_request_id(), payload, trace_id, client_context: None };
-            let role = function.latest.configuration.role.clone();
             let mut message = QueueEntry::new(function, None, event, self.functions.environment.clock.wall_ms());
-            message.delivery = Some(Delivery { arn, role, request_id: queued.event.request_id.clone() });
+            message.delivery = Some(Delivery { arn, role: role.clone(), request_id: queued.event.request_id.clone() });
             message
         };
         let settings = event_settings(function, queued.qualifier.as_deref());
         let (destination, letter_target) = match outcome {
             FinalOutcome::Succeeded(_) => (settings.on_success, None),
-            _ => (settings.on_failure, dead_letter(function, queued.qualifier.as_deref())),
+            _ => (settings.on_failure, version.and_then(|version| version.configuration.dead_letter.clone())),
         };
         let record = destination.map(|arn| {
             let bytes_max = match Destination::parse(&arn, &self.owner) {
@@ -205,6 +212,7 @@ impl Destinations<'_> {
         match Destination::parse(&delivery.arn, &self.owner) {
             Some(Destination::Function(reference)) => match functions.resolve(&reference, deadline).await {
                 Ok(function) => {
+                    self.authorize(message, delivery, |role| role.authorize_invoke(&reference))?;
                     let event = Event { request_id: functions.new_request_id(), ..message.event.clone() };
                     functions.accept(&function, reference.qualifier.as_deref(), event, deadline).await?;
                     Ok(DeliveryResult::Delivered)
@@ -221,13 +229,9 @@ impl Destinations<'_> {
                 if !table.has_only_string_hash_key() {
                     return rejected("the table must have a string hash key and no range key");
                 }
-                let (catalog, now_ms) = (functions.tables.catalog(), functions.environment.clock.wall_ms());
-                if functions.settings.policies_are_enforced
-                    && denies_put_item(&catalog, &table, &message.function, &delivery.role, now_ms)
-                {
-                    return rejected("the table's policy denies PutItem to the function's role");
-                }
-                match self.write_items(&table, message, &delivery.request_id, deadline).await {
+                let items = items_of(&table, message, &delivery.request_id);
+                self.authorize(message, delivery, |role| role.authorize_items(&table, &items))?;
+                match self.write_items(&table, message, &items, deadline).await {
                     Ok(()) => Ok(DeliveryResult::Delivered),
                     Err(Refusal::Invalid(reason)) => Ok(DeliveryResult::Rejected(reason)),
                     Err(refusal) => Err(refusal.into()),
@@ -236,6 +240,7 @@ impl Destinations<'_> {
             Some(Destination::Bucket(bucket)) => {
                 // The key is the same in every attempt, so a retry adds no second object.
                 let key = record_key(&format!("async/{}", message.function), message.accepted_ms, &delivery.request_id);
+                self.authorize(message, delivery, |role| role.authorize_object(&bucket, &key))?;
                 // Retry every error, because a missing or denied bucket may be a fault in this node's setup.
                 let written = put_record(&*functions.buckets, &bucket, &key, message.event.payload.clone()).await;
                 written.map(|()| DeliveryResult::Delivered).map_err(|error| LambdaError::Service(error.to_string()))
@@ -244,36 +249,38 @@ impl Destinations<'_> {
         }
     }
 
-    /// Writes a message to a destination table, keyed by the event's request id so that a repeated delivery adds no
-    /// item. A dead-letter message that is too large for one item is split, and its further parts get the keys `ID#2`,
-    /// `ID#3` and so on.
+    /// Fails unless the role of the message's function may deliver it. A denial is retried like any other error,
+    /// because it may last only while the role's policies are being replaced.
+    fn authorize(
+        &self,
+        message: &QueueEntry,
+        delivery: &Delivery,
+        authorize: impl FnOnce(&RoleSession<'_>) -> Result<(), String>,
+    ) -> Result<(), LambdaError> {
+        if !self.functions.settings.policies_are_enforced {
+            return Ok(());
+        }
+        let (catalog, now_ms) = (self.functions.tables.catalog(), self.functions.environment.clock.wall_ms());
+        let session = RoleSession::new(&catalog, &message.function, &delivery.role, now_ms);
+        authorize(&session).map_err(LambdaError::Service)
+    }
+
+    /// Writes the items of a message to a destination table.
     async fn write_items(
         &self,
         table: &TableDescription,
         message: &QueueEntry,
-        request_id: &str,
+        items: &[Item],
         deadline: Deadline,
     ) -> Result<(), Refusal> {
-        let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
-        let count = parts.len();
         // Write the message's first part last, so that a reader who sees it also finds all other parts.
-        for (index, part) in parts.into_iter().enumerate().rev() {
-            let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
-            let mut item = Item::from([
-                ("functionName".to_owned(), Value::String(message.function.clone())),
-                ("record".to_owned(), part),
-            ]);
-            if count > 1 {
-                item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
-            }
-            // Insert the table's key attribute last, because it may have the same name as another attribute of the item
-            // and must not be overwritten.
-            item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
-            let key = Key { hash: KeyPart::String(id), range: None };
+        for item in items.iter().rev() {
+            let Some(Value::String(id)) = item.get(&table.key.hash.name) else { continue };
+            let key = Key { hash: KeyPart::String(id.clone()), range: None };
             let route = (table.id, key.token());
             let by = ChangedBy::from_hops(lineage::hops(&message.event.trace_id));
             let options = WriteOptions { by, ..WriteOptions::default() };
-            let put = Put { key, item: item_encoding(&item).into(), options };
+            let put = Put { key, item: item_encoding(item).into(), options };
             self.functions.partition_client.ask(route, put, Consistency::Strong, deadline).await?;
         }
         Ok(())
@@ -287,17 +294,27 @@ impl Functions {
     }
 }
 
-/// Returns whether a destination table's policy denies `PutItem` to a function. `role` is the ARN of the function's
-/// execution role.
-pub fn denies_put_item(catalog: &Catalog, table: &TableDescription, function: &str, role: &str, now_ms: u64) -> bool {
-    let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
-    // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
-    let (Ok(policy), Some(identity)) = (Policy::parse(&stored.document), catalog.identity()) else { return true };
-    let owner = Owner::new(&identity.region, &identity.account_id);
-    let (caller, resource) = (Caller::session(&owner.account_id, role, function), owner.table_arn(&table.name));
-    // The node itself performs the write, so the request has no source address and counts as secure.
-    let action = "dynamodb:PutItem";
-    policy.denies(&Request { caller: &caller, action, resource: &resource, now_ms, is_secure: true, source: None })
+/// Returns the items for a message, keyed by the event's request id so that a repeated delivery adds no item. A
+/// dead-letter message that is too large for one item is split, and its further parts get the keys `ID#2`, `ID#3` and
+/// so on.
+fn items_of(table: &TableDescription, message: &QueueEntry, request_id: &str) -> Vec<Item> {
+    let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
+    let count = parts.len();
+    let item = |(index, part): (usize, Value)| {
+        let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
+        let mut item = Item::from([
+            ("functionName".to_owned(), Value::String(message.function.clone())),
+            ("record".to_owned(), part),
+        ]);
+        if count > 1 {
+            item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
+        }
+        // Insert the table's key attribute last, because it may have the same name as another attribute of the item
+        // and must not be overwritten.
+        item.insert(table.key.hash.name.clone(), Value::String(id));
+        item
+    };
+    parts.into_iter().enumerate().map(item).collect()
 }
 
 /// Serializes the non-empty JSON object `record` with the payloads appended as fields. Payloads that do not fit in
@@ -341,14 +358,12 @@ fn split(payload: &Bytes, bytes_max: usize) -> Vec<Value> {
     parts
 }
 
-/// Returns the ARN of a function version's dead-letter target.
-fn dead_letter(function: &Function, qualifier: Option<&str>) -> Option<String> {
-    use stator_lambda_state::ResolvedQualifier;
-    let version = match function.resolve_qualifier(qualifier.unwrap_or(LATEST))? {
-        ResolvedQualifier::Latest(version) | ResolvedQualifier::Version(_, version) => version,
-        ResolvedQualifier::Alias(alias) => function.version(alias.version)?,
-    };
-    version.configuration.dead_letter.clone()
+/// Returns the version that a qualifier names. For a weighted alias, this is its primary version.
+fn version_of<'f>(function: &'f Function, qualifier: Option<&str>) -> Option<&'f Arc<FunctionVersion>> {
+    match function.resolve_qualifier(qualifier.unwrap_or(LATEST))? {
+        ResolvedQualifier::Latest(version) | ResolvedQualifier::Version(_, version) => Some(version),
+        ResolvedQualifier::Alias(alias) => function.version(alias.version),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! The Lambda API, whose request paths start with an API version date such as `/2015-03-31`.
 
-use crate::{CODE_PATH, Functions, LambdaResponse, RequestContext, streaming::ResponseStream};
+use crate::{
+    CODE_PATH, Functions, LambdaResponse, RequestContext, credentials::function_session, permissions::caller,
+    streaming::ResponseStream,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use serde_json::Value;
 use stator_audit::truncate_text;
@@ -9,24 +12,17 @@ use stator_aws::{
     arn::Owner,
     memory,
     rest::{Header, HttpRequest, RouteMatch, query},
-    sigv4::Credential,
 };
-use stator_catalog::Catalog;
 use stator_environment::BoxFuture;
 use stator_gateway::{
-    ANY_RESOURCE, Action, Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, OpenSession,
-    PendingReply, ReplyBody, RequestId, RequestMemory, Service, Session, parameter_name, reply,
-    wait_for_end_of_overdraft,
+    Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, OpenSession, PendingReply, ReplyBody,
+    RequestId, RequestMemory, Service, parameter_name, reply, wait_for_end_of_overdraft,
 };
 use stator_lambda_api::{
-    CODE_BODY_BYTES_MAX, FunctionReference, LambdaError, LayerReference, Operation, SessionKey, function_arn,
-    is_lambda_path, layer_arn,
+    CODE_BODY_BYTES_MAX, LambdaError, Operation, is_lambda_path,
     lineage::{self, TRACE_HEADER},
-    mapping_arn,
-    operation::TaggedResource,
     route,
 };
-use stator_lambda_state::LambdaCatalog;
 use std::{borrow::Cow, pin::pin, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +30,8 @@ const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The `Retry-After` value for throttled requests, in seconds.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
+/// Maximum size in bytes of a request body that is parsed before memory has been reserved for it.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 /// The request fields that may appear in the audit log. Function code, environment variables and event filters are
 /// never logged.
 const AUDITED_FIELDS: Allowlist = Allowlist {
@@ -79,30 +77,10 @@ impl Handler for Lambda {
     }
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        let (Some(routed), Some(operation)) = (request, Self::operation(request)) else { return Ok(()) };
-        let name: &str = if is_invoke(routed.operation) { "InvokeFunction" } else { &operation };
-        let action = Action { service: Self::NAME, name };
-        let arn = match routed.members.first() {
-            Some(("UUID", id)) => call.gateway.owner()?.arn(Self::NAME, format_args!("event-source-mapping:{id}")),
-            Some(("Resource", arn)) => tagged_arn(&call.gateway.owner()?, arn),
-            Some(("LayerName", _)) if routed.operation == Operation::ListLayerVersions => ANY_RESOURCE.to_owned(),
-            Some(("LayerName", layer)) => {
-                let version = routed.members.get(1).and_then(|(_, number)| number.parse().ok());
-                layer_resource_arn(&call.gateway.owner()?, layer, version)
-            }
-            None if routed.operation == Operation::GetLayerVersionByArn => {
-                let parameters = query(call.head.uri.query().unwrap_or_default());
-                let given = parameters.iter().find(|(name, _)| name == "Arn").map_or("", |(_, arn)| arn);
-                let arn = layer_resource_arn(&call.gateway.owner()?, given, None);
-                return call.authorize(Action { service: Self::NAME, name: "GetLayerVersion" }, &arn.as_str());
-            }
-            Some((_, function)) => resource_arn(&call.gateway.owner()?, function, qualifier(call.head)),
-            None if routed.operation == Operation::CreateFunction => {
-                return call.authorize_fields(action, &["FunctionName"], |owner, name| resource_arn(owner, name, None));
-            }
-            None => ANY_RESOURCE.to_owned(),
-        };
-        call.authorize(action, &arn.as_str())
+        match request {
+            Some(routed) if !is_large_creation(routed, call)? => authorize_operation(routed, call),
+            _ => Ok(()),
+        }
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, LambdaError> {
@@ -119,6 +97,9 @@ impl Handler for Lambda {
             wait_for_end_of_overdraft(call).await?;
         }
         let _memory = RequestMemory::new(call.gateway, parsed_bytes(routed.operation, &admitted.body.bytes)?).await?;
+        if is_large_creation(routed, call)? {
+            authorize_operation(routed, call)?;
+        }
         let parameters = query(head.uri.query().unwrap_or_default());
         let request =
             HttpRequest { path: &routed.members, query: &parameters, header: &headers, body: &admitted.body.bytes };
@@ -126,7 +107,7 @@ impl Handler for Lambda {
         let (host, trace) = (host.unwrap_or_default(), trusted_trace(call));
         let disconnected = &CancellationToken::new();
         let context = RequestContext { request_id: call.id.as_str(), host, trace_id: trace.as_deref(), disconnected };
-        let answering = functions.answer(routed.operation, &request, context);
+        let answering = functions.answer(call, routed.operation, &request, context);
         let LambdaResponse { status, headers, body, stream } = watch_client(call, disconnected, answering).await?;
         let mut response =
             reply::plain(status, stream.map_or_else(|| body.into(), |stream| send_stream(call, *stream)));
@@ -181,7 +162,19 @@ impl Service for Lambda {
     }
 }
 
-/// Returns whether the operation can call a function synchronously. Both such operations have the same IAM action.
+fn authorize_operation(routed: &RouteMatch<Operation>, call: &Call<'_>) -> Result<(), Error> {
+    let (parameters, headers) = (query(call.head.uri.query().unwrap_or_default()), Headers(&call.head.headers));
+    let body = &call.admitted()?.body.bytes;
+    let request = HttpRequest { path: &routed.members, query: &parameters, header: &headers, body };
+    caller::authorize(call, routed.operation, &request)
+}
+
+/// Returns whether the request must be authorized only after memory has been reserved, because the decision parses it.
+fn is_large_creation(routed: &RouteMatch<Operation>, call: &Call<'_>) -> Result<bool, Error> {
+    Ok(routed.operation == Operation::CreateFunction && call.admitted()?.body.bytes.len() > UNRESERVED_BYTES_MAX)
+}
+
+/// Returns whether the operation can call a function synchronously.
 fn is_invoke(operation: Operation) -> bool {
     matches!(operation, Operation::Invoke | Operation::InvokeWithResponseStream)
 }
@@ -209,16 +202,6 @@ fn send_stream(call: &Call<'_>, stream: ResponseStream) -> ReplyBody {
     body
 }
 
-/// Returns the temporary credentials that belong to a function's access key id. They become invalid when the function
-/// is deleted.
-fn function_session(catalog: &Catalog, access_key: &str, now_ms: u64) -> Option<Session> {
-    let session = SessionKey::of(catalog, now_ms)?.open(access_key, now_ms)?;
-    let function = catalog.functions().iter().find(|function| function.id == session.function)?;
-    let credential =
-        Credential { secret: session.secret.into(), session_token: Some(session.token.into()), disabled: false };
-    Some(Session { credential, role_arn: function.latest.configuration.role.clone(), name: function.name.clone() })
-}
-
 /// Returns the request's trace header. Its loop-detection counter (the number of preceding invocations) is removed
 /// unless a function sent the request, because any other client could forge it.
 fn trusted_trace(call: &Call<'_>) -> Option<String> {
@@ -231,27 +214,6 @@ fn trusted_trace(call: &Call<'_>) -> Option<String> {
 
 fn qualifier(head: &request::Parts) -> Option<String> {
     query(head.uri.query()?).into_iter().find(|(name, _)| name == "Qualifier").map(|(_, qualifier)| qualifier)
-}
-
-/// Returns the ARN of a function that is given in any of Lambda's forms. Any other text is returned unchanged.
-fn resource_arn(owner: &Owner, given: &str, qualifier: Option<String>) -> String {
-    let Some(function) = FunctionReference::parse(given) else { return given.to_owned() };
-    function_arn(owner, &function.name, function.qualifier.or(qualifier).as_deref())
-}
-
-/// Returns the canonical form of the `Resource` of a tag operation. An invalid one is returned unchanged.
-fn tagged_arn(owner: &Owner, given: &str) -> String {
-    match TaggedResource::parse(given, owner) {
-        Ok(TaggedResource::Function(function)) => function.arn(owner),
-        Ok(TaggedResource::Mapping(id)) => mapping_arn(owner, id),
-        Err(_) => given.to_owned(),
-    }
-}
-
-/// Returns the ARN of a layer or layer version that is given by name or ARN. Any other text is returned unchanged.
-fn layer_resource_arn(owner: &Owner, given: &str, version: Option<u64>) -> String {
-    let Some(layer) = LayerReference::parse(given) else { return given.to_owned() };
-    layer_arn(owner, layer.name, version.or(layer.version))
 }
 
 /// Returns the bytes of memory to reserve for the parsed form of a request body.
@@ -325,14 +287,5 @@ mod tests {
     fn authentication_error_uses_lambda_status_and_error_type() {
         let wire = LambdaError::from(Error::MissingAuthenticationToken).into_response(&Owner::new("", ""));
         assert_eq!((wire.status, wire.short_name()), (403, "MissingAuthenticationTokenException"));
-    }
-
-    #[test]
-    fn function_name_partial_arn_and_full_arn_resolve_to_the_same_resource_arn() {
-        let (owner, arn) =
-            (Owner::new("eu-west-1", "000000000000"), "arn:aws:lambda:eu-west-1:000000000000:function:f:1");
-        for (given, qualifier) in [("f:1", None), ("f", Some("1")), ("000000000000:function:f:1", None), (arn, None)] {
-            assert_eq!(resource_arn(&owner, given, qualifier.map(str::to_owned)), arn, "{given}");
-        }
     }
 }

@@ -1,6 +1,9 @@
 //! Implements Invoke: chooses the function version, checks the concurrency limits, and calls the function.
 
-use crate::functions::{Functions, LambdaResponse, RequestContext, forget_deleted};
+use crate::{
+    credentials::earliest_issue_ms,
+    functions::{Functions, LambdaResponse, RequestContext, forget_deleted},
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use stator_aws::arn::Owner;
@@ -241,7 +244,11 @@ pub(crate) fn deployment(
     // Start new instances after a CA rotation. An instance keeps its credentials for life, and those derived from the
     // old CA soon stop working.
     let rotated_ms = TrustedAuthorities::of(catalog).rotated_ms().unwrap_or(0);
+    // Also start new instances after the upgrade to IAM, because older credentials do not name their role.
+    let has_iam = u8::from(catalog.format() >= stator_iam::FORMAT);
     let configuration = &version.configuration;
+    // And after the role is created again, because older credentials are then refused.
+    let role_ms = earliest_issue_ms(catalog, &configuration.role);
     let version_name = number.map_or_else(|| LATEST.to_owned(), |number| number.to_string());
     let open_network = function.tags.get(NETWORK_TAG.0).is_some_and(|value| value == NETWORK_TAG.1);
     Deployment {
@@ -249,6 +256,7 @@ pub(crate) fn deployment(
         name: function.name.clone(),
         function_id: function.id.0,
         version: version_name,
+        role: configuration.role.clone(),
         runtime: configuration.runtime.clone(),
         handler: configuration.handler.clone(),
         timeout: Duration::from_secs(u64::from(configuration.timeout_s)),
@@ -260,7 +268,12 @@ pub(crate) fn deployment(
         is_provisioned: false,
         // Instances are reused only if this revision string matches. It includes the function id, because a name can be
         // reused, and the network access setting, because that is a tag and changing it does not change the version.
-        revision: format!("{:x}-{:032x}-{}-{rotated_ms:x}", function.id.0, version.revision, u8::from(open_network)),
+        revision: format!(
+            "{:x}-{:032x}-{}-{rotated_ms:x}-{has_iam}-{role_ms:x}",
+            function.id.0,
+            version.revision,
+            u8::from(open_network)
+        ),
         open_network,
         log_group: log_group(&function.name, Some(version)),
     }

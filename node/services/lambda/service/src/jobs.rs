@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The settings of triggers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobSettings {
-    /// Whether triggers obey the resource policy of the stream that they read. `false` on nodes without authentication.
+    /// Whether triggers need the permissions of their function's role. `false` on nodes without authentication.
     pub policies_are_enforced: bool,
 }
 

@@ -42,7 +42,7 @@ pub(crate) type EventId = (u64, String);
 pub(crate) struct Delivery {
     /// The ARN of the destination or dead-letter target.
     pub arn: String,
-    /// The execution role of the event's function, which is checked against the destination's policy.
+    /// The execution role of the function version that ran. It must be allowed to write to the destination.
     pub role: String,
     /// The request id of the finished event.
     pub request_id: String,

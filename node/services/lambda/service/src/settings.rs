@@ -30,7 +30,7 @@ pub struct Settings {
     pub upload_timeout: Duration,
     /// Whether clients reach this node over HTTPS. Default: `false`.
     pub is_tls: bool,
-    /// Whether the resource policies of destination tables are enforced. Default: `true`.
+    /// Whether destinations are written, and output is logged, only if the function's role may do so. Default: `true`.
     pub policies_are_enforced: bool,
 }
 

@@ -130,7 +130,7 @@ impl ProcessingResult {
             ProcessingResult::Ok => "OK",
             ProcessingResult::Problem => "PROBLEM: Function call failed",
             ProcessingResult::Denied => {
-                "PROBLEM: The stream's resource-based policy denies the function's role to read it"
+                "PROBLEM: The function's role lacks permission to read the stream, or a policy denies it"
             }
         }
     }

@@ -1,23 +1,21 @@
 //! The CloudWatch Logs API, whose requests are recognized by their `X-Amz-Target` header.
 
-use crate::Logs;
+use crate::{Logs, authorization};
 use http::{Response, request};
 use serde_json::Value;
 use stator_aws::{Error, memory};
 use stator_gateway::{
-    Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
+    Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, is_json,
     reply::{self, JSON_1_1},
     target, wait_for_end_of_overdraft,
 };
-use stator_logs_api::{LogsError, Operation, group_name_of, operation_of};
+use stator_logs_api::{LogsError, Operation, operation_of};
 use std::{borrow::Cow, sync::Arc};
 
 const AUDITED_FIELDS: Allowlist = Allowlist {
     strings: "logGroupName logGroupIdentifier logStreamName resourceArn",
     others: "retentionInDays deletionProtectionEnabled tags tagKeys",
 };
-/// The request fields that name a log group, by its name or its ARN.
-const GROUP_FIELDS: [&str; 3] = ["logGroupName", "logGroupIdentifier", "resourceArn"];
 
 /// The CloudWatch Logs service. Without a backend, every operation is reported as unknown.
 pub struct LogsService(pub Option<Arc<Logs>>);
@@ -34,11 +32,7 @@ impl Handler for LogsService {
     }
 
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        let Ok(operation) = request else { return Ok(()) };
-        let fields: &[&str] = if *operation == Operation::DescribeLogGroups { &[] } else { &GROUP_FIELDS };
-        call.authorize_fields(Action { service: Self::NAME, name: operation.name() }, fields, |owner, group| {
-            owner.arn(Self::NAME, format_args!("log-group:{}", group_name_of(group)))
-        })
+        request.as_ref().map_or(Ok(()), |operation| authorization::authorize(*operation, call))
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, LogsError> {

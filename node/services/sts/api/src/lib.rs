@@ -1,4 +1,4 @@
-//! The wire layer of the AWS Security Token Service (STS). Only GetCallerIdentity is supported.
+//! The wire layer of the AWS Security Token Service (STS).
 //!
 //! Source: AWS Security Token Service API Reference.
 
@@ -18,8 +18,8 @@ pub fn operation_of(query: &str, body: &[u8]) -> Result<Operation, QueryError> {
     let action = parameters.action(Operation::VERSION)?;
     Operation::from_action(action).ok_or_else(|| {
         QueryError::invalid_action(format!(
-            "Stator does not support the STS action {action}, only GetCallerIdentity. To send STS requests to AWS, \
-             set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL."
+            "Stator does not support the STS action {action}. To send STS requests to AWS, set \
+             AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL."
         ))
     })
 }
@@ -31,8 +31,8 @@ mod tests {
     #[test]
     fn unsupported_action_is_rejected_by_name() {
         assert_eq!(operation_of("Action=GetCallerIdentity&Version=2011-06-15", b""), Ok(Operation::GetCallerIdentity));
-        let QueryError(error) = operation_of("", b"Action=AssumeRole&Version=2011-06-15").unwrap_err();
+        let QueryError(error) = operation_of("", b"Action=AssumeRoot&Version=2011-06-15").unwrap_err();
         assert_eq!((error.status, error.type_name), (400, "InvalidAction"));
-        assert!(error.message.unwrap().contains("action AssumeRole"));
+        assert!(error.message.unwrap().contains("action AssumeRoot"));
     }
 }

@@ -1,12 +1,18 @@
 //! The STS API, whose requests are recognized by the service name in their signature.
 
+use crate::{access_keys, assume_role::assume_role, web_identity};
 use http::{HeaderValue, Response, request};
-use stator_aws::{Error, query::QueryError};
-use stator_gateway::{Call, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
-use stator_policy::Caller;
+use serde_json::{Map, Value};
+use stator_audit::truncate_text;
+use stator_aws::{
+    Error,
+    query::{Parameters, QueryError},
+};
+use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
+use stator_oidc::Verifier;
 use stator_sts_api::{
     Operation,
-    generated::{CONTENT_TYPE, GetCallerIdentityResponse, SIGNING_NAME},
+    generated::{AssumeRoleRequest, AssumeRoleWithWebIdentityRequest, CONTENT_TYPE, SIGNING_NAME},
     operation_of,
 };
 use std::borrow::Cow;
@@ -16,8 +22,8 @@ const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
 /// 100,000 characters, so that every unsupported action is rejected by name.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
-/// The STS service.
-pub struct Sts;
+/// The STS service. Without a verifier, AssumeRoleWithWebIdentity is unavailable.
+pub struct Sts(pub Option<Verifier>);
 
 /// The state of one STS request.
 pub struct StsRequest {
@@ -41,26 +47,57 @@ impl Handler for Sts {
         false
     }
 
+    /// Only requires a signature. Each operation makes its decision once its parameters are known.
     fn authorize(&self, request: &StsRequest, call: &Call<'_>) -> Result<(), Error> {
-        // As at AWS, `sts:GetCallerIdentity` needs no permission, and no policy can deny it.
-        if request.operation == Ok(Operation::GetCallerIdentity) {
-            call.skip_authorization();
+        if call.is_unsigned() && request.operation != Ok(Operation::AssumeRoleWithWebIdentity) {
+            return Err(Error::MissingAuthenticationToken);
         }
         Ok(())
     }
 
     async fn answer(&self, request: &mut StsRequest, call: &Call<'_>) -> Result<Self::Reply, QueryError> {
-        call.admitted()?;
+        let body = &call.admitted()?.body.bytes;
         let operation = request.operation.clone()?;
+        let parameters = Parameters::parse(call.head.uri.query().unwrap_or_default(), body)?;
+        if operation != Operation::GetCallerIdentity && call.gateway.tables.catalog().format() < stator_iam::FORMAT {
+            let name = operation.name();
+            return Err(Error::validation(format!(
+                "Some nodes run an older release that does not support {name}. Upgrade all nodes first."
+            ))
+            .into());
+        }
         let envelope = operation.envelope(call.id.as_str());
         let body = match operation {
-            Operation::GetCallerIdentity => envelope.with_output(&caller_identity(call)?)?,
+            Operation::AssumeRole => {
+                // The session would outlive a revocation that this node has not received yet.
+                call.refresh().await?;
+                envelope.with_output(&assume_role(call, parameters.input()?)?)?
+            }
+            Operation::AssumeRoleWithWebIdentity => {
+                let input = parameters.input()?;
+                let output = web_identity::assume_role(call, self.0.as_ref(), input).await?;
+                envelope.with_output(&output)?
+            }
+            Operation::GetAccessKeyInfo => envelope.with_output(&access_keys::info(call, &parameters.input()?)?)?,
+            Operation::GetCallerIdentity => envelope.with_output(&access_keys::caller_identity(call)?)?,
+            Operation::GetSessionToken => {
+                envelope.with_output(&access_keys::session_token(call, &parameters.input()?)?)?
+            }
         };
         Ok(reply::typed(200, body, XML))
+    }
+
+    fn audit_parameters(&self, (operation, _): (&str, Category), head: &request::Parts, body: &[u8]) -> Value {
+        let parameters = Parameters::parse(head.uri.query().unwrap_or_default(), body).ok();
+        let logged = parameters.and_then(|parameters| audit_parameters(operation, &parameters)).unwrap_or_default();
+        let logged = logged.into_iter().filter_map(|(name, text)| Some((name.into(), truncate_text(&text?).into())));
+        logged.collect::<Map<String, Value>>().into()
     }
 }
 
 impl Service for Sts {
+    const ACCEPTS_UNSIGNED: bool = true;
+
     fn claim(&self, head: &request::Parts) -> Option<StsRequest> {
         is_query(head, SIGNING_NAME).then(|| StsRequest { operation: Err(Error::UnknownOperation.into()), id: None })
     }
@@ -81,10 +118,29 @@ impl Service for Sts {
     }
 }
 
-fn caller_identity(call: &Call<'_>) -> Result<GetCallerIdentityResponse, Error> {
-    let account = call.gateway.owner()?.account_id;
-    // Without authentication no policy applies, so every caller is reported as the root user.
-    let caller = call.principal(&call.gateway.tables.catalog())?.unwrap_or_else(|| Caller::root(&account));
-    let (arn, user_id) = (Some(caller.arn().to_owned()), Some(caller.principal_id()));
-    Ok(GetCallerIdentityResponse { account: Some(account), arn, user_id })
+/// Returns the parameters that the audit log records. It leaves out the external id and the token, which are secrets.
+/// The provider and the subject are verified only if the call succeeded.
+fn audit_parameters(operation: &str, parameters: &Parameters) -> Option<Vec<(&'static str, Option<String>)>> {
+    match Operation::from_action(operation)? {
+        Operation::AssumeRole => {
+            let input: AssumeRoleRequest = parameters.input().ok()?;
+            Some(vec![
+                ("roleArn", Some(input.role_arn)),
+                ("roleSessionName", Some(input.role_session_name)),
+                ("sourceIdentity", input.source_identity),
+            ])
+        }
+        Operation::AssumeRoleWithWebIdentity => {
+            let input: AssumeRoleWithWebIdentityRequest = parameters.input().ok()?;
+            let token = stator_oidc::Token::parse(&input.web_identity_token).ok();
+            let claims = token.as_ref().map(stator_oidc::Token::unverified_claims);
+            Some(vec![
+                ("roleArn", Some(input.role_arn.clone())),
+                ("roleSessionName", Some(input.role_session_name.clone())),
+                ("provider", claims.map(|claims| claims.issuer.clone())),
+                ("subject", claims.map(|claims| claims.subject.clone())),
+            ])
+        }
+        Operation::GetAccessKeyInfo | Operation::GetCallerIdentity | Operation::GetSessionToken => None,
+    }
 }

@@ -1,6 +1,13 @@
-//! Serves GetCallerIdentity of the AWS Security Token Service (STS), from which tools such as Terraform learn their
-//! account id. The reported identity is the principal that resource-based policies and the audit log use.
+//! Serves the AWS Security Token Service (STS): temporary credentials for roles, users and web identities, and the
+//! caller's identity. `stator_iam::session` defines the credentials.
+//!
+//! Source: AWS Security Token Service API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod access_keys;
+mod assume_role;
+mod credentials;
 pub mod handler;
+mod role_request;
+mod web_identity;

@@ -117,6 +117,58 @@ fn region_ca_is_replaced_only_by_an_update_from_that_region() {
     assert_eq!(done(&mut catalog, replace_ca(first, 5)), Outcome::Unchanged, "the region is no longer linked");
 }
 
+/// Returns the region `eu` with one CA for each character of `names`.
+fn eu_with_cas(names: &str) -> LinkedRegion {
+    let ca_pem = names.chars().map(|name| format!("{name}\n-----END CERTIFICATE-----\n")).collect();
+    LinkedRegion { ca_pem, ..region(1, "eu") }
+}
+
+fn linkable_in_format(format: u32) -> Catalog {
+    let mut catalog = cluster(1);
+    done(&mut catalog, Change::UpdateNode { id: NodeId(1), node: NodeInfo { format, ..node(1, 2) } });
+    assert_eq!(catalog.format(), format);
+    catalog
+}
+
+/// Adds a token, and returns the two origins of a direct link.
+fn direct_origins(catalog: &mut Catalog) -> [LinkOrigin; 2] {
+    let token = RegionTokenHash([1; 32]);
+    done(catalog, Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys: true })));
+    [LinkOrigin::Operator, LinkOrigin::Token(token)]
+}
+
+#[test]
+fn direct_link_is_refused_from_format_9_if_the_region_was_announced_with_an_extra_ca() {
+    let (announced, real) = ([eu_with_cas("ax")], [eu_with_cas("a")]);
+    let mut catalog = linkable_in_format(8);
+    done(&mut catalog, link_by(LinkOrigin::Region, &announced));
+    assert_eq!(done(&mut catalog, link(&real)), Outcome::Unchanged);
+
+    let mut catalog = linkable_in_format(9);
+    done(&mut catalog, link_by(LinkOrigin::Region, &announced));
+    for by in direct_origins(&mut catalog) {
+        assert_eq!(refusal(&mut catalog, link_by(by, &real)), RegionRefusal::CaMismatch("eu".into()));
+    }
+    assert!(!real[0].may_copy_keys(&catalog, 1_000));
+    // Another region's view may be stale, so it need not have all CAs.
+    done(&mut catalog, link(&[region(2, "ap"), eu_with_cas("a")]));
+    done(&mut catalog, unlink(&real[0]));
+    done(&mut catalog, link(&real));
+    assert_eq!(catalog.regions().named("eu").map(|known| &known.ca_pem), Some(&real[0].ca_pem));
+}
+
+#[test]
+fn link_of_any_origin_adds_no_ca_to_a_linked_region() {
+    let (mut catalog, real) = (linkable_in_format(9), eu_with_cas("a"));
+    done(&mut catalog, link(std::slice::from_ref(&real)));
+    let forged = LinkedRegion { contacts: vec!["new:1".into()], ca_version: 7, ..eu_with_cas("ax") };
+    for by in [LinkOrigin::Region].into_iter().chain(direct_origins(&mut catalog)) {
+        done(&mut catalog, link_by(by, std::slice::from_ref(&forged)));
+        let known = catalog.regions().named("eu").expect("linked");
+        assert_eq!((&known.ca_pem, known.ca_version), (&real.ca_pem, 0));
+    }
+}
+
 #[test]
 fn number_of_linked_regions_is_limited() {
     let mut catalog = linkable();

@@ -121,11 +121,16 @@ fn refuse<T>(text: &str) -> Result<T, ApiError> {
 pub struct Overrides<'a>(Request<'a>);
 
 impl Overrides<'_> {
+    /// Returns the name of the table to create (`TargetTableName`).
+    pub fn table_name(&self) -> &str {
+        self.0.members().text(TARGET.name).unwrap_or_default()
+    }
+
     /// Builds the specification of the restored table. An omitted index list restores all indexes of that kind, and an
     /// empty list restores none.
     pub fn spec(&self, source: &TableDescription) -> Result<TableSpec, ApiError> {
         let members = self.0.members();
-        let mut spec = restored_spec(source, members.text(TARGET.name).unwrap_or_default());
+        let mut spec = restored_spec(source, self.table_name());
         spec.billing = billing(members, spec.billing)?;
         spec.sse = table_members::sse_in(members, SSE.name)?.unwrap_or(spec.sse);
         for index in &mut spec.global_indexes {

@@ -6,14 +6,14 @@ use crate::error::import_error;
 use stator_aws::arn::Owner;
 use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_aws::render::{self, List, Object};
-use stator_backup_state::import::{Failure, ImportRefusal, InputFormat, Request};
+use stator_backup_state::import::{Failure, ImportRefusal, InputFormat, Request, Source};
 use stator_backup_state::{
     BackupCatalog,
     import::bulk::{BulkChange, BulkOperation, BulkSettings, Encryption, Output},
 };
 use stator_catalog::{Catalog, Change, JobId};
 use stator_dynamodb_api::ApiError;
-use stator_dynamodb_api::operation::{TableAction, TableReference, model};
+use stator_dynamodb_api::operation::{ItemAccess, TableAction, TableReference, model};
 use stator_dynamodb_control_api::table_members::invalid;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,10 +97,14 @@ impl StartBulkPutItems {
         Ok(StartBulkPutItems { table, request })
     }
 
-    /// Returns the IAM action (PutItem) that writing each record requires. A policy that denies this action denies the
-    /// whole bulk operation.
+    /// Returns the IAM action (PutItem) that writing the records requires. The records may have any key and attribute.
     pub fn put_action(&self) -> TableAction<'_> {
-        TableAction::new("PutItem", &self.table)
+        TableAction::new("PutItem", &self.table, ItemAccess::all())
+    }
+
+    /// Returns the objects to read, and the place of the output.
+    pub fn locations(&self) -> (&Source, &Output) {
+        (&self.request.source, &self.request.settings.output)
     }
 
     /// Returns the catalog change that starts the bulk operation. `number` is the random part of its id.
@@ -147,6 +151,11 @@ impl BulkReference {
         };
         let id = request.members().text("BulkOperationArn").and_then(id);
         id.map(|id| BulkReference { id }).ok_or_else(|| ApiError::validation("Invalid Bulk Operation ARN"))
+    }
+
+    /// Returns the bulk operation's ARN in its canonical form, which the request need not have used.
+    pub fn arn(&self, owner: &Owner) -> String {
+        bulk_arn(self.id, owner)
     }
 
     /// Looks up the bulk operation in the catalog. Fails with `ResourceNotFoundException` if it does not exist.

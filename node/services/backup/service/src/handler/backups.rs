@@ -78,6 +78,11 @@ pub(super) async fn continuous_backups(
 pub(super) async fn restore(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = RestoreFromBackup::parse(handler.body)?;
     let backup = find_backup(handler, &input.backup).await?;
+    Rights(handler.call).check_reads_not_denied(&backup.table)?;
+    if let Some(current) = handler.gateway.tables.catalog().table(&backup.table.name) {
+        Rights(handler.call).check_reads_not_denied(current)?;
+    }
+    Rights(handler.call).check_restore_target(input.overrides.table_name())?;
     let spec = input.overrides.spec(&backup.table)?;
     let started = service.archive()?.restore_backup(&backup, spec).await;
     render_restore(handler, started.map_err(|error| refusal(service, error, &input.backup.arn))?)
@@ -91,6 +96,8 @@ pub(super) async fn restore_to_time(
     // Refresh the catalog, because the restored table takes the source table's current settings.
     handler.newest_catalog().await;
     let source = source_table(handler, &input.source).await?;
+    Rights(handler.call).check_reads_not_denied(&source)?;
+    Rights(handler.call).check_restore_target(input.overrides.table_name())?;
     wait_for_recovery_state(handler, &source).await?;
     let catalog = handler.gateway.tables.catalog();
     let now_ms = handler.gateway.environment.clock.wall_ms();
@@ -135,12 +142,15 @@ async fn source_table(
     }
 }
 
-/// Finds the backup that the request names. Checks the policy of the backup's table (even if deleted) and the policy of
-/// the table that has the name now. Otherwise a restore could bypass the policy.
+/// Finds the backup that the request names. The operation must be allowed on the backup, and not denied on the backup's
+/// table (even if deleted) or on the table that has the name now. Otherwise a restore could bypass a table's policy.
 async fn find_backup(handler: &OperationHandler<'_>, named: &BackupReference) -> Result<Arc<Backup>, ApiError> {
     handler.check_owner(&named.table)?;
     let catalog = handler.newest_catalog().await;
-    handler.authorize(handler.operation.on(&named.table))?;
+    handler.authorize_arn(&handler.gateway.owner()?.backup_arn(&named.table.name, named.id), &named.table.name)?;
+    if let Some(table) = catalog.table(&named.table.name) {
+        handler.check_not_denied(table)?;
+    }
     let backup = match named.find(&catalog) {
         Ok(backup) => backup,
         // The local catalog copy may be stale, so confirm with the leader that the backup does not exist.
@@ -148,8 +158,7 @@ async fn find_backup(handler: &OperationHandler<'_>, named: &BackupReference) ->
             named.find(&*handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::unavailable)?)?
         }
     };
-    let rights = Rights(handler.call);
-    rights.check_backup(handler.operation.name(), &backup.table)?;
+    handler.check_not_denied(&backup.table)?;
     Ok(backup)
 }
 

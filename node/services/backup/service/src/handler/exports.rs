@@ -1,18 +1,22 @@
 //! Export operations. They only read and change the catalog, and the catalog leader writes the files.
 
-use super::{BackupOperations, backups::wait_for_recovery_state, change_catalog, refusal};
+use super::{BackupOperations, authorize_list, backups::wait_for_recovery_state, buckets, change_catalog, refusal};
 use crate::ClockSkews;
 use stator_backup_api::exports::{DescribeExport, ExportTable, ListExports, render_export};
 use stator_backup_state::export::Exports;
 use stator_dynamodb_api::ApiError;
-use stator_dynamodb_service::handler::OperationHandler;
+use stator_dynamodb_service::handler::{OperationHandler, Rights};
 
 pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let mut input = ExportTable::parse(handler.body)?;
     let mut barrier_ms = handler.gateway.environment.clock.wall_ms();
+    let found = handler.find_table(&input.table).await?;
+    let (bucket, prefix) = input.destination();
+    buckets::authorize_write(handler.call, bucket, prefix)?;
     // Submit the export to the catalog even if the table is missing, because this may be a retry whose `ClientToken`
     // the catalog already knows.
-    if let Some(table) = handler.find_table(&input.table).await? {
+    if let Some(table) = found {
+        Rights(handler.call).check_reads_not_denied(&table)?;
         input.check(&table)?;
         wait_for_recovery_state(handler, &table).await?;
         let inventory = handler.gateway.tables.catalog().archive.clone();
@@ -42,6 +46,7 @@ pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHan
 pub(super) async fn describe(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = DescribeExport::parse(handler.body)?;
     handler.check_owner(&input.table)?;
+    handler.authorize_arn(&input.arn(&handler.gateway.owner()?), &input.table.name)?;
     // Refresh this node's copy of the catalog first, so that an existing export is not reported as not found.
     handler.refresh_catalog().await?;
     let (catalog, gateway) = (handler.gateway.tables.catalog(), handler.gateway);
@@ -50,9 +55,7 @@ pub(super) async fn describe(handler: &mut OperationHandler<'_>) -> Result<(), A
 
 pub(super) async fn list(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = ListExports::parse(handler.body)?;
-    if let Some(table) = &input.table {
-        handler.check_owner(table)?;
-    }
+    authorize_list(handler, input.table.as_ref())?;
     let (catalog, gateway) = (handler.newest_catalog().await, handler.gateway);
     input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out);
     Ok(())

@@ -1,6 +1,6 @@
 //! Import and bulk operations. They only read and change the catalog, and the catalog leader reads the files.
 
-use super::change_catalog;
+use super::{authorize_list, authorize_on, buckets, change_catalog};
 use stator_backup_api::imports::{
     DescribeImport, ImportTable, ListImports,
     bulk::{BulkReference, ListBulkOperations, StartBulkPutItems, render_bulk_operation},
@@ -8,12 +8,13 @@ use stator_backup_api::imports::{
 };
 use stator_backup_state::BackupCatalog;
 use stator_catalog::Outcome;
-use stator_dynamodb_api::{ApiError, Operation, operation::TableReference};
+use stator_dynamodb_api::{ApiError, Operation};
 use stator_dynamodb_service::handler::OperationHandler;
 
 pub(super) async fn import_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (ImportTable::parse(handler.body)?, handler.gateway);
-    handler.authorize_new_table(input.table_name())?;
+    handler.authorize_arn(&gateway.owner()?.table_arn(input.table_name()), input.table_name())?;
+    buckets::authorize_read(handler.call, input.source())?;
     let change = input.change(gateway.environment.random.next_u64() as u32);
     let Outcome::Job(id) = change_catalog(handler, change).await? else { return Err(ApiError::internal()) };
     let catalog = gateway.tables.catalog();
@@ -26,6 +27,7 @@ pub(super) async fn import_table(handler: &mut OperationHandler<'_>) -> Result<(
 pub(super) async fn describe_import(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (DescribeImport::parse(handler.body)?, handler.gateway);
     handler.check_owner(&input.table)?;
+    handler.authorize_arn(&input.arn(&gateway.owner()?), &input.table.name)?;
     let (catalog, owner, now_ms) =
         (handler.newest_catalog().await, gateway.owner()?, gateway.environment.clock.wall_ms());
     if input.render(&catalog, &owner, now_ms, &mut handler.out).is_ok() {
@@ -38,9 +40,7 @@ pub(super) async fn describe_import(handler: &mut OperationHandler<'_>) -> Resul
 
 pub(super) async fn list_imports(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (ListImports::parse(handler.body)?, handler.gateway);
-    if let Some(table) = &input.table {
-        handler.check_owner(table)?;
-    }
+    authorize_list(handler, input.table.as_ref())?;
     let catalog = handler.newest_catalog().await;
     input.render(&catalog, &gateway.owner()?, gateway.environment.clock.wall_ms(), &mut handler.out);
     Ok(())
@@ -50,8 +50,11 @@ pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Resul
     let (input, gateway) = (StartBulkPutItems::parse(handler.body)?, handler.gateway);
     // Submit the request to the catalog even if the table is missing, because this may be a retry whose client token
     // the catalog already knows.
-    handler.find_table(&input.table).await?;
-    handler.authorize(input.put_action())?;
+    let table = handler.find_table(&input.table).await?;
+    handler.authorize(input.put_action(), table.as_deref())?;
+    let (source, output) = input.locations();
+    buckets::authorize_read(handler.call, source)?;
+    buckets::authorize_write(handler.call, &output.bucket, output.prefix.as_deref())?;
     let owner = gateway.owner()?;
     let change = input.change(&owner, gateway.environment.random.next_u64() as u32);
     let Outcome::Job(id) = change_catalog(handler, change).await? else { return Err(ApiError::internal()) };
@@ -67,13 +70,15 @@ pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Resul
 /// Handles DescribeBulkOperation and CancelBulkOperation.
 pub(super) async fn bulk_operation(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (BulkReference::parse(handler.body)?, handler.gateway);
+    authorize_on(handler, &input.arn(&gateway.owner()?))?;
     let now_ms = gateway.environment.clock.wall_ms();
     if input.find(&*handler.newest_catalog().await, now_ms).is_err() {
         handler.refresh_catalog().await?;
     }
     let operation = input.find(&gateway.tables.catalog(), now_ms)?;
-    let name = &operation.request.table;
-    handler.authorize(handler.operation.on(&TableReference { given: name.clone(), name: name.clone() }))?;
+    if let Some(table) = gateway.tables.catalog().table(&operation.request.table) {
+        handler.check_not_denied(table)?;
+    }
     if handler.operation == Operation::CancelBulkOperation {
         change_catalog(handler, input.cancellation()).await?;
         input.render_cancelling(&gateway.owner()?, &mut handler.out);

@@ -31,10 +31,9 @@ pub fn batch_get(
     refuse_empty(requested.is_empty() || requested.iter().any(|requested| requested.keys.is_empty()))?;
     let mut tables = Vec::new();
     for stator_dax_protocol::TableKeys { table, consistent_read, projection, keys } in requested {
-        references.check_projection(table, projection.as_ref())?;
         let keys = keys.iter().map(|key| references.key(table, key)).collect::<Result<_, _>>()?;
         let consistency = if *consistent_read { ReadConsistency::Strong } else { ReadConsistency::Eventual };
-        tables.push(TableKeys::from_dax(TableReference::new(table)?, keys, consistency));
+        tables.push(TableKeys::from_dax(TableReference::new(table)?, keys, projection.clone(), consistency));
     }
     BatchGetItem::from_dax(tables, settings::read(None, options)?.members())
 }

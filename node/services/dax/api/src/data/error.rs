@@ -48,6 +48,7 @@ impl DaxErrorContext<'_> {
             "TransactionInProgressException" => &[4, 37, 38, 39, 59],
             "IdempotentParameterMismatchException" => &[4, 37, 38, 39, 60],
             "UnrecognizedClientException"
+            | "ExpiredTokenException"
             | "InvalidSignatureException"
             | "IncompleteSignatureException"
             | "MissingAuthenticationTokenException" => &[4, 23, 31, 32],

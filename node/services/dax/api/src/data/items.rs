@@ -27,8 +27,8 @@ pub trait DaxItem: OneItem {
 impl DaxItem for GetItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<GetItem, ApiError> {
         let ItemRequest { table, key, options, .. } = request;
-        references.check_projection(table, options.projection.as_ref())?;
-        GetItem::from_dax(settings::read(Some(table), options)?.members(), references.key(table, key)?)
+        let settings = settings::read(Some(table), options)?;
+        GetItem::from_dax(settings.members(), references.key(table, key)?, options.projection.clone())
     }
 
     fn reply(

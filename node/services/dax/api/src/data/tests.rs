@@ -90,7 +90,8 @@ fn get_item_reply_omits_the_key_attributes() {
     // The projection `track[1]` indexes into a numeric key attribute, which is invalid.
     let into_key = GET.replace("f6", "bf 00 4f 8201 81 831265747261636bd90cfc01 ff");
     let Ok(Request::GetItem(request)) = read(&into_key) else { panic!("expected a GetItem request") };
-    assert!(matches!(GetItem::checked(&request, &references()), Err(ApiError::Validation(_))));
+    let command = GetItem::checked(&request, &references()).and_then(|get| get.command(&table()));
+    assert!(matches!(command, Err(ApiError::Validation(_))));
 }
 
 #[test]

@@ -19,8 +19,11 @@ pub fn transact_get(
 ) -> Result<TransactGetItems, ApiError> {
     let mut gets = Vec::new();
     for TransactionGet { table, key, projection } in requested {
-        references.check_projection(table, projection.as_ref())?;
-        gets.push(ItemGet { table: TableReference::new(table)?, key: references.key(table, key)?, projection: None });
+        gets.push(ItemGet {
+            table: TableReference::new(table)?,
+            key: references.key(table, key)?,
+            projection: projection.clone(),
+        });
     }
     TransactGetItems::from_dax(settings::read(None, options)?.members(), gets)
 }

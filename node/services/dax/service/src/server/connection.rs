@@ -6,18 +6,15 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 use http::request;
-use stator_aws::{
-    Error,
-    sigv4::{Caller, Credential},
-};
+use stator_aws::{Error, sigv4::Caller};
 use stator_dax_api::data::wire_error;
 use stator_dax_protocol::{MessageFramer, Method, Request, WireError};
 use stator_dynamodb_api::ApiError;
 use stator_gateway::{
     BODY_BYTES_MAX, Call, Handler, PendingReply, RequestId,
     transport::{
-        AuditGuard, ClientConnection, CompletedRequest, ReceivedRequest, RequestBody, Reservation, UNKNOWN_OPERATION,
-        execute, shed,
+        AuditGuard, ClientConnection, CompletedRequest, ReceivedRequest, RequestBody, Reservation, Sender,
+        UNKNOWN_OPERATION, execute, shed,
     },
 };
 use std::{sync::Arc, time::Duration};
@@ -33,9 +30,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The authentication state of a DAX connection.
 enum AuthState {
-    /// Authentication is disabled.
-    Anyone,
-    Authenticated(Caller, Credential),
+    /// The client has sent a valid signature, or authentication is disabled.
+    Accepted(Sender),
     /// The connection is not authenticated. Every request fails with this error until the client sends a valid
     /// signature.
     Refused(Error),
@@ -66,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
     pub fn new(server: Arc<DaxServer>, client: Arc<ClientConnection>, stream: S) -> Connection<S> {
         let auth = match server.gateway.authenticator.is_enabled() {
             true => AuthState::Refused(Error::MissingAuthenticationToken),
-            false => AuthState::Anyone,
+            false => AuthState::Accepted(Sender::Anyone),
         };
         let head = http::Request::new(()).into_parts().0;
         Connection { server, client, stream, received: BytesMut::new(), auth, is_python: false, head }
@@ -96,7 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
             ReadOutcome::End => return Ok(()),
             ReadOutcome::Unreadable(error) => return Err(error.to_string()),
         }
-        if matches!(self.auth, AuthState::Anyone) {
+        if matches!(self.auth, AuthState::Accepted(_)) {
             self.client.mark_authenticated();
         }
         loop {
@@ -196,10 +192,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
             Err(error) => return self.auth = AuthState::Refused(Error::validation(error.to_string())),
         };
         self.auth = match gateway.authenticator.authenticate_connection(&given.detached()) {
-            Ok(None) => AuthState::Anyone,
-            Ok(Some((caller, credential))) => {
+            Ok(sender) => {
                 self.client.mark_authenticated();
-                AuthState::Authenticated(caller, credential)
+                AuthState::Accepted(sender)
             }
             Err(error) => {
                 // Log the failure, because the JavaScript DAX clients do not show it to their users.
@@ -210,14 +205,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         };
     }
 
-    /// Returns the caller of the next request. Fails if the access key was disabled or deleted after the connection was
-    /// authorized.
-    fn caller(&self) -> Result<Option<Caller>, Error> {
-        match &self.auth {
-            AuthState::Anyone => Ok(None),
-            AuthState::Authenticated(caller, credential) => {
-                let is_valid = self.server.gateway.authenticator.is_still_valid(caller, credential);
-                if is_valid { Ok(Some(caller.clone())) } else { Err(Error::UnrecognizedClient) }
+    /// Returns the sender of the next request, with its current permissions. Fails if its credentials have been revoked
+    /// or have expired since the connection was authorized.
+    fn sender(&mut self) -> Result<Sender, Error> {
+        match &mut self.auth {
+            AuthState::Accepted(sender) => {
+                *sender = self.server.gateway.authenticator.refresh(sender)?;
+                Ok(sender.clone())
             }
             AuthState::Refused(error) => Err(error.clone()),
         }
@@ -225,23 +219,25 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
 
     /// Executes a request. Returns the reply and, if the reply is large, its memory reservation.
     async fn answer(
-        &self,
+        &mut self,
         method: Method,
         arguments: Vec<Bytes>,
         body: RequestBody,
     ) -> (Vec<u8>, Option<Arc<PendingReply>>) {
+        let sender = self.sender();
         let (server, gateway) = (&*self.server, &*self.server.gateway);
         let received_at = gateway.environment.clock.elapsed();
-        let caller = self.caller();
         let mut state = RequestState::new(Some(method), arguments, self.is_python);
         // `Endpoints` requests bypass the normal request pipeline and its limits, because clients need the node list
         // promptly even under overload.
-        if method == Method::Endpoints && caller.is_ok() {
+        if method == Method::Endpoints
+            && let Ok(sender) = &sender
+        {
             let reply = requests::endpoints(&server.accelerators, &gateway.tables.catalog());
-            self.record((&gateway.ids.next(), received_at), caller.ok().flatten().as_ref(), &state, reply.len());
+            self.record((&gateway.ids.next(), received_at), sender.caller(), &state, reply.len());
             return (reply, None);
         }
-        let outcome = caller.and_then(|caller| gateway.admit(body, caller));
+        let outcome = sender.and_then(|sender| gateway.admit(body, sender));
         let received = ReceivedRequest { received_at, is_fully_read: true, outcome };
         let id = gateway.ids.next();
         let call = Call::new(gateway, &id, &self.head, self.client.peer, &received);

@@ -9,7 +9,7 @@ use stator_dax_api::data::{self as dax, DaxErrorContext, DaxItem, DaxPages, Refe
 use stator_dax_protocol::{ItemRequest, Method, PageRequest, Request};
 use stator_dynamodb_api::{
     ApiError, Operation,
-    operation::{DeleteItem, GetItem, PutItem, Query, Scan, UpdateItem},
+    operation::{DeleteItem, GetItem, ItemAccess, PutItem, Query, Scan, TableAction, TableReference, UpdateItem},
 };
 use stator_dynamodb_service::handler::OperationHandler;
 use stator_gateway::{ANY_RESOURCE, Action, Call, Category, Handler, RequestId, RequestMemory};
@@ -183,12 +183,29 @@ async fn find_references(
 ) -> Result<References, ApiError> {
     let mut references = References::default();
     for table in tables_of(request)? {
-        references.tables.insert(table.name.clone(), handler.look_up_table(&table).await?);
+        let Some(found) = handler.look_up_table(&table).await? else {
+            authorize_missing_table(handler, &table)?;
+            return Err(ApiError::no_such_table());
+        };
+        references.tables.insert(table.name, found);
     }
     for id in request.attribute_lists() {
         references.lists.insert(id, server.attribute_lists.names(id, handler.deadline).await?);
     }
     Ok(references)
+}
+
+/// Fails unless the caller may learn that a table does not exist. The request's keys cannot be decoded without the
+/// table, so they count as unknown.
+fn authorize_missing_table(handler: &OperationHandler<'_>, table: &TableReference) -> Result<(), ApiError> {
+    let name = match handler.operation {
+        // DefineKeySchema, which is authorized as a DAX action.
+        Operation::DescribeTable => return Ok(()),
+        Operation::TransactGetItems => "GetItem",
+        Operation::TransactWriteItems => "PutItem",
+        operation => operation.name(),
+    };
+    handler.authorize(TableAction::new(name, table, ItemAccess::all()), None)
 }
 
 async fn answer(

@@ -4,7 +4,7 @@ use super::execute_statement::STATEMENT;
 use super::model::{self, TableReference};
 use super::select::ItemSelect;
 use super::statement::{BoundStatement, PARAMETERS};
-use super::{BatchCommand, ReadConsistency, TableAction, render_consumed, unexpected_reply};
+use super::{BatchCommand, Operation, ReadConsistency, TableAction, render_consumed, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use stator_aws::ErrorResponse;
@@ -86,7 +86,7 @@ impl BatchExecuteStatement {
     pub fn authorize(&mut self, may: impl Fn(TableAction<'_>) -> Result<(), ApiError>) {
         for statement in &mut self.statements {
             if let Ok((bound, _)) = statement
-                && let Err(error) = may(bound.action())
+                && let Err(error) = may(bound.action(Operation::BatchExecuteStatement))
             {
                 *statement = Err(error);
             }
@@ -128,7 +128,8 @@ impl BatchExecuteStatement {
             let (Ok(statement), Some(Err(Refusal::NoSuchTable))) = (statement, outcomes.get(position)) else {
                 continue;
             };
-            *planned = match may(statement.0.action()).and_then(|()| plan(statement, tables)) {
+            let action = statement.0.action(Operation::BatchExecuteStatement);
+            *planned = match may(action).and_then(|()| plan(statement, tables)) {
                 Err(error) => StatementPlan::Refused(error),
                 Ok((command, selecting)) => {
                     positions.push(position);

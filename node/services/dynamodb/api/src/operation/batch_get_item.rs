@@ -5,7 +5,9 @@ use super::expressions::{self, ExpressionAttributes};
 use super::get_item::PROJECTION_GRAMMAR;
 use super::legacy;
 use super::model::{self, TableReference};
-use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consumed, unexpected_reply};
+use super::{
+    BatchCommand, ItemAccess, ReadConsistency, TableAction, Tables, check_serving, render_consumed, unexpected_reply,
+};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
@@ -53,6 +55,8 @@ pub struct TableKeys {
     /// The primary keys to read, in request order.
     pub keys: Vec<Item>,
     projection: Option<Projection>,
+    /// If set, partitions return whole items, and the caller applies the projection.
+    returns_whole_items: bool,
     consistency: ReadConsistency,
     /// The original `ProjectionExpression`. It is kept, like the next two fields, because `UnprocessedKeys` must repeat
     /// it.
@@ -95,10 +99,13 @@ impl BatchGetItem {
         Ok(BatchGetItem { tables, capacity })
     }
 
-    /// Returns the tables that the request names. The caller must check ARNs against the cluster's
+    /// Returns the IAM action on each table. The caller must check ARNs against the cluster's
     /// [`Owner`](stator_aws::arn::Owner).
-    pub fn references(&self) -> impl Iterator<Item = &TableReference> {
-        self.tables.iter().map(|keys| &keys.table)
+    pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
+        self.tables.iter().map(|keys| {
+            let items = ItemAccess::get(&keys.keys, keys.projection.as_ref(), self.capacity);
+            TableAction::new("BatchGetItem", &keys.table, items)
+        })
     }
 
     /// Returns one command per key, in the order in which [`render`](BatchGetItem::render) expects their outcomes.
@@ -109,6 +116,7 @@ impl BatchGetItem {
             let description = tables.get(&keys.table.name).ok_or_else(ApiError::no_such_table)?;
             check_serving(description)?;
             attributes::refuse_paths_into_keys(keys.projection.iter().flat_map(Projection::paths), description)?;
+            let projection = keys.projection.as_ref().filter(|_| !keys.returns_whole_items);
             for key in &keys.keys {
                 let key = attributes::parse_key(key, &description.key)?;
                 if !seen.insert((description.id, key.clone())) {
@@ -118,7 +126,7 @@ impl BatchGetItem {
                     table: description.id,
                     token: key.token(),
                     consistency: keys.consistency,
-                    command: Command::Get(Get { key, projection: keys.projection.clone() }),
+                    command: Command::Get(Get { key, projection: projection.cloned() }),
                 });
             }
         }
@@ -216,11 +224,17 @@ pub struct GroupedOutcomes {
 
 impl TableKeys {
     /// Builds one table's part of a DAX batch. It reads whole items, because the DAX reply applies the projection.
-    pub fn from_dax(table: TableReference, keys: Vec<Item>, consistency: ReadConsistency) -> TableKeys {
+    pub fn from_dax(
+        table: TableReference,
+        keys: Vec<Item>,
+        projection: Option<Projection>,
+        consistency: ReadConsistency,
+    ) -> TableKeys {
         TableKeys {
             table,
             keys,
-            projection: None,
+            projection,
+            returns_whole_items: true,
             consistency,
             projection_text: None,
             attributes_to_get: Vec::new(),
@@ -240,6 +254,7 @@ impl TableKeys {
             table,
             keys,
             projection,
+            returns_whole_items: false,
             consistency: ReadConsistency::read(members),
             attributes_to_get: {
                 let names = members.list("AttributesToGet").unwrap_or_default();

@@ -1,8 +1,11 @@
 //! BatchWriteItem: up to 25 independent puts and deletes.
 
 use super::attributes;
+use super::condition_keys::Selection;
 use super::model::{self, TableReference};
-use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consumed, unexpected_reply};
+use super::{
+    BatchCommand, ItemAccess, ReadConsistency, TableAction, Tables, check_serving, render_consumed, unexpected_reply,
+};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity};
 use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
@@ -99,10 +102,14 @@ impl BatchWriteItem {
         Ok(BatchWriteItem { tables, capacity: CapacityDetail::read(members), collection_size })
     }
 
-    /// Returns the tables that the request names. The caller must check ARNs against the cluster's
+    /// Returns the IAM action on each table. The caller must check ARNs against the cluster's
     /// [`Owner`](stator_aws::arn::Owner).
-    pub fn references(&self) -> impl Iterator<Item = &TableReference> {
-        self.tables.iter().map(|writes| &writes.table)
+    pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
+        self.tables.iter().map(|writes| {
+            let selection = Selection::Writes(&writes.requests);
+            let items = ItemAccess { selection, capacity: Some(self.capacity), ..ItemAccess::default() };
+            TableAction::new("BatchWriteItem", &writes.table, items)
+        })
     }
 
     /// Returns one command per write, in the order in which [`render`](BatchWriteItem::render) expects their outcomes.

@@ -5,7 +5,7 @@ use super::expressions::ExpressionAttributes;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
-use super::{OneItem, RoutedCommand, check_serving};
+use super::{OneItem, RoutedCommand, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Members, Structure};
 use stator_catalog::TableDescription;
@@ -48,6 +48,10 @@ impl OneItem for DeleteItem {
 
     fn table(&self) -> &TableReference {
         &self.write.table
+    }
+
+    fn action(&self) -> TableAction<'_> {
+        self.write.action("DeleteItem", &self.key, None)
     }
 
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {

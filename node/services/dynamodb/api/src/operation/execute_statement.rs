@@ -3,7 +3,7 @@
 use super::model;
 use super::select::{SelectExecution, SelectOptions, SelectReads, token_mismatch};
 use super::statement::{BoundStatement, PARAMETERS};
-use super::{ReadConsistency, RoutedCommand, TableAction};
+use super::{Operation, ReadConsistency, RoutedCommand, TableAction};
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
 use base64::Engine as _;
@@ -92,7 +92,7 @@ impl<'b> ExecuteStatement<'b> {
     /// Returns the statement's action and table. The caller must check an ARN against the cluster's
     /// [`Owner`](stator_aws::arn::Owner).
     pub fn action(&self) -> TableAction<'_> {
-        self.bound.action()
+        self.bound.action(Operation::ExecuteStatement)
     }
 
     /// Returns the requested read consistency, or `Strong` for a write.

@@ -8,7 +8,7 @@ use super::statement::{BoundStatement, PARAMETERS};
 use super::transact_get_items::reads_consumed;
 use super::transact_write_items::{ITEMS_MAX, Outcome};
 use super::transaction_items::{REPEATED_ITEM, check_size, render_responses};
-use super::{TableAction, Tables};
+use super::{Operation, TableAction, Tables};
 use crate::capacity::{CapacityDetail, TransactionMode};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
@@ -89,7 +89,7 @@ impl ExecuteTransaction {
     /// Returns each statement's action and table, in order. The caller must check ARNs against the cluster's
     /// [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
-        self.statements.iter().map(BoundStatement::action)
+        self.statements.iter().map(|bound| bound.action(Operation::ExecuteTransaction))
     }
 
     fn references(&self) -> impl Iterator<Item = &TableReference> {

@@ -4,7 +4,7 @@ use super::attributes;
 use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
-use super::{OneItem, ReadConsistency, RoutedCommand, check_serving, unexpected_reply};
+use super::{ItemAccess, OneItem, ReadConsistency, RoutedCommand, TableAction, check_serving, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Members, Structure};
@@ -16,6 +16,7 @@ use stator_commands::{
 };
 use stator_expression::Projection;
 use stator_item::Item;
+use std::slice;
 
 static INPUT: Structure = Structure {
     name: "GetItemInput",
@@ -40,6 +41,8 @@ pub struct GetItem {
     table: TableReference,
     key: Item,
     projection: Option<Projection>,
+    /// If set, the partition returns the whole item, and the caller applies the projection.
+    returns_whole_item: bool,
     consistency: ReadConsistency,
     capacity: CapacityDetail,
 }
@@ -53,6 +56,11 @@ impl OneItem for GetItem {
         &self.table
     }
 
+    fn action(&self) -> TableAction<'_> {
+        let items = ItemAccess::get(slice::from_ref(&self.key), self.projection.as_ref(), self.capacity);
+        TableAction::new("GetItem", &self.table, items)
+    }
+
     fn consistency(&self) -> ReadConsistency {
         self.consistency
     }
@@ -61,10 +69,8 @@ impl OneItem for GetItem {
         check_serving(table)?;
         let key = attributes::parse_key(&self.key, &table.key)?;
         attributes::refuse_paths_into_keys(self.projection.iter().flat_map(Projection::paths), table)?;
-        Ok(RoutedCommand {
-            token: key.token(),
-            command: Command::Get(Get { key, projection: self.projection.clone() }),
-        })
+        let projection = self.projection.as_ref().filter(|_| !self.returns_whole_item).cloned();
+        Ok(RoutedCommand { token: key.token(), command: Command::Get(Get { key, projection }) })
     }
 
     fn render(
@@ -88,9 +94,16 @@ impl OneItem for GetItem {
 
 impl GetItem {
     /// Builds a GetItem from a DAX request. It reads the whole item, because the DAX reply applies the projection.
-    pub fn from_dax(members: Members<'_>, key: Item) -> Result<GetItem, ApiError> {
+    pub fn from_dax(members: Members<'_>, key: Item, projection: Option<Projection>) -> Result<GetItem, ApiError> {
         let (consistency, capacity) = (ReadConsistency::read(members), CapacityDetail::read(members));
-        Ok(GetItem { table: TableReference::read(members)?, key, projection: None, consistency, capacity })
+        Ok(GetItem {
+            table: TableReference::read(members)?,
+            key,
+            projection,
+            returns_whole_item: true,
+            consistency,
+            capacity,
+        })
     }
 
     /// Returns the capacity that the read consumed, or `None` if the client did not request it.
@@ -108,6 +121,6 @@ impl GetItem {
         let projection = expressions::projection(members, &placeholders)?;
         placeholders.unused()?;
         let (consistency, capacity) = (ReadConsistency::read(members), CapacityDetail::read(members));
-        Ok(GetItem { table, key, projection, consistency, capacity })
+        Ok(GetItem { table, key, projection, returns_whole_item: false, consistency, capacity })
     }
 }

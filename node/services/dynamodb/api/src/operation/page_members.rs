@@ -1,10 +1,12 @@
 //! Request fields shared by Query and Scan, which select the index, filter the items and project their attributes.
 
 use super::attributes;
+use super::condition_keys::{ALL_ATTRIBUTES, ALL_PROJECTED_ATTRIBUTES, SPECIFIC_ATTRIBUTES, Selection};
 use super::expressions;
 use super::legacy;
 use super::model::{ReadConsistency, TableReference};
 use super::paging::{Paging, ReadRange, Template, is_table_key};
+use super::{ItemAccess, TableAction};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
 use stator_aws::reader::Members;
@@ -173,6 +175,26 @@ impl PageMembers {
             consistency: ReadConsistency::read(members),
             capacity: CapacityDetail::read(members),
         })
+    }
+
+    /// Returns the IAM action `name` on the table or index.
+    pub(super) fn action<'a>(&'a self, name: &'static str, selection: Selection<'a>) -> TableAction<'a> {
+        let select = match self.select {
+            Select::AllProjected if self.index_name.is_some() => ALL_PROJECTED_ATTRIBUTES,
+            Select::AllProjected | Select::AllAttributes => ALL_ATTRIBUTES,
+            Select::Specific => SPECIFIC_ATTRIBUTES,
+            Select::Count => "COUNT",
+        };
+        let items = ItemAccess {
+            selection,
+            projection: self.projection.as_ref(),
+            condition: self.filter.as_ref(),
+            start_key: self.start_key.as_ref(),
+            select: Some(select),
+            capacity: Some(self.capacity),
+            ..ItemAccess::default()
+        };
+        TableAction { name, table: &self.table, index: self.index_name.as_deref(), items }
     }
 
     pub(super) fn view<'t>(

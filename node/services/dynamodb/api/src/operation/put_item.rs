@@ -5,7 +5,7 @@ use super::expressions::ExpressionAttributes;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
-use super::{OneItem, RoutedCommand, check_serving};
+use super::{OneItem, RoutedCommand, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::TableDescription;
@@ -49,6 +49,10 @@ impl OneItem for PutItem {
 
     fn table(&self) -> &TableReference {
         &self.write.table
+    }
+
+    fn action(&self) -> TableAction<'_> {
+        self.write.action("PutItem", &self.item, None)
     }
 
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {

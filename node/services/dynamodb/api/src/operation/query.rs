@@ -1,13 +1,14 @@
 //! The Query operation.
 
 use super::attributes::{check_hash_size, check_part_not_empty, check_range_size, typed};
+use super::condition_keys::Selection;
 use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{FilterSource, IndexView, PageMembers, ScanOrQuery};
 use super::paging::{Paging, PagingError, ReadRange};
 use super::start_key;
-use super::{ManyItems, ReadConsistency, check_serving};
+use super::{ManyItems, ReadConsistency, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{KeyAttribute, TableDescription};
@@ -67,8 +68,8 @@ impl ManyItems for Query {
         &self.page.table
     }
 
-    fn index(&self) -> Option<&str> {
-        self.page.index_name.as_deref()
+    fn action(&self) -> TableAction<'_> {
+        self.page.action("Query", Selection::KeyCondition(&self.key_condition))
     }
 
     fn consistency(&self) -> ReadConsistency {

@@ -1,12 +1,13 @@
 //! The Scan operation.
 
+use super::condition_keys::Selection;
 use super::expressions::{ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{PageMembers, ScanOrQuery};
 use super::paging::{Paging, PagingError, ReadRange, position_token};
 use super::start_key;
-use super::{ManyItems, ReadConsistency, check_serving};
+use super::{ManyItems, ReadConsistency, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{TableDescription, TokenRange};
@@ -75,8 +76,8 @@ impl ManyItems for Scan {
         &self.page.table
     }
 
-    fn index(&self) -> Option<&str> {
-        self.page.index_name.as_deref()
+    fn action(&self) -> TableAction<'_> {
+        self.page.action("Scan", Selection::Unnamed)
     }
 
     fn consistency(&self) -> ReadConsistency {

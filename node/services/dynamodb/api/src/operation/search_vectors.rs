@@ -5,15 +5,16 @@
 //! vector indexes".
 
 use super::attributes;
+use super::condition_keys::{ALL_PROJECTED_ATTRIBUTES, SPECIFIC_ATTRIBUTES, Selection};
 use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::model::{self, TableReference};
-use super::{check_serving, unexpected_reply};
+use super::{ItemAccess, TableAction, check_serving, unexpected_reply};
 use crate::capacity::{CapacityDetail, write_vector_bytes};
 use crate::error_table::ApiError;
 use bytes::Bytes;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_aws::render::{self, List, Object};
-use stator_catalog::{DistanceFunction, TableDescription, TokenRange};
+use stator_catalog::{DistanceFunction, GlobalIndex, TableDescription, TokenRange, VectorSchema};
 use stator_commands::{
     Command, Reply,
     vectors::{NearestNeighbours, SEARCH_BYTES_MAX, Search, SearchRange},
@@ -91,6 +92,18 @@ impl SearchVectors {
         })
     }
 
+    /// Returns the IAM action that the request performs on the index.
+    pub fn action(&self) -> TableAction<'_> {
+        let items = ItemAccess {
+            selection: Selection::Search(self.condition.as_ref()),
+            projection: self.projection.as_ref(),
+            select: Some(if self.projection.is_some() { SPECIFIC_ATTRIBUTES } else { ALL_PROJECTED_ATTRIBUTES }),
+            capacity: Some(self.capacity),
+            ..ItemAccess::default()
+        };
+        TableAction { name: "SearchVectors", table: &self.table, index: Some(&self.index_name), items }
+    }
+
     /// Validates the request against the vector index and returns the initial search state.
     pub fn begin(&self, table: &TableDescription) -> Result<VectorSearch, ApiError> {
         check_serving(table)?;
@@ -109,10 +122,7 @@ impl SearchVectors {
             )));
         }
         attributes::refuse_paths_into_keys(self.projection.iter().flat_map(Projection::paths), table)?;
-        let search_schema = SearchSchema {
-            hash: index.hash.first().map(|hash| (hash.name.as_str(), hash.key_type)),
-            filters: schema.filters.iter().map(|filter| (filter.name.as_str(), filter.key_type)).collect(),
-        };
+        let search_schema = search_schema(index, schema);
         let (hash, filter) = match &self.condition {
             Some(condition) => {
                 let resolved = condition.clone().resolve(&search_schema)?;
@@ -140,6 +150,13 @@ impl SearchVectors {
             vectors_bytes: 0,
             capacity: self.capacity,
         })
+    }
+}
+
+pub(super) fn search_schema<'i>(index: &'i GlobalIndex, vectors: &'i VectorSchema) -> SearchSchema<'i> {
+    SearchSchema {
+        hash: index.hash.first().map(|hash| (hash.name.as_str(), hash.key_type)),
+        filters: vectors.filters.iter().map(|filter| (filter.name.as_str(), filter.key_type)).collect(),
     }
 }
 

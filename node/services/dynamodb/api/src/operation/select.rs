@@ -189,7 +189,7 @@ impl ItemSelect {
     }
 }
 
-fn key_schema<'t>(hash: &'t KeyAttribute, range: Option<&'t KeyAttribute>) -> KeySchema<'t> {
+pub(super) fn key_schema<'t>(hash: &'t KeyAttribute, range: Option<&'t KeyAttribute>) -> KeySchema<'t> {
     let describe = |attribute: &'t KeyAttribute| (attribute.name.as_str(), attribute.key_type);
     KeySchema { hash: describe(hash), range: range.map(describe) }
 }

@@ -1,10 +1,11 @@
 //! Translates one PartiQL statement into partition commands, using the description of its table.
 
 use super::attributes;
+use super::condition_keys::{ALL_ATTRIBUTES, ALL_PROJECTED_ATTRIBUTES, SPECIFIC_ATTRIBUTES, Selection};
 use super::model::TableReference;
 use super::select::ItemSelect;
 use super::update_item::refuse_key_changes;
-use super::{RoutedCommand, TableAction, check_serving};
+use super::{ItemAccess, Operation, RoutedCommand, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{Member, Members, Shape};
 use stator_catalog::TableDescription;
@@ -51,14 +52,43 @@ impl BoundStatement {
         Ok(BoundStatement { statement, table, old_item_on_failure })
     }
 
-    pub(super) fn action(&self) -> TableAction<'_> {
-        let (name, index) = match &self.statement {
-            Statement::Select(select) | Statement::Exists(select) => ("PartiQLSelect", select.source.index.as_deref()),
-            Statement::Insert(_) => ("PartiQLInsert", None),
-            Statement::Update(_) => ("PartiQLUpdate", None),
-            Statement::Delete(_) => ("PartiQLDelete", None),
+    /// Returns the statement's IAM action as a part of `operation`.
+    pub(super) fn action(&self, operation: Operation) -> TableAction<'_> {
+        let mut items = ItemAccess {
+            old_item_on_failure: self.old_item_on_failure && !matches!(self.statement, Statement::Select(_)),
+            enclosing: (operation == Operation::ExecuteTransaction).then_some(operation),
+            ..ItemAccess::default()
         };
-        TableAction { name, table: &self.table, index }
+        let (name, index) = match &self.statement {
+            Statement::Select(select) | Statement::Exists(select) => {
+                let is_paged = operation == Operation::ExecuteStatement;
+                items.selection = if is_paged { Selection::Ranges(select) } else { Selection::SelectedItem(select) };
+                items.condition = select.condition.as_ref();
+                items.select = Some(match (&select.columns, &select.source.index) {
+                    // A failed EXISTS returns the whole item, whichever columns it names.
+                    _ if items.old_item_on_failure => ALL_ATTRIBUTES,
+                    (Some(_), _) => SPECIFIC_ATTRIBUTES,
+                    (None, Some(_)) => ALL_PROJECTED_ATTRIBUTES,
+                    (None, None) => ALL_ATTRIBUTES,
+                });
+                ("PartiQLSelect", select.source.index.as_deref())
+            }
+            Statement::Insert(insert) => {
+                items.selection = Selection::Items(std::slice::from_ref(&insert.item));
+                ("PartiQLInsert", None)
+            }
+            Statement::Update(update) => {
+                (items.selection, items.condition) = (Selection::WhereClause, update.condition.as_ref());
+                (items.update, items.returns) = (Some(&update.update), Some(returns(update.returning)));
+                ("PartiQLUpdate", None)
+            }
+            Statement::Delete(delete) => {
+                (items.selection, items.condition) = (Selection::WhereClause, delete.condition.as_ref());
+                items.returns = Some(returns(delete.returning));
+                ("PartiQLDelete", None)
+            }
+        };
+        TableAction { name, table: &self.table, index, items }
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -150,13 +180,7 @@ impl BoundStatement {
     }
 
     fn options(&self, condition: Option<Condition>, returning: Option<Returning>) -> WriteOptions {
-        let returns = match returning {
-            None => Returns::None,
-            Some(Returning::AllOld) => Returns::AllOld,
-            Some(Returning::ModifiedOld) => Returns::UpdatedOld,
-            Some(Returning::AllNew) => Returns::AllNew,
-            Some(Returning::ModifiedNew) => Returns::UpdatedNew,
-        };
+        let returns = returns(returning);
         WriteOptions { condition, returns, old_item_on_failure: self.old_item_on_failure, ..WriteOptions::default() }
     }
 
@@ -188,7 +212,18 @@ impl BoundStatement {
     }
 }
 
-fn key_of(condition: Option<Condition>, table: &TableDescription) -> Result<KeyedCondition, ApiError> {
+fn returns(returning: Option<Returning>) -> Returns {
+    match returning {
+        None => Returns::None,
+        Some(Returning::AllOld) => Returns::AllOld,
+        Some(Returning::ModifiedOld) => Returns::UpdatedOld,
+        Some(Returning::AllNew) => Returns::AllNew,
+        Some(Returning::ModifiedNew) => Returns::UpdatedNew,
+    }
+}
+
+/// Splits the WHERE clause of a single-item statement into the primary key and the remaining condition.
+pub(super) fn key_of(condition: Option<Condition>, table: &TableDescription) -> Result<KeyedCondition, ApiError> {
     check_serving(table)?;
     let range: Vec<&str> = table.key.range.iter().map(|attribute| attribute.name.as_str()).collect();
     Ok(extract_key(condition, &KeyNames { hash: &[&table.key.hash.name], range: &range })?)

@@ -1,6 +1,7 @@
 //! Tests request parsing and response rendering. Every DynamoDB error message appears in these tests at least once.
 
 mod bodies;
+mod condition_keys;
 mod global_indexes;
 mod index_keys;
 mod legacy;

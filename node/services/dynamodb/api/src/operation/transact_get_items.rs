@@ -6,7 +6,7 @@ use super::get_item::PROJECTION_GRAMMAR;
 use super::model::{self, TableReference};
 use super::transact_write_items::{ITEMS_MAX, check_count};
 use super::transaction_items::{TransactionItems, render_responses};
-use super::{Operation, TableAction, Tables, check_serving};
+use super::{ItemAccess, Operation, TableAction, Tables, check_serving};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
@@ -17,7 +17,7 @@ use stator_commands::{
 };
 use stator_expression::Projection;
 use stator_item::Item;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, slice};
 
 static GET: Structure = Structure {
     name: "Get",
@@ -52,6 +52,8 @@ pub struct ItemGet {
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactGetItems {
     gets: Vec<ItemGet>,
+    /// If set, partitions return whole items, and the caller applies the projections.
+    returns_whole_items: bool,
     capacity: CapacityDetail,
 }
 
@@ -60,7 +62,7 @@ impl TransactGetItems {
     /// afterwards.
     pub fn from_dax(members: Members<'_>, gets: Vec<ItemGet>) -> Result<TransactGetItems, ApiError> {
         check_count(gets.len())?;
-        Ok(TransactGetItems { gets, capacity: CapacityDetail::read(members) })
+        Ok(TransactGetItems { gets, returns_whole_items: true, capacity: CapacityDetail::read(members) })
     }
 
     /// Returns the read capacity consumed per table, or `None` if the client did not request it.
@@ -76,13 +78,17 @@ impl TransactGetItems {
         let items = members.list("TransactItems").unwrap_or_default();
         let gets = items.iter().filter_map(Members::of).filter_map(|item| item.structure("Get"));
         let gets = gets.map(ItemGet::read).collect::<Result<Vec<_>, _>>()?;
-        Ok(TransactGetItems { gets, capacity: CapacityDetail::read(members) })
+        Ok(TransactGetItems { gets, returns_whole_items: false, capacity: CapacityDetail::read(members) })
     }
 
     /// Returns the IAM action and table of each read, in request order. The caller must check the table ARNs against
     /// the cluster's [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
-        self.references().map(|table| Operation::GetItem.on(table))
+        self.gets.iter().map(|get| {
+            let items = ItemAccess::get(slice::from_ref(&get.key), get.projection.as_ref(), self.capacity);
+            let items = ItemAccess { enclosing: Some(Operation::TransactGetItems), ..items };
+            TableAction::new("GetItem", &get.table, items)
+        })
     }
 
     fn references(&self) -> impl Iterator<Item = &TableReference> {
@@ -98,7 +104,8 @@ impl TransactGetItems {
             attributes::refuse_paths_into_keys(get.projection.iter().flat_map(Projection::paths), table)?;
             gets.push(table, attributes::parse_typed_key(&get.key, &table.key), |key| {
                 let location = ItemLocation { table: table.id, token: key.token() };
-                Ok(LocatedGet { location, get: Get { key, projection: get.projection.clone() } })
+                let projection = get.projection.as_ref().filter(|_| !self.returns_whole_items).cloned();
+                Ok(LocatedGet { location, get: Get { key, projection } })
             })?;
         }
         gets.finish()

@@ -1,12 +1,13 @@
 //! TransactWriteItems: atomically performs up to 100 writes and condition checks on items in any tables.
 
 use super::attributes;
+use super::condition_keys::Selection;
 use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::model::{self, TableReference};
 use super::transact_get_items::reads_consumed;
 use super::transaction_items::{TransactionItems, check_size};
 use super::update_item::refuse_key_changes;
-use super::{TableAction, Tables, check_serving};
+use super::{ItemAccess, Operation, TableAction, Tables, check_serving};
 use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode};
 use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
@@ -14,7 +15,7 @@ use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_aws::render::Object;
 use stator_catalog::TableDescription;
 use stator_commands::{
-    items::{Delete, GetReply, Put, UpdateItem, WriteKind, WriteOptions, WriteReply},
+    items::{Delete, GetReply, Put, Returns, UpdateItem, WriteKind, WriteOptions, WriteReply},
     transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, RequestToken, TransactionWrite},
 };
 use stator_expression::{Condition, Kind, Update};
@@ -218,7 +219,19 @@ impl TransactWriteItems {
     /// Returns the IAM action and table of each write, in request order. The caller must check the table ARNs against
     /// the cluster's [`Owner`](stator_aws::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
-        self.writes.iter().map(|write| TableAction::new(write.action.name(), &write.table))
+        self.writes.iter().map(|write| {
+            let items = ItemAccess {
+                selection: Selection::Items(std::slice::from_ref(&write.item)),
+                condition: write.condition.as_ref(),
+                update: if let Action::Update(update) = &write.action { Some(update) } else { None },
+                returns: Some(Returns::None),
+                old_item_on_failure: write.old_item_on_failure,
+                capacity: Some(self.capacity),
+                enclosing: Some(Operation::TransactWriteItems),
+                ..ItemAccess::default()
+            };
+            TableAction::new(write.action.name(), &write.table, items)
+        })
     }
 
     fn references(&self) -> impl Iterator<Item = &TableReference> {

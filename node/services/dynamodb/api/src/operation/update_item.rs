@@ -5,7 +5,7 @@ use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::WriteMembers;
-use super::{OneItem, RoutedCommand, check_serving};
+use super::{OneItem, RoutedCommand, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_catalog::TableDescription;
@@ -70,6 +70,10 @@ impl OneItem for UpdateItem {
 
     fn table(&self) -> &TableReference {
         &self.write.table
+    }
+
+    fn action(&self) -> TableAction<'_> {
+        self.write.action("UpdateItem", &self.key, self.update.as_ref())
     }
 
     fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {

@@ -1,10 +1,11 @@
 //! Code shared by PutItem, UpdateItem and DeleteItem: the condition, the return options and the response.
 
 use super::attributes;
+use super::condition_keys::Selection;
 use super::expressions::{self, Grammar};
 use super::legacy;
 use super::model::TableReference;
-use super::unexpected_reply;
+use super::{ItemAccess, TableAction, unexpected_reply};
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::collection_metrics;
 use crate::error_table::ApiError;
@@ -15,7 +16,7 @@ use stator_commands::{
     Refusal, Reply,
     items::{Returns, WriteOptions, WriteReply},
 };
-use stator_expression::{Condition, Kind, Placeholders};
+use stator_expression::{Condition, Kind, Placeholders, Update};
 use stator_item::Item;
 
 /// Expression parameters of the operations whose only expression is a condition: PutItem and DeleteItem.
@@ -60,6 +61,25 @@ impl WriteMembers {
             collection_size: members.text("ReturnItemCollectionMetrics") == Some("SIZE"),
             capacity: CapacityDetail::read(members),
         }
+    }
+
+    /// Returns the IAM action `name` of this write. `item` is the written item or its key.
+    pub(super) fn action<'a>(
+        &'a self,
+        name: &'static str,
+        item: &'a Item,
+        update: Option<&'a Update>,
+    ) -> TableAction<'a> {
+        let items = ItemAccess {
+            selection: Selection::Items(std::slice::from_ref(item)),
+            condition: self.condition.as_ref(),
+            update,
+            returns: Some(self.returns),
+            old_item_on_failure: self.old_item_on_failure,
+            capacity: Some(self.capacity),
+            ..ItemAccess::default()
+        };
+        TableAction::new(name, &self.table, items)
     }
 
     /// Returns whether the response includes only the updated attributes (`UPDATED_OLD` or `UPDATED_NEW`).

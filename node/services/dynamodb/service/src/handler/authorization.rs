@@ -1,16 +1,24 @@
 //! Names DynamoDB's IAM actions and resources for the gateway's authorization.
+//!
+//! A request is authorized before it learns whether its resource exists.
 
 use super::{OperationHandler, audit};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
 use stator_dynamodb_api::{
     ApiError, Operation, arn,
-    operation::{TableAction, TableReference, streams::label_text},
+    operation::{ItemAccess, TableAction, TableReference, streams::label_text},
 };
-use stator_gateway::{ANY_RESOURCE, Action, Call, Resource};
-use stator_policy::Policy;
+use stator_gateway::{ANY_RESOURCE, Action, Call, Context, Resource, find_tag};
 
-fn action(name: &str) -> Action<'_> {
+/// The actions that read items.
+const READ_ACTIONS: [&str; 5] = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
+
+/// The actions that a restore or a new replica needs on every item of the table that it creates. Source: Amazon
+/// DynamoDB Developer Guide, "Using IAM with DynamoDB backup and restore" and "Using IAM with global tables".
+const COPY_ACTIONS: [&str; 7] = ["Query", "Scan", "GetItem", "PutItem", "UpdateItem", "DeleteItem", "BatchWriteItem"];
+
+pub(super) fn action(name: &str) -> Action<'_> {
     Action { service: "dynamodb", name }
 }
 
@@ -18,36 +26,46 @@ fn action(name: &str) -> Action<'_> {
 /// parsing.
 pub(super) fn authorize_without_table(operation: Operation, call: &Call<'_>) -> Result<(), Error> {
     let action = action(operation.name());
+    let on_global_table = || {
+        call.authorize_fields(action, &["GlobalTableName"], |owner, name| {
+            format!("arn:aws:dynamodb::{}:global-table/{name}", owner.account_id)
+        })
+    };
     match operation {
         Operation::DescribeEndpoints
         | Operation::DescribeLimits
         | Operation::ListBackups
         | Operation::ListBulkOperations
         | Operation::ListContributorInsights
-        | Operation::ListExports
         | Operation::ListGlobalTables
-        | Operation::ListImports
         | Operation::ListStreams
         | Operation::ListTables => call.authorize(action, &ANY_RESOURCE),
-        Operation::CreateGlobalTable
-        | Operation::DescribeGlobalTable
-        | Operation::DescribeGlobalTableSettings
-        | Operation::UpdateGlobalTable
-        | Operation::UpdateGlobalTableSettings => call.authorize_fields(action, &["GlobalTableName"], |owner, name| {
-            format!("arn:aws:dynamodb::{}:global-table/{name}", owner.account_id)
-        }),
-        Operation::DescribeExport => call.authorize_fields(action, &["ExportArn"], |_, arn| arn.to_owned()),
-        Operation::DescribeImport => call.authorize_fields(action, &["ImportArn"], |_, arn| arn.to_owned()),
+        Operation::DescribeGlobalTable | Operation::DescribeGlobalTableSettings => on_global_table(),
+        Operation::CreateGlobalTable | Operation::UpdateGlobalTable | Operation::UpdateGlobalTableSettings => {
+            on_global_table()?;
+            call.authorize_fields(action, &["GlobalTableName"], Owner::table_arn)
+        }
         _ => Ok(()),
     }
 }
 
-/// A resource that can have a resource-based policy.
-enum TableResource<'a> {
-    /// The table that has this name now, or one of its indexes.
-    Named { table: &'a str, index: Option<&'a str> },
-    /// A particular table, which may have been deleted, or one of its streams.
-    Described { table: &'a TableDescription, stream: Option<StreamLabel> },
+/// A table, an index or a stream, which have the table's tags and can have a resource-based policy.
+#[derive(Clone, Copy)]
+pub(super) enum TableResource<'a> {
+    /// The table that has this name now, if there is one, or one of its indexes.
+    Named {
+        table: &'a str,
+        index: Option<&'a str>,
+    },
+    /// A table or one of its indexes. The table may have been deleted or replaced since it was described.
+    Described {
+        table: &'a TableDescription,
+        index: Option<&'a str>,
+    },
+    Stream {
+        table: &'a TableDescription,
+        stream: StreamLabel,
+    },
 }
 
 impl Resource for TableResource<'_> {
@@ -55,8 +73,8 @@ impl Resource for TableResource<'_> {
         match *self {
             Self::Named { table, index: None } => owner.table_arn(table),
             Self::Named { table, index: Some(index) } => owner.index_arn(table, index),
-            Self::Described { table, stream: None } => owner.table_arn(&table.name),
-            Self::Described { table, stream: Some(stream) } => owner.stream_arn(&table.name, &label_text(stream)),
+            Self::Described { table, index } => Self::Named { table: &table.name, index }.arn(owner),
+            Self::Stream { table, stream } => owner.stream_arn(&table.name, &label_text(stream)),
         }
     }
 
@@ -66,8 +84,17 @@ impl Resource for TableResource<'_> {
             // Fast path: most clusters have no policies, so skip the table lookup.
             _ if policies.is_empty() => None,
             Self::Named { table, .. } => policies.get(catalog.table(table)?.id, None),
-            Self::Described { table, stream } => policies.get(table.id, stream),
+            Self::Described { table, .. } => policies.get(table.id, None),
+            Self::Stream { table, stream } => policies.get(table.id, Some(stream)),
         }
+    }
+
+    fn tag<'a>(&'a self, catalog: &'a Catalog, key: &str) -> Option<&'a str> {
+        let tags = match *self {
+            Self::Named { table, .. } => &catalog.table(table)?.tags,
+            Self::Described { table, .. } | Self::Stream { table, .. } => &table.tags,
+        };
+        find_tag(tags, key)
     }
 
     /// "The root principal in your Amazon Web Services account can perform DeleteResourcePolicy requests, even if your
@@ -82,19 +109,60 @@ impl Resource for TableResource<'_> {
 pub struct Rights<'a>(pub &'a Call<'a>);
 
 impl Rights<'_> {
-    /// Fails if the action is denied on the table or its index.
+    /// Fails unless the action is allowed on the table or its index. Not for actions that reach items.
     pub fn check_table(&self, name: &str, table: &str, index: Option<&str>) -> Result<(), ApiError> {
         Ok(self.0.authorize(action(name), &TableResource::Named { table, index })?)
     }
 
-    /// Fails if the action is denied on the stream.
-    pub fn check_stream(&self, name: &str, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
-        Ok(self.0.authorize(action(name), &TableResource::Described { table, stream: Some(stream) })?)
+    /// Like [`check_table`](Rights::check_table) for the table itself, but a denial is not recorded. For replies that
+    /// leave out the tables that are denied.
+    pub fn allows_table(&self, name: &str, table: &str) -> bool {
+        self.0.is_allowed(action(name), &TableResource::Named { table, index: None }, &())
     }
 
-    /// Fails if the action is denied on the table of a backup, even after that table was deleted.
-    pub fn check_backup(&self, name: &str, table: &TableDescription) -> Result<(), ApiError> {
-        Ok(self.0.authorize(action(name), &TableResource::Described { table, stream: None })?)
+    /// Fails unless the caller may read every item of the table with every attribute, through each read action. An
+    /// Allow that tests keys or attributes does not count, and a Deny that tests them applies.
+    pub fn check_all_items(&self, table: &str) -> Result<(), ApiError> {
+        self.check_unrestricted(&READ_ACTIONS, &TableResource::Named { table, index: None })
+    }
+
+    /// Like [`check_all_items`](Rights::check_all_items), for an index.
+    pub fn check_all_index_items(&self, table: &str, index: &str) -> Result<(), ApiError> {
+        let actions = ["Query", "Scan", "PartiQLSelect"];
+        self.check_unrestricted(&actions, &TableResource::Named { table, index: Some(index) })
+    }
+
+    /// Fails unless the caller may read the stream and every item of its table.
+    pub fn check_all_records(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
+        let actions = ["DescribeStream", "GetShardIterator", "GetRecords"];
+        self.check_unrestricted(&actions, &TableResource::Stream { table, stream })?;
+        self.check_unrestricted(&READ_ACTIONS, &TableResource::Described { table, index: None })
+    }
+
+    /// Fails if a Deny applies to reading any item of `table`, which may have been deleted. A restore or an export
+    /// needs no Allow for reads of its source, but must not copy items that the caller is forbidden to read.
+    pub fn check_reads_not_denied(&self, table: &TableDescription) -> Result<(), ApiError> {
+        let (all, resource) = (ItemAccess::all(), TableResource::Described { table, index: None });
+        for name in READ_ACTIONS {
+            self.0.check_not_denied(action(name), &resource, &all.without_table(name))?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the caller may read and write every item of a table that a restore creates.
+    pub fn check_restore_target(&self, table: &str) -> Result<(), ApiError> {
+        self.check_copy(&self.0.gateway.owner()?.table_arn(table).as_str())
+    }
+
+    /// Fails unless the caller may read and write every item of `table`.
+    pub(super) fn check_copy(&self, table: &impl Resource) -> Result<(), ApiError> {
+        self.check_unrestricted(&COPY_ACTIONS, table)
+    }
+
+    /// Fails unless each action is allowed whichever items and attributes it reaches.
+    pub(super) fn check_unrestricted(&self, names: &[&str], resource: &impl Resource) -> Result<(), ApiError> {
+        let all = ItemAccess::all();
+        Ok(names.iter().try_for_each(|name| self.0.authorize_with(action(name), resource, &all.without_table(name)))?)
     }
 }
 
@@ -112,36 +180,55 @@ impl OperationHandler<'_> {
         })
     }
 
-    /// Fails if the action is denied to the caller, and records it for the audit log.
-    pub fn authorize(&self, action: TableAction<'_>) -> Result<(), ApiError> {
-        let checked = Rights(self.call).check_table(action.name, &action.table.name, action.index);
-        audit::action(self, action.name, &action.table.name, checked.is_err());
-        checked
+    /// Fails unless the action is allowed to the caller, and records it for the audit log.
+    ///
+    /// `table` must be the description that the request's commands are built with, or `None` if the table does not
+    /// exist. Otherwise a table that was recreated with another key schema could be read under the old one's decision.
+    pub fn authorize(&self, action: TableAction<'_>, table: Option<&TableDescription>) -> Result<(), ApiError> {
+        self.authorize_with(action, table, &())
     }
 
-    /// Fails if the operation is denied to the caller on the stream.
+    /// Like [`authorize`](OperationHandler::authorize), with further condition keys.
+    pub(super) fn authorize_with(
+        &self,
+        requested: TableAction<'_>,
+        table: Option<&TableDescription>,
+        context: &impl Context,
+    ) -> Result<(), ApiError> {
+        let resource = match table {
+            Some(table) => TableResource::Described { table, index: requested.index },
+            None => TableResource::Named { table: &requested.table.name, index: requested.index },
+        };
+        let checked = requested
+            .condition_keys(table)
+            .try_for_each(|keys| self.call.authorize_with(action(requested.name), &resource, &(keys, context)));
+        audit::action(self, requested.name, &requested.table.name, checked.is_err());
+        Ok(checked?)
+    }
+
+    /// Fails unless the operation is allowed to the caller on the stream.
     pub(super) fn authorize_stream(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
-        let checked = Rights(self.call).check_stream(self.operation.name(), table, stream);
-        audit::action(self, self.operation.name(), &table.name, checked.is_err());
-        checked
+        self.authorize_operation(&TableResource::Stream { table, stream }, &table.name)
     }
 
-    /// Authorizes the operation on a table that it creates, and returns the table's ARN. The policy of an existing
-    /// table with that name does not apply.
-    pub fn authorize_new_table(&self, name: &str) -> Result<String, ApiError> {
-        let arn = self.gateway.owner()?.table_arn(name);
-        self.call.authorize(action(self.operation.name()), &arn.as_str())?;
-        Ok(arn)
+    /// Fails unless the operation is allowed on a resource without policy and tags that belongs to `table`: a backup,
+    /// an export, an import, a missing stream, or the table itself if the operation creates it.
+    pub fn authorize_arn(&self, arn: &str, table: &str) -> Result<(), ApiError> {
+        self.authorize_operation(&arn, table)
     }
 
-    /// Rejects a new policy that would prevent the caller from replacing it later.
-    pub(super) fn check_lockout(&self, policy: &Policy, arn: &str) -> Result<(), ApiError> {
-        if self.call.would_be_denied(policy, action(Operation::PutResourcePolicy.name()), arn)? {
-            return Err(ApiError::validation(
-                "The new resource-based policy would not let its caller change it in the future. Set \
-                 ConfirmRemoveSelfResourceAccess to true if this is intended",
-            ));
-        }
-        Ok(())
+    fn authorize_operation(&self, resource: &impl Resource, table: &str) -> Result<(), ApiError> {
+        let (name, items) = (self.operation.name(), self.operation.item_access());
+        let checked = self.call.authorize_with(action(name), resource, &items.without_table(name));
+        audit::action(self, name, table, checked.is_err());
+        Ok(checked?)
+    }
+
+    /// Fails if a policy explicitly denies the operation on `table`, which may have been deleted. An operation on a
+    /// backup or job is allowed by that resource's own ARN, but must not bypass a Deny that names its table.
+    pub fn check_not_denied(&self, table: &TableDescription) -> Result<(), ApiError> {
+        let (name, items) = (self.operation.name(), self.operation.item_access());
+        let resource = TableResource::Described { table, index: None };
+        Ok(self.call.check_not_denied(action(name), &resource, &items.without_table(name))?)
     }
 }

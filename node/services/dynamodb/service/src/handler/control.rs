@@ -2,8 +2,9 @@
 
 use super::{
     OperationHandler,
+    authorization::action,
     fan_out::{self, Counts},
-    replica_policies,
+    replica_policies, resource_policies,
 };
 use http::header;
 use stator_catalog::{
@@ -21,6 +22,7 @@ use stator_dynamodb_control_api::{
     DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView, UpdateContributorInsights,
     UpdateTable, UpdateTimeToLive, table_json::Reply,
 };
+use stator_gateway::{Context, Keys};
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
@@ -34,10 +36,7 @@ pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(
     let input = CreateTable::parse(handler.body)?;
     input.check_format(handler.gateway.tables.catalog().format())?;
     handler.check_owner(&input.table)?;
-    let arn = handler.authorize_new_table(&input.table.name)?;
-    if let Some(policy) = &input.policy {
-        handler.check_lockout(policy, &arn)?;
-    }
+    authorize_creation(handler, &input)?;
     let requested = input.spec.clone();
     let table = change_table(handler, input.change(None, Vec::new())).await?;
     handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Creating)).await;
@@ -49,6 +48,21 @@ pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(
         &Counts::default(),
         Reply::TableDescription,
     )
+}
+
+/// Authorizes CreateTable, and the tags and the policy of the new table. The policy and the tags of an existing table
+/// with that name do not apply.
+fn authorize_creation(handler: &OperationHandler<'_>, input: &CreateTable) -> Result<(), ApiError> {
+    let (arn, tags) = (handler.gateway.owner()?.table_arn(&input.table.name), &input.spec.tags);
+    let keys = Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    let needed =
+        [("CreateTable", true), ("TagResource", !tags.is_empty()), ("PutResourcePolicy", input.policy.is_some())];
+    for (name, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {
+        handler.call.authorize_with(action(name), &arn.as_str(), &keys)?;
+    }
+    let Some(policy) = &input.policy else { return Ok(()) };
+    resource_policies::check_format(handler, policy)?;
+    resource_policies::check_lockout(handler, policy, &arn, tags, keys)
 }
 
 pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -128,8 +142,7 @@ pub(super) async fn update_time_to_live(handler: &mut OperationHandler<'_>) -> R
 
 pub(super) async fn update_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = UpdateContributorInsights::parse(handler.body)?;
-    handler.require_table(&input.table).await?;
-    handler.authorize(TableAction { index: input.index.as_deref(), ..handler.operation.on(&input.table) })?;
+    insights_table(handler, &input.table, input.index.as_deref()).await?;
     handler.change(input.change()).await?;
     input.render(&mut handler.out);
     Ok(())
@@ -137,9 +150,18 @@ pub(super) async fn update_contributor_insights(handler: &mut OperationHandler<'
 
 pub(super) async fn describe_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = DescribeContributorInsights::parse(handler.body)?;
-    let table = handler.require_table(&input.table).await?;
-    handler.authorize(TableAction { index: input.index.as_deref(), ..handler.operation.on(&input.table) })?;
+    let table = insights_table(handler, &input.table, input.index.as_deref()).await?;
     input.render(&table, &*handler.newest_catalog().await, &mut handler.out)
+}
+
+/// Authorizes the operation on the table, or on its index if the request names one, and returns the table.
+async fn insights_table(
+    handler: &mut OperationHandler<'_>,
+    table: &TableReference,
+    index: Option<&str>,
+) -> Result<Arc<TableDescription>, ApiError> {
+    let action = TableAction { index, ..handler.operation.on(table) };
+    handler.find_table_for(action, &()).await?.ok_or_else(|| ApiError::table_not_found(&table.name))
 }
 
 pub(super) async fn list_contributor_insights(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -159,7 +181,8 @@ pub(super) fn describe_endpoints(handler: &mut OperationHandler<'_>) -> Result<(
 }
 
 pub(super) async fn change_tags(handler: &mut OperationHandler<'_>, input: ChangeTags) -> Result<(), ApiError> {
-    handler.find_table(&input.table).await?;
+    let action = handler.operation.on(&input.table);
+    handler.find_table_for(action, &input.condition_keys()).await?;
     let arn = input.table.given.clone();
     match handler.change(input.change()).await {
         Err(ApiError::ResourceNotFound(_)) => Err(ApiError::tagged_not_found(&arn)),
@@ -223,11 +246,20 @@ impl OperationHandler<'_> {
         found.ok_or_else(|| ApiError::table_not_found(&reference.name))
     }
 
-    /// Returns the table that the request names, if it exists. Fails if its policy denies the operation to the caller.
+    /// Returns the table that the request names, if it exists. Fails unless the operation is allowed to the caller.
     pub async fn find_table(&mut self, reference: &TableReference) -> Result<Option<Arc<TableDescription>>, ApiError> {
+        self.find_table_for(self.operation.on(reference), &()).await
+    }
+
+    async fn find_table_for(
+        &mut self,
+        action: TableAction<'_>,
+        context: &(impl Context + Sync),
+    ) -> Result<Option<Arc<TableDescription>>, ApiError> {
+        let reference = action.table;
         self.check_owner(reference)?;
         *self.table = self.service.partition_client.table(&reference.name, self.deadline).await?;
-        self.authorize(self.operation.on(reference))?;
+        self.authorize_with(action, self.table.as_deref(), context)?;
         let catalog = self.gateway.tables.catalog();
         // While a table is still receiving its initial items (backfill, restore or import), only DescribeTable sees it.
         // DeleteTable also sees a table that is being restored or imported, and reports it as in use.

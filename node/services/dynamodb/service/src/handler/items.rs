@@ -59,7 +59,7 @@ impl OperationHandler<'_> {
         &mut self,
         input: &T,
     ) -> Result<(Arc<TableDescription>, Result<Reply, Refusal>), ApiError> {
-        let action = self.operation.on(input.table());
+        let action = input.action();
         let mut table = self.authorized_table(action).await?;
         let mut outcome = self.submit(input, &table).await?;
         if outcome == Err(Refusal::NoSuchTable)
@@ -89,7 +89,7 @@ impl OperationHandler<'_> {
     /// Executes a Query or Scan. Also returns the table that was used, because a table that was deleted and recreated
     /// may differ from the one that was first looked up.
     pub async fn many_items<T: ManyItems>(&mut self, input: &T) -> Result<(Arc<TableDescription>, Paging), ApiError> {
-        let action = TableAction { index: input.index(), ..self.operation.on(input.table()) };
+        let action = input.action();
         let mut table = self.authorized_table(action).await?;
         let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
         let mut paged =
@@ -110,7 +110,7 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn search_vectors(&mut self) -> Result<(), ApiError> {
         let input = SearchVectors::parse(self.body)?;
-        let action = TableAction { index: Some(&input.index_name), ..self.operation.on(&input.table) };
+        let action = input.action();
         let table = self.authorized_table(action).await?;
         let mut vector_search = input.begin(&table)?;
         let mut searched =
@@ -141,10 +141,9 @@ impl OperationHandler<'_> {
 
     /// Executes a BatchGetItem, and returns its tables and the outcomes of its commands.
     pub async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
-        let operation = self.operation;
         let mut is_refreshed = false;
         loop {
-            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let tables = self.authorized_tables(input.actions()).await?;
             let outcomes = submit_batch(self, input.commands(&tables)?).await;
             if is_refreshed || !hit_deleted_table(&outcomes) {
                 return Ok((tables, outcomes));
@@ -156,10 +155,9 @@ impl OperationHandler<'_> {
 
     /// Executes a BatchWriteItem, and returns its tables and the outcomes of its commands.
     pub async fn write_batch(&mut self, input: &BatchWriteItem) -> Result<(TablesByName, Outcomes), ApiError> {
-        let operation = self.operation;
         let mut is_refreshed = false;
         loop {
-            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let tables = self.authorized_tables(input.actions()).await?;
             let commands = self.with_writer(input.commands(&tables)?);
             let outcomes = submit_batch(self, commands).await;
             // If a write hit a deleted table, retry the batch with a refreshed catalog, but only if none of its writes
@@ -178,48 +176,58 @@ impl OperationHandler<'_> {
         commands
     }
 
-    /// Looks up the table that an IAM action applies to. Fails if the table does not exist or its policy denies the
-    /// action to the caller.
+    /// Looks up the table that an IAM action applies to. Fails if the action is not allowed to the caller, or else if
+    /// the table does not exist.
     pub(crate) async fn authorized_table(
         &mut self,
         action: TableAction<'_>,
     ) -> Result<Arc<TableDescription>, ApiError> {
-        let mut table = self.look_up_table(action.table).await?;
-        self.authorize(action)?;
+        let found = self.look_up_table(action.table).await?;
         // The local catalog copy may be stale, so refresh it before reporting that the index is missing or not active.
-        if action.index.is_some_and(|name| table.local_index(name).is_none())
-            && !global_index(&table, action.index).is_some_and(GlobalIndex::is_queryable)
-            && !stator_mutants::is(Mutant::RefuseFromStaleCatalog)
-        {
+        let lacks_index = |table: &Arc<TableDescription>| {
+            action.index.is_some_and(|name| table.local_index(name).is_none())
+                && !global_index(table, action.index).is_some_and(GlobalIndex::is_queryable)
+        };
+        let found = if found.as_ref().is_some_and(lacks_index) && !stator_mutants::is(Mutant::RefuseFromStaleCatalog) {
             self.refresh_catalog().await?;
-            table = self.look_up_table(action.table).await?;
-            self.authorize(action)?;
+            self.look_up_table(action.table).await?
+        } else {
+            found
+        };
+        self.authorize(action, found.as_deref())?;
+        found.ok_or_else(ApiError::no_such_table)
+    }
+
+    /// Resolves the table that the request names, without any authorization. The caller must authorize the request
+    /// before it reveals whether the table exists.
+    pub async fn look_up_table(
+        &mut self,
+        reference: &TableReference,
+    ) -> Result<Option<Arc<TableDescription>>, ApiError> {
+        self.check_owner(reference)?;
+        let table = self.partition_client.table(&reference.name, self.deadline).await?;
+        if table.is_some() {
+            self.table.clone_from(&table);
         }
         Ok(table)
     }
 
-    /// Resolves the table that the request names, without checking its policy. Fails if the table does not exist.
-    pub async fn look_up_table(&mut self, reference: &TableReference) -> Result<Arc<TableDescription>, ApiError> {
-        self.check_owner(reference)?;
-        let table =
-            self.partition_client.table(&reference.name, self.deadline).await?.ok_or_else(ApiError::no_such_table)?;
-        *self.table = Some(table.clone());
-        Ok(table)
-    }
-
-    /// Resolves the tables of a batch or transaction. Fails if any action is denied to the caller.
+    /// Resolves the tables of a batch or transaction. Fails if an action is not allowed to the caller, or else if its
+    /// table does not exist. Each table is looked up once, so that all decisions and commands use one description.
     pub(crate) async fn authorized_tables<'n>(
         &mut self,
         actions: impl Iterator<Item = TableAction<'n>>,
     ) -> Result<TablesByName, ApiError> {
         let mut tables = TablesByName::new();
         for action in actions {
-            let reference = action.table;
-            if !tables.contains_key(&reference.name) || reference.given != reference.name {
-                let table = self.look_up_table(reference).await?;
-                tables.insert(reference.name.clone(), table);
+            if let Some(table) = tables.get(&action.table.name) {
+                self.check_owner(action.table)?;
+                self.authorize(action, Some(table))?;
+            } else {
+                let found = self.look_up_table(action.table).await?;
+                self.authorize(action, found.as_deref())?;
+                tables.insert(action.table.name.clone(), found.ok_or_else(ApiError::no_such_table)?);
             }
-            self.authorize(action)?;
         }
         Ok(tables)
     }

@@ -1,34 +1,52 @@
-//! Checks `ReplicaUpdates` against resource-based policies, beyond the `UpdateTable` action itself.
+//! Checks `ReplicaUpdates` against policies, beyond the `UpdateTable` action itself.
 //!
 //! The actions are those that AWS requires for adding and deleting a replica (Developer Guide, "Using IAM with global
 //! tables").
 
-use super::{OperationHandler, Rights};
-use stator_catalog::{ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
+use super::{
+    OperationHandler, Rights,
+    authorization::{TableResource, action},
+};
+use stator_aws::arn::Owner;
+use stator_catalog::{Catalog, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
 use stator_dynamodb_api::ApiError;
+use stator_gateway::{Resource, find_tag};
 use stator_global_tables_service::{Access, Principal, ReplicaAccess};
 
-/// The actions that a caller must be allowed on the source table to create a replica. They are required because a
-/// replica exposes all items, and its writes reach the source.
-const CREATE_ACTIONS: [&str; 8] =
-    ["CreateTableReplica", "Query", "Scan", "GetItem", "PutItem", "UpdateItem", "DeleteItem", "BatchWriteItem"];
+/// A table's replica in another region. It is decided with the local table's tags. Only the other region knows its
+/// resource-based policy.
+struct Replica<'a> {
+    table: &'a TableDescription,
+    region: &'a str,
+}
 
-/// Fails if the policy of `table`, or of the affected replica, denies `update` to the caller.
+impl Resource for Replica<'_> {
+    fn arn(&self, owner: &Owner) -> String {
+        Owner::new(self.region, &owner.account_id).table_arn(&self.table.name)
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.table.tags, key)
+    }
+}
+
+/// Fails unless the caller's policies allow `update`, and no policy of `table` or of the affected replica denies it.
 pub(crate) async fn authorize(
     handler: &OperationHandler<'_>,
     table: &TableDescription,
     update: &ReplicaUpdate,
 ) -> Result<(), ApiError> {
-    let rights = Rights(handler.call);
+    let (rights, replica) = (Rights(handler.call), Replica { table, region: &update.region });
     let actions: &[&str] = match update.action {
         ReplicaAction::Create(_) => {
-            authorize_creation(rights, table)?;
+            authorize_creation(rights, &replica)?;
             return check_policy_copying(handler, table).await;
         }
         ReplicaAction::Update(_) => &["UpdateTable"],
         ReplicaAction::Delete => &["DeleteTable", "DeleteTableReplica"],
-        ReplicaAction::Disassociate => return Ok(()),
+        ReplicaAction::Disassociate => return rights.check_table("DisassociateTableReplica", &table.name, None),
     };
+    actions.iter().try_for_each(|name| handler.call.authorize(action(name), &replica))?;
     let (Some(signed), Some(links)) = (handler.call.caller(), &handler.service.links) else { return Ok(()) };
     let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
     let Some(caller) = handler.call.principal(&catalog)? else { return Ok(()) };
@@ -37,10 +55,9 @@ pub(crate) async fn authorize(
     let Some((region, replica)) = global.others(own).find(|(_, replica)| replica.region == update.region) else {
         return Ok(());
     };
-    let principal = match caller.role_session() {
-        Some((role_arn, name)) => Principal::Session { role_arn: role_arn.to_owned(), name: name.to_owned() },
-        None => Principal::AccessKey(signed.access_key.to_string()),
-    };
+    // The other region does not know temporary credentials, so name the key that they were issued to.
+    let parent_key = handler.call.session().and_then(|session| session.parent_key.as_ref().map(|key| key.id.clone()));
+    let principal = Principal::of(&caller, &parent_key.unwrap_or_else(|| signed.access_key.to_string()));
     let (actions, peer) = (actions.iter().map(|action| (*action).to_owned()).collect(), handler.call.peer);
     let access =
         ReplicaAccess { group: global.group, actions, principal, address: peer.address, is_secure: peer.is_secure };
@@ -58,10 +75,18 @@ pub(crate) async fn authorize(
     }
 }
 
-fn authorize_creation(rights: Rights<'_>, table: &TableDescription) -> Result<(), ApiError> {
-    CREATE_ACTIONS.iter().try_for_each(|action| rights.check_table(action, &table.name, None))?;
+/// A replica exposes all items and its writes reach the source, so the caller needs every item of both tables.
+fn authorize_creation(rights: Rights<'_>, replica: &Replica<'_>) -> Result<(), ApiError> {
+    let table = replica.table;
+    let source = TableResource::Described { table, index: None };
+    rights.check_unrestricted(&["CreateTableReplica"], &source)?;
+    rights.check_copy(&source)?;
     // The replica gets its own stream with the same records, so the caller must be allowed to read the source's stream.
-    table.stream().map_or(Ok(()), |stream| rights.check_stream("GetRecords", table, stream.label))
+    if let Some(stream) = table.stream() {
+        rights.check_unrestricted(&["GetRecords"], &TableResource::Stream { table, stream: stream.label })?;
+    }
+    rights.check_unrestricted(&["CreateTable", "CreateTableReplica"], replica)?;
+    rights.check_copy(replica)
 }
 
 /// Refuses to add a replica to a table that has a resource policy, unless all active replicas run a release that copies

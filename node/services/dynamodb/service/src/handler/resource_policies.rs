@@ -1,12 +1,14 @@
 //! Handles PutResourcePolicy, GetResourcePolicy and DeleteResourcePolicy. This module does not evaluate policies.
 
-use super::{OperationHandler, streams::find_stream};
+use super::{OperationHandler, authorization::action, streams::find_stream};
 use stator_catalog::{Change, Outcome, ResourcePolicy, StreamLabel, TableDescription};
 use stator_dynamodb_api::{ApiError, operation::streams::label_text};
 use stator_dynamodb_control_api::{
     DeleteResourcePolicy, GetResourcePolicy, PolicyResource, PutResourcePolicy, resource_policy::render_revision,
 };
-use std::sync::Arc;
+use stator_gateway::Keys;
+use stator_policy::Policy;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The resource that a policy is attached to: a table, or one of its streams.
 type PolicyHolder = (Arc<TableDescription>, Option<StreamLabel>);
@@ -14,16 +16,47 @@ type PolicyHolder = (Arc<TableDescription>, Option<StreamLabel>);
 pub(super) async fn put_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = PutResourcePolicy::parse(handler.body)?;
     let (table, stream) = policy_holder(handler, &input.resource).await?;
+    check_format(handler, &input.document.policy)?;
     if !input.is_confirmed {
         let owner = handler.gateway.owner()?;
         let resource = match stream {
             Some(label) => owner.stream_arn(&table.name, &label_text(label)),
             None => owner.table_arn(&table.name),
         };
-        handler.check_lockout(&input.document.policy, &resource)?;
+        check_lockout(handler, &input.document.policy, &resource, &table.tags, Keys::default())?;
     }
     let change = input.change(&table.name, stream);
     change_policy(handler, change, (table, stream), |current| input.mismatch(current)).await
+}
+
+/// Rejects a policy that a node of the previous release could not enforce, while the cluster may have such a node.
+pub(super) fn check_format(handler: &OperationHandler<'_>, policy: &Policy) -> Result<(), ApiError> {
+    if policy.needs_iam_format() && handler.gateway.tables.catalog().format() < stator_iam::FORMAT {
+        return Err(ApiError::Validation(format!(
+            "The policy uses features that need cluster format {}. Upgrade all nodes and finalize the upgrade first",
+            stator_iam::FORMAT
+        )));
+    }
+    Ok(())
+}
+
+/// Rejects a new policy that would prevent the caller from replacing it later. `tags` are those of the resource,
+/// and `keys` those of the request.
+pub(super) fn check_lockout(
+    handler: &OperationHandler<'_>,
+    policy: &Policy,
+    arn: &str,
+    tags: &BTreeMap<String, String>,
+    keys: Keys,
+) -> Result<(), ApiError> {
+    let keys = tags.iter().fold(keys, |keys, (key, value)| keys.with(&format!("aws:ResourceTag/{key}"), [value]));
+    if handler.call.would_be_denied(policy, action("PutResourcePolicy"), arn, &keys)? {
+        return Err(ApiError::validation(
+            "The new resource-based policy would not let its caller change it in the future. Set \
+             ConfirmRemoveSelfResourceAccess to true if this is intended",
+        ));
+    }
+    Ok(())
 }
 
 pub(super) async fn delete_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {

@@ -10,7 +10,7 @@ use stator_cluster::Consistency;
 use stator_commands::Refusal;
 use stator_dynamodb_api::{
     ApiError,
-    operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads},
+    operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads, TableAction},
 };
 
 async fn find_tables(handler: &mut OperationHandler<'_>, input: &BatchExecuteStatement) -> FoundTables {
@@ -18,10 +18,15 @@ async fn find_tables(handler: &mut OperationHandler<'_>, input: &BatchExecuteSta
     for reference in input.references() {
         if !tables.contains_key(&reference.name) {
             let found = handler.look_up_table(reference).await;
+            let found = found.and_then(|table| table.ok_or_else(ApiError::no_such_table));
             tables.insert(reference.name.clone(), found);
         }
     }
     tables
+}
+
+fn authorize(handler: &OperationHandler<'_>, tables: &FoundTables, action: TableAction<'_>) -> Result<(), ApiError> {
+    handler.authorize(action, tables.get(&action.table.name).and_then(|found| found.as_deref().ok()))
 }
 
 pub(super) async fn execute_statement(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -76,7 +81,7 @@ pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) 
         // No statement is valid, so the request accesses nothing.
         handler.call.skip_authorization();
     }
-    input.authorize(|action| handler.authorize(action));
+    input.authorize(|action| authorize(handler, &tables, action));
     let (mut batch, commands) = input.commands(&tables);
     handler.call.classify(commands.iter().any(|one| one.command.is_write()));
     if commands.iter().any(|one| write_returns_item(&one.command)) {
@@ -88,7 +93,7 @@ pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) 
     if hit_deleted_table(&outcomes) && handler.refresh_catalog().await.is_ok() {
         tables = find_tables(handler, &input).await;
         let (positions, commands) =
-            input.retry_commands(&tables, &mut batch, &outcomes, |action| handler.authorize(action));
+            input.retry_commands(&tables, &mut batch, &outcomes, |action| authorize(handler, &tables, action));
         let mut retried = submit_batch(handler, handler.with_writer(commands)).await.into_iter();
         for position in positions {
             outcomes[position] = retried.next().unwrap_or(Err(Refusal::Overloaded));

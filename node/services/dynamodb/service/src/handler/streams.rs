@@ -125,14 +125,18 @@ async fn read_records(
     }
 }
 
-/// Returns the stream that the request names. Fails if its policy denies the operation to the caller.
+/// Returns the stream that the request names. Fails unless the operation is allowed to the caller.
 pub(super) async fn find_stream(
     handler: &mut OperationHandler<'_>,
     reference: &StreamReference,
 ) -> Result<TableStream, ApiError> {
     let owner = handler.gateway.owner()?;
     let find = |catalog: &Catalog, now_ms| reference.find(catalog, &owner, now_ms).map(cloned);
-    let found = find_in_catalog(handler, find).await?;
+    let found = find_in_catalog(handler, find).await;
+    if let Err(ApiError::ResourceNotFound(_)) = found {
+        handler.authorize_arn(&reference.arn, &reference.table)?;
+    }
+    let found = found?;
     handler.authorize_stream(&found.0, found.1.label)?;
     *handler.table = Some(found.0.clone());
     Ok(found)

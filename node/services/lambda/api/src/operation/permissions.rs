@@ -1,5 +1,4 @@
-//! AddPermission, RemovePermission and GetPolicy. Function policies are stored and returned but not enforced: an access
-//! key may invoke any function in its cluster.
+//! AddPermission, RemovePermission and GetPolicy, which manage the resource-based policies of functions.
 
 use super::{ChangeRequest, revision_text};
 use crate::{FunctionReference, LambdaError, generated::*, names::is_account};
@@ -82,8 +81,12 @@ pub fn remove_permission(input: RemovePermissionRequest) -> Result<ChangeRequest
 pub fn get_policy(function: &Function, qualifier: Option<&str>) -> Result<GetPolicyResponse, LambdaError> {
     let missing = || FunctionRefusal::NotFound("The resource you requested does not exist.".to_owned());
     let policy = function.policies.get(qualifier.unwrap_or_default()).ok_or_else(missing)?;
-    // AddPermission stored each statement as JSON text, so the statements can simply be joined.
-    let statements: Vec<&str> = policy.statements.values().map(String::as_str).collect();
-    let text = format!(r#"{{"Version":"2012-10-17","Id":"default","Statement":[{}]}}"#, statements.join(","));
+    let text = policy_document(policy.statements.values());
     Ok(GetPolicyResponse { policy: Some(text), revision_id: Some(revision_text(policy.revision)) })
+}
+
+/// Joins statements, which AddPermission stored as JSON text, into a policy document.
+pub fn policy_document<'s>(statements: impl IntoIterator<Item = &'s String>) -> String {
+    let statements: Vec<&str> = statements.into_iter().map(String::as_str).collect();
+    format!(r#"{{"Version":"2012-10-17","Id":"default","Statement":[{}]}}"#, statements.join(","))
 }

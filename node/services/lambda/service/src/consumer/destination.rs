@@ -4,7 +4,7 @@ use super::{Triggers, function_name};
 use crate::{
     InvokeError, InvokeOutcome,
     bucket_destination::{put_record, record_key},
-    denies_put_item,
+    permissions::RoleSession,
 };
 use bytes::Bytes;
 use futures::future::join_all;
@@ -17,6 +17,7 @@ use stator_commands::{
 };
 use stator_environment::ObjectError;
 use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
+use stator_lambda_api::FunctionReference;
 use stator_lambda_state::{Destination, LambdaCatalog, Mapping};
 use stator_trigger::{Discard, Source, discard};
 use std::time::Duration;
@@ -34,8 +35,8 @@ pub(super) enum ReportError {
     Failed,
     #[error("the destination table does not exist, or its primary key is not a single string attribute")]
     NoTable,
-    #[error("the table's policy denies PutItem to the function's role")]
-    Denied,
+    #[error("{0}")]
+    Denied(String),
     #[error("{0}")]
     Refused(#[from] Refusal),
     #[error("cannot write to the destination bucket: {0}")]
@@ -68,12 +69,15 @@ impl<'a> DiscardReporter<'a> {
             // A bucket cannot be part of a recursive loop, so it gets every report.
             Some(Destination::Bucket(bucket)) => {
                 let key = record_key(&format!("{}/{}", self.mapping.id, discard.shard), context.now_ms, &request_id);
+                self.authorize(|role| role.authorize_object(bucket, &key))?;
                 Ok(put_record(&*self.triggers.buckets, bucket, &key, discard.object(context)).await?)
             }
             // The on-failure destination's own writes may have caused these stream records, so reporting them to it
             // could loop forever.
             Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::RecursiveLoop.into()),
             Some(Destination::Function(function)) => {
+                let target = FunctionReference::parse(function).ok_or(InvokeError::NoSuchFunction)?;
+                self.authorize(|role| role.authorize_invoke(&target))?;
                 match invoke(function, discard.event(context), discard.hops().saturating_add(1)).await {
                     Ok(InvokeOutcome::Succeeded(_)) => Ok(()),
                     Ok(InvokeOutcome::Failed { .. }) => Err(ReportError::Failed),
@@ -82,10 +86,8 @@ impl<'a> DiscardReporter<'a> {
             }
             Some(Destination::Table(table)) => {
                 let table = self.table(table).await?;
-                if self.is_denied(&table) {
-                    return Err(ReportError::Denied);
-                }
                 let items = discard.items(&table.key.hash.name, context);
+                self.authorize(|role| role.authorize_items(&table, &items))?;
                 for chunk in items.chunks(CONCURRENT_PUTS_MAX) {
                     let puts = join_all(chunk.iter().map(|item| self.put(&table, item, discard))).await;
                     puts.into_iter().collect::<Result<(), _>>()?;
@@ -100,12 +102,13 @@ impl<'a> DiscardReporter<'a> {
         catalog.functions().get(name).is_some_and(|function| function.allows_recursion)
     }
 
-    fn is_denied(&self, table: &TableDescription) -> bool {
-        let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
-        // A deleted function has no execution role, so only policy statements for all principals apply to it.
-        let role = catalog.functions().get(name).map_or("", |function| &function.latest.configuration.role);
-        let now_ms = self.triggers.node.environment().clock.wall_ms();
-        self.triggers.policies_are_enforced && denies_put_item(&catalog, table, name, role, now_ms)
+    /// Decides a delivery as the role of the mapping's function.
+    fn authorize(&self, decide: impl Fn(&RoleSession<'_>) -> Result<(), String>) -> Result<(), ReportError> {
+        if !self.triggers.policies_are_enforced {
+            return Ok(());
+        }
+        let (catalog, now_ms) = (self.triggers.node.catalog(), self.triggers.node.environment().clock.wall_ms());
+        RoleSession::for_each(&catalog, &self.mapping.settings.function, now_ms, decide).map_err(ReportError::Denied)
     }
 
     fn deadline(&self) -> Deadline {

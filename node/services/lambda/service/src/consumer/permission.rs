@@ -1,40 +1,42 @@
-//! Checks a stream's resource policy before a trigger reads it. The principal is a session of the function's execution
-//! role.
-//!
-//! Source: AWS Lambda Developer Guide, "Defining Lambda function permissions with an execution role": Lambda reads a
-//! stream with the permissions of that role.
+//! Checks that the role of a mapping's function may read the stream.
 
-use super::function_name;
-use stator_aws::arn::Owner;
+use crate::permissions::{RoleSession, roles_of};
 use stator_catalog::Catalog;
-use stator_dynamodb_api::operation::streams::label_text;
-use stator_lambda_state::{LambdaCatalog, Mapping};
-use stator_policy::{Caller, Policy, Request};
+use stator_lambda_api::FunctionReference;
+use stator_lambda_state::{Mapping, ProcessingResult};
 
-/// The actions that Lambda needs on a stream. If any of them is denied, the trigger reads no records.
-const ACTIONS: [&str; 3] = ["dynamodb:DescribeStream", "dynamodb:GetRecords", "dynamodb:GetShardIterator"];
-
-/// Caches the stream's parsed policy with its revision. The policy is `None` if it could not be parsed.
+/// Caches the decision until the catalog changes, and for at most a second, because a policy may test the time.
 #[derive(Default)]
-pub(super) struct PolicyChecker(Option<(u64, Option<Policy>)>);
+pub(super) struct PolicyChecker {
+    /// The catalog revision and the second since the Unix epoch for which `denial` holds.
+    decided_for: Option<(u64, u64)>,
+    denial: Option<ProcessingResult>,
+}
 
 impl PolicyChecker {
-    pub fn is_denied(&mut self, catalog: &Catalog, mapping: &Mapping, now_ms: u64) -> bool {
-        let Some(stored) = catalog.resource_policies().get(mapping.table, Some(mapping.stream)) else { return false };
-        let function = catalog.functions().get(function_name(&mapping.settings.function));
-        // If the function does not exist, no record can be delivered, so there is nothing to deny.
-        let (Some(identity), Some(function)) = (catalog.identity(), function) else { return false };
-        if self.0.as_ref().is_none_or(|(revision, _)| *revision != stored.revision) {
-            self.0 = Some((stored.revision, Policy::parse(&stored.document).ok()));
+    /// Returns the mapping's `LastProcessingResult` if the role may not read the stream, and otherwise `None`.
+    pub fn denial(&mut self, catalog: &Catalog, mapping: &Mapping, now_ms: u64) -> Option<ProcessingResult> {
+        let current = (catalog.revision(), now_ms / 1_000);
+        if self.decided_for.replace(current) == Some(current) {
+            return self.denial;
         }
-        // A stored policy that cannot be parsed was written by a newer release. Deny access to be safe.
-        let Some((_, Some(policy))) = &self.0 else { return true };
-        let owner = Owner::new(&identity.region, &identity.account_id);
-        let resource = &*owner.stream_arn(&mapping.table_name, &label_text(mapping.stream));
-        let caller = &Caller::session(&owner.account_id, &function.latest.configuration.role, &function.name);
-        // The node itself reads the stream, so the request has no source address, and counts as secure.
-        let request = |action| Request { caller, action, resource, now_ms, is_secure: true, source: None };
-        ACTIONS.iter().any(|action| policy.denies(&request(action)))
+        let (function, table) = (&mapping.settings.function, (mapping.table, mapping.table_name.as_str()));
+        let decision =
+            RoleSession::for_each(catalog, function, now_ms, |role| role.authorize_stream(table, mapping.stream));
+        self.denial = match decision {
+            Ok(()) => None,
+            // Do not blame the policies if the function is gone, and therefore has no role.
+            Err(_) if FunctionReference::parse(function).is_none_or(|given| roles_of(catalog, &given) == [""]) => {
+                Some(ProcessingResult::Problem)
+            }
+            Err(reason) => {
+                if self.denial != Some(ProcessingResult::Denied) {
+                    tracing::warn!(mapping = %mapping.id, reason, "an event source mapping may not read its stream");
+                }
+                Some(ProcessingResult::Denied)
+            }
+        };
+        self.denial
     }
 }
 
@@ -47,7 +49,7 @@ mod tests {
     };
     use stator_lambda_state::{
         FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
-        MappingSettings, MappingState, ProcessingResult, UploadedCode,
+        MappingSettings, MappingState, UploadedCode,
     };
     use std::collections::BTreeMap;
 
@@ -98,7 +100,7 @@ mod tests {
             table_name: table.name.clone(),
             stream: table.streams[0].label,
             starting: StartingPosition::Latest,
-            settings: MappingSettings::new("arn:aws:lambda:us-east-1:000000000000:function:orders:live".into()),
+            settings: MappingSettings::new("arn:aws:lambda:us-east-1:000000000000:function:orders".into()),
             state: MappingState::Enabled,
             enabled: true,
             version: 1,
@@ -113,7 +115,7 @@ mod tests {
     fn event_source_mapping_is_denied_if_the_stream_policy_denies_the_functions_role() {
         let (mut catalog, mapping) = setup();
         let mut checker = PolicyChecker::default();
-        assert!(!checker.is_denied(&catalog, &mapping, 2_000), "access should be allowed without a policy");
+        assert_eq!(checker.denial(&catalog, &mapping, 2_000), None, "access should be allowed without a policy");
         let stream = "arn:aws:dynamodb:us-east-1:000000000000:table/music/stream/1970-01-01T00:00:01.500";
         let session = "arn:aws:sts::000000000000:assumed-role/reader/orders";
         for (of_stream, principal, action, resource, more, denied) in [
@@ -139,7 +141,11 @@ mod tests {
                 let at = Stamp { now_ms: 1_500 };
                 catalog.step(Change::ResourcePolicy(Box::new(change)), &at).expect("the change should be applied");
             }
-            assert_eq!(checker.is_denied(&catalog, &mapping, 2_000), denied, "{statement}");
+            assert_eq!(
+                checker.denial(&catalog, &mapping, 2_000),
+                denied.then_some(ProcessingResult::Denied),
+                "{statement}"
+            );
         }
     }
 }

@@ -34,7 +34,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const CAUGHT_UP_SAVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying after the partition rejected a read of stream records or a save of the stream position.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Delay before retrying a read that the stream's policy denied. The policy may change or have a time condition.
+/// Delay before retrying a read that was denied to the function's role. A policy may change or have a time condition.
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for updating an event source mapping's `LastProcessingResult` in the catalog.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ pub(super) struct Session<'s, 'm> {
     function: Option<FunctionId>,
     /// Delays leadership transfers while an invocation is running or its result is unsaved.
     _transfer_guard: Option<LeadershipTransferGuard>,
-    /// No new invocation starts before this time, because a Raft leadership transfer is pending.
+    /// No new invocation starts before this time, because a leadership transfer is pending or access is denied.
     paused_until: Option<Duration>,
     number: u64,
     shard: ShardId,
@@ -192,6 +192,10 @@ impl Session<'_, '_> {
             // check and the function invocations.
             self._transfer_guard = Some(replica.transfer_gate.guard());
             self.paused_until = replica.transfer_gate.paused_until(replica.leadership().term, now.elapsed);
+            // Also hold back buffered records, because the function may have another role than when they were read.
+            if self.paused_until.is_none() && self.batches.pending_count() > 0 && self.is_denied() {
+                self.paused_until = Some(now.elapsed + DENIED_RETRY_DELAY);
+            }
             if self.paused_until.is_none() {
                 for action in self.batches.poll(&now) {
                     self.act(action);
@@ -284,7 +288,6 @@ impl Session<'_, '_> {
             return;
         }
         if self.is_denied() {
-            self.result.unsaved = Some(ProcessingResult::Denied);
             self.read_after = now.elapsed + DENIED_RETRY_DELAY;
             return;
         }
@@ -293,10 +296,12 @@ impl Session<'_, '_> {
         self.ask(ReadShard { stream, shard, from, records_max, wait_ms: 0 }, Event::Read);
     }
 
+    /// Returns whether the function's role may not read the stream, and reports that in `LastProcessingResult`.
     fn is_denied(&mut self) -> bool {
-        let Triggers { node, policies_are_enforced, .. } = &**self.mapped.triggers;
-        let now_ms = node.environment().clock.wall_ms();
-        *policies_are_enforced && self.permission.is_denied(&node.catalog(), &self.mapping, now_ms)
+        let Triggers { node, policies_are_enforced: true, .. } = &**self.mapped.triggers else { return false };
+        let denial = self.permission.denial(&node.catalog(), &self.mapping, node.environment().clock.wall_ms());
+        self.result.unsaved = denial.or(self.result.unsaved);
+        denial.is_some()
     }
 
     fn save_due(&self) -> Duration {

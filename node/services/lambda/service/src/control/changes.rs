@@ -25,12 +25,13 @@ pub(super) fn concurrent_update_error() -> LambdaError {
     FunctionRefusal::Conflict(text.to_owned()).into()
 }
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     pub(super) async fn create_function(&self) -> Body {
         let mut input = CreateFunction::new(self.input()?, &self.owner)?;
         // Do not reject an empty `Environment` during an upgrade, because it affects only responses.
         input.spec.configuration.has_empty_environment &= self.functions.tables.catalog().format() >= LAYERS_FORMAT;
         input.function.check(&self.owner)?;
+        self.authorizer().authorize_creation(&input).await?;
         self.check_runtime(&input.spec.configuration.runtime).await?;
         if self.functions.tables.catalog().functions().get(&input.function.name).is_some() {
             // Reject a duplicate name early, before the code is stored.
@@ -38,6 +39,7 @@ impl ControlCall<'_> {
         }
         if let Some(arn) = &input.spec.configuration.dead_letter {
             self.check_destination(arn).await?;
+            self.authorizer().authorize_dead_letter(&input, arn).await?;
         }
         let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
         let unpacked_bytes = self.check_package(zip.clone()).await?;
@@ -50,6 +52,7 @@ impl ControlCall<'_> {
     pub(super) async fn update_code(&self) -> Body {
         let input = UpdateFunctionCode::new(self.input()?)?;
         input.function.check(&self.owner)?;
+        self.authorizer().authorize_code(&input.zip)?;
         let known = self.functions.resolve(&input.function, self.deadline).await?;
         let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
         let unpacked_bytes = self.check_package(zip.clone()).await?;
@@ -126,6 +129,7 @@ impl ControlCall<'_> {
         for arn in request.destinations() {
             self.check_destination(arn).await?;
         }
+        self.authorizer().authorize_destinations(&request).await?;
         let change = request.into_change(self.functions.environment.random.next_u128());
         self.functions.lease.change(Change::from(change), self.deadline).await.map_err(change_error)
     }

@@ -15,7 +15,7 @@ use stator_lambda_state::{
     FunctionLayer, FunctionVersion, LAYERS_FORMAT, LambdaCatalog, LayerChange, LayerVersion, Layers, resolve_layers,
 };
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     /// Handles the operations on layers. `host` is the host of download URLs.
     pub(super) async fn answer_layers(&self, operation: Operation, host: &str) -> Body {
         let owner = &self.owner;
@@ -38,7 +38,7 @@ impl ControlCall<'_> {
             Operation::AddLayerVersionPermission
             | Operation::GetLayerVersionPolicy
             | Operation::RemoveLayerVersionPermission => Err(LambdaError::invalid(format!(
-                "{} is not supported, because a cluster has one account, which may use all layers",
+                "{} is not supported, because a cluster has one account. Use IAM policies to limit access to layers",
                 operation.name()
             ))),
             other => self.answer_provisioned(other).await,
@@ -47,6 +47,7 @@ impl ControlCall<'_> {
 
     async fn publish_layer_version(&self, host: &str) -> Body {
         let input = PublishLayerVersion::new(self.input()?, &self.owner)?;
+        self.authorizer().authorize_code(&input.zip)?;
         let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
         let unpacked_bytes = self.check_package(zip.clone()).await?;
         let code = self.functions.code.write(zip, self.deadline).await?;
@@ -79,6 +80,10 @@ impl ControlCall<'_> {
 
     pub(super) async fn update_configuration(&self) -> Body {
         let mut request = update_configuration(self.input()?, &self.owner)?;
+        self.authorizer().authorize_layers(request.layers().unwrap_or_default())?;
+        if let Some(role) = request.role() {
+            self.authorizer().authorize_role(&request.function.name, role).await?;
+        }
         match request.layers() {
             // Clients send an empty list with other updates, which must keep working during a rolling upgrade.
             Some([]) if self.catalog().await.format() < LAYERS_FORMAT => request.keep_layers(),

@@ -10,7 +10,7 @@ use stator_lambda_api::{
 };
 use stator_lambda_state::{Destination, LambdaCatalog, MappingChange, Mappings};
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     pub(super) async fn create_mapping(&self) -> Body {
         let (input, catalog, environment) = (self.input()?, self.catalog().await, &self.functions.environment);
         let (random, now_ms) = (environment.random.next_u128(), environment.clock.wall_ms());
@@ -53,6 +53,7 @@ impl ControlCall<'_> {
         change: MappingChange,
         refused: impl FnOnce(CatalogRefusal) -> LambdaError,
     ) -> Body {
+        self.authorizer().authorize_mapping(&change).await?;
         self.check_new_bucket(&change).await?;
         let outcome = match self.functions.tables.change(Change::from(change), self.deadline).await {
             Ok(outcome) => outcome,

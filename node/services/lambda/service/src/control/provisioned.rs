@@ -9,7 +9,7 @@ use stator_lambda_api::{
     operation::{ProvisionedView, configure_provisioned, put_provisioned, read_provisioned},
 };
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     pub(super) async fn answer_provisioned(&self, operation: Operation) -> Body {
         match operation {
             Operation::PutProvisionedConcurrencyConfig => {

@@ -9,7 +9,7 @@ use stator_lambda_api::{
 };
 use stator_lambda_state::LambdaCatalog;
 
-impl ControlCall<'_> {
+impl ControlCall<'_, '_> {
     pub(super) async fn change_tags(&self, request: TagRequest) -> Body {
         match request {
             TagRequest::Function(change) => self.apply(change).await,

@@ -6,3 +6,43 @@
 
 use stator_aws::{Spelling, model::Exception};
 
+/// `ExpiredTokenException`.
+pub const EXPIRED_TOKEN: Exception = Exception {
+    name: "ExpiredTokenException",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `IDPCommunicationErrorException`.
+pub const IDP_COMMUNICATION_ERROR: Exception = Exception {
+    name: "IDPCommunicationError",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `IDPRejectedClaimException`.
+pub const IDP_REJECTED_CLAIM: Exception = Exception {
+    name: "IDPRejectedClaim",
+    status: 403, spelling: Spelling::Lower, has_type: false,
+};
+/// `InvalidContextAssertionException`.
+pub const INVALID_CONTEXT_ASSERTION: Exception = Exception {
+    name: "InvalidContextAssertion",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `InvalidIdentityTokenException`.
+pub const INVALID_IDENTITY_TOKEN: Exception = Exception {
+    name: "InvalidIdentityToken",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `MalformedPolicyDocumentException`.
+pub const MALFORMED_POLICY_DOCUMENT: Exception = Exception {
+    name: "MalformedPolicyDocument",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `PackedPolicyTooLargeException`.
+pub const PACKED_POLICY_TOO_LARGE: Exception = Exception {
+    name: "PackedPolicyTooLarge",
+    status: 400, spelling: Spelling::Lower, has_type: false,
+};
+/// `RegionDisabledException`.
+pub const REGION_DISABLED: Exception = Exception {
+    name: "RegionDisabledException",
+    status: 403, spelling: Spelling::Lower, has_type: false,
+};

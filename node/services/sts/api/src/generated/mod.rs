@@ -17,5 +17,9 @@ pub const CONTENT_TYPE: &str = "text/xml";
 
 stator_aws::operations! {
     query "2011-06-15" "https://sts.amazonaws.com/doc/2011-06-15/";
+    AssumeRole,
+    AssumeRoleWithWebIdentity,
+    GetAccessKeyInfo,
     GetCallerIdentity,
+    GetSessionToken,
 }

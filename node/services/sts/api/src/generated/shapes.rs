@@ -6,4 +6,111 @@
 
 use stator_aws::reader::{Member, Shape, StringRule, Structure};
 
+pub static ASSUME_ROLE_REQUEST: Structure = Structure { name: "AssumeRoleRequest", members: &[
+    Member::required("RoleArn", &ARN_TYPE),
+    Member::required("RoleSessionName", &ROLE_SESSION_NAME_TYPE),
+    Member::optional("PolicyArns", &POLICY_DESCRIPTOR_LIST_TYPE),
+    Member::optional("Policy", &UNRESTRICTED_SESSION_POLICY_DOCUMENT_TYPE),
+    Member::optional("DurationSeconds", &ROLE_DURATION_SECONDS_TYPE),
+    Member::optional("Tags", &TAG_LIST_TYPE),
+    Member::optional("TransitiveTagKeys", &TAG_KEY_LIST_TYPE),
+    Member::optional("ExternalId", &EXTERNAL_ID_TYPE),
+    Member::not_yet("SerialNumber"),
+    Member::not_yet("TokenCode"),
+    Member::optional("SourceIdentity", &SOURCE_IDENTITY_TYPE),
+    Member::not_yet("ProvidedContexts"),
+    Member::not_yet("MinimumSessionTokenSize"),
+] };
+pub static ASSUME_ROLE_WITH_WEB_IDENTITY_REQUEST: Structure = Structure {
+    name: "AssumeRoleWithWebIdentityRequest", members: &[
+    Member::required("RoleArn", &ARN_TYPE),
+    Member::required("RoleSessionName", &ROLE_SESSION_NAME_TYPE),
+    Member::required("WebIdentityToken", &Shape::TEXT),
+    Member::not_yet("ProviderId"),
+    Member::optional("PolicyArns", &POLICY_DESCRIPTOR_LIST_TYPE),
+    Member::optional("Policy", &SESSION_POLICY_DOCUMENT_TYPE),
+    Member::optional("DurationSeconds", &ROLE_DURATION_SECONDS_TYPE),
+    Member::not_yet("MinimumSessionTokenSize"),
+] };
+pub static GET_ACCESS_KEY_INFO_REQUEST: Structure = Structure { name: "GetAccessKeyInfoRequest", members: &[
+    Member::required("AccessKeyId", &ACCESS_KEY_ID_TYPE),
+] };
 pub static GET_CALLER_IDENTITY_REQUEST: Structure = Structure { name: "GetCallerIdentityRequest", members: &[] };
+pub static GET_SESSION_TOKEN_REQUEST: Structure = Structure { name: "GetSessionTokenRequest", members: &[
+    Member::optional("DurationSeconds", &DURATION_SECONDS_TYPE),
+    Member::not_yet("SerialNumber"),
+    Member::not_yet("TokenCode"),
+    Member::not_yet("MinimumSessionTokenSize"),
+] };
+pub static POLICY_DESCRIPTOR_TYPE: Structure = Structure { name: "PolicyDescriptorType", members: &[
+    Member::optional("arn", &ARN_TYPE),
+] };
+pub static TAG: Structure = Structure { name: "Tag", members: &[
+    Member::required("Key", &TAG_KEY_TYPE),
+    Member::required("Value", &TAG_VALUE_TYPE),
+] };
+pub static ACCESS_KEY_ID_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\w]*",
+    matches: stator_aws::matcher!(128, "^(?:[\\w]*)$"),
+    min: 16, max: 128,
+});
+pub static ARN_TYPE: Shape = Shape::String(StringRule::Length(20, 2048));
+pub static DURATION_SECONDS_TYPE: Shape = Shape::Integer { min: Some(900), max: Some(129600) };
+pub static EXTERNAL_ID_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\w+=,.@:\\/-]*",
+    matches: stator_aws::matcher!(1224, "^(?:[\\w\\+=,\\.@:/\\-]*)$"),
+    min: 2, max: 1224,
+});
+pub static POLICY_DESCRIPTOR_LIST_TYPE: Shape = Shape::List {
+    of: &Shape::Structure(&POLICY_DESCRIPTOR_TYPE),
+    min: 0, max: usize::MAX,
+};
+pub static ROLE_DURATION_SECONDS_TYPE: Shape = Shape::Integer { min: Some(900), max: Some(43200) };
+pub static ROLE_SESSION_NAME_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\w+=,.@-]*",
+    matches: stator_aws::matcher!(64, "^(?:[\\w\\+=,\\.@\\-]*)$"),
+    min: 2, max: 64,
+});
+pub static SESSION_POLICY_DOCUMENT_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\u0009\\u000A\\u000D\\u0020-\\u00FF]+",
+    matches: stator_aws::matcher!(2048, "^(?:[\\x{9}\\x{A}\\x{D} -\\x{FF}]+)$"),
+    min: 1, max: 2048,
+});
+pub static SOURCE_IDENTITY_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\w+=,.@-]*",
+    matches: stator_aws::matcher!(256, "^(?:[\\w\\+=,\\.@\\-]*)$"),
+    min: 2, max: 256,
+});
+pub static TAG_KEY_LIST_TYPE: Shape = Shape::List { of: &TAG_KEY_TYPE, min: 0, max: 50 };
+pub static TAG_KEY_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]+",
+    matches: |text| !text.is_empty() && stator_aws::tags::is_tag_text(text),
+    min: 1, max: 128,
+});
+pub static TAG_LIST_TYPE: Shape = Shape::List { of: &Shape::Structure(&TAG), min: 0, max: 50 };
+pub static TAG_VALUE_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]*",
+    matches: stator_aws::tags::is_tag_text,
+    min: 0, max: 256,
+});
+pub static UNRESTRICTED_SESSION_POLICY_DOCUMENT_TYPE: Shape = Shape::String(StringRule::Pattern {
+    regex: "[\\u0009\\u000A\\u000D\\u0020-\\u00FF]+",
+    matches: stator_aws::matcher!(usize::MAX, "^(?:[\\x{9}\\x{A}\\x{D} -\\x{FF}]+)$"),
+    min: 1, max: usize::MAX,
+});
+
+#[test]
+fn patterns_compile() {
+    for shape in [
+        &ACCESS_KEY_ID_TYPE,
+        &EXTERNAL_ID_TYPE,
+        &ROLE_SESSION_NAME_TYPE,
+        &SESSION_POLICY_DOCUMENT_TYPE,
+        &SOURCE_IDENTITY_TYPE,
+        &TAG_KEY_TYPE,
+        &TAG_VALUE_TYPE,
+        &UNRESTRICTED_SESSION_POLICY_DOCUMENT_TYPE,
+    ] {
+        if let Shape::String(StringRule::Pattern { matches, .. }) = shape { matches(""); }
+    }
+}

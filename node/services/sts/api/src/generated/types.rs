@@ -10,23 +10,165 @@ use stator_aws::{reader::Structure, rest::{Location, Response}};
 use std::collections::BTreeMap;
 
 stator_aws::structures! {
+    AssumeRoleRequest(read) {
+        duration_seconds: Option<u64> = "DurationSeconds",
+        external_id: Option<String> = "ExternalId",
+        policy: Option<String> = "Policy",
+        policy_arns: Option<Vec<PolicyDescriptorType>> = "PolicyArns",
+        role_arn: String = "RoleArn",
+        role_session_name: String = "RoleSessionName",
+        source_identity: Option<String> = "SourceIdentity",
+        tags: Option<Vec<Tag>> = "Tags",
+        transitive_tag_keys: Option<Vec<String>> = "TransitiveTagKeys",
+    }
+    AssumeRoleResponse(write) {
+        assumed_role_user: Option<AssumedRoleUser> = "AssumedRoleUser",
+        credentials: Option<Credentials> = "Credentials",
+        packed_policy_size: Option<u64> = "PackedPolicySize",
+        session_token_size: Option<u64> = "SessionTokenSize",
+        session_token_utilization: Option<u64> = "SessionTokenUtilization",
+        source_identity: Option<String> = "SourceIdentity",
+    }
+    AssumeRoleWithWebIdentityRequest(read) {
+        duration_seconds: Option<u64> = "DurationSeconds",
+        policy: Option<String> = "Policy",
+        policy_arns: Option<Vec<PolicyDescriptorType>> = "PolicyArns",
+        role_arn: String = "RoleArn",
+        role_session_name: String = "RoleSessionName",
+        web_identity_token: String = "WebIdentityToken",
+    }
+    AssumeRoleWithWebIdentityResponse(write) {
+        assumed_role_user: Option<AssumedRoleUser> = "AssumedRoleUser",
+        audience: Option<String> = "Audience",
+        credentials: Option<Credentials> = "Credentials",
+        packed_policy_size: Option<u64> = "PackedPolicySize",
+        provider: Option<String> = "Provider",
+        session_token_size: Option<u64> = "SessionTokenSize",
+        session_token_utilization: Option<u64> = "SessionTokenUtilization",
+        source_identity: Option<String> = "SourceIdentity",
+        subject_from_web_identity_token: Option<String> = "SubjectFromWebIdentityToken",
+    }
+    AssumedRoleUser(write) { arn: String = "Arn", assumed_role_id: String = "AssumedRoleId", }
+    Credentials(write) {
+        access_key_id: String = "AccessKeyId",
+        expiration: Timestamp = "Expiration",
+        secret_access_key: String = "SecretAccessKey",
+        session_token: String = "SessionToken",
+    }
+    GetAccessKeyInfoRequest(read) { access_key_id: String = "AccessKeyId", }
+    GetAccessKeyInfoResponse(write) { account: Option<String> = "Account", }
     GetCallerIdentityRequest(read) {}
     GetCallerIdentityResponse(write) {
         account: Option<String> = "Account",
         arn: Option<String> = "Arn",
         user_id: Option<String> = "UserId",
     }
+    GetSessionTokenRequest(read) { duration_seconds: Option<u64> = "DurationSeconds", }
+    GetSessionTokenResponse(write) {
+        credentials: Option<Credentials> = "Credentials",
+        session_token_size: Option<u64> = "SessionTokenSize",
+        session_token_utilization: Option<u64> = "SessionTokenUtilization",
+    }
+    PolicyDescriptorType(read) { arn: Option<String> = "arn", }
+    Tag(read) { key: String = "Key", value: String = "Value", }
 }
 
+impl Input for AssumeRoleRequest { const STRUCTURE: &'static Structure = &shapes::ASSUME_ROLE_REQUEST; }
+impl Input for AssumeRoleWithWebIdentityRequest {
+    const STRUCTURE: &'static Structure = &shapes::ASSUME_ROLE_WITH_WEB_IDENTITY_REQUEST;
+}
+impl Input for GetAccessKeyInfoRequest { const STRUCTURE: &'static Structure = &shapes::GET_ACCESS_KEY_INFO_REQUEST; }
 impl Input for GetCallerIdentityRequest { const STRUCTURE: &'static Structure = &shapes::GET_CALLER_IDENTITY_REQUEST; }
+impl Input for GetSessionTokenRequest { const STRUCTURE: &'static Structure = &shapes::GET_SESSION_TOKEN_REQUEST; }
 
 use stator_aws::query::{Field, HasLayout, Layout};
 
+static ASSUME_ROLE_REQUEST_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("RoleArn", &Layout::Text),
+    Field::new("RoleSessionName", &Layout::Text),
+    Field::new("PolicyArns", &Layout::List { element: Some("member"), of: &POLICY_DESCRIPTOR_TYPE_LAYOUT }),
+    Field::new("Policy", &Layout::Text),
+    Field::new("DurationSeconds", &Layout::Integer),
+    Field::new("Tags", &Layout::List { element: Some("member"), of: &TAG_LAYOUT }),
+    Field::new("TransitiveTagKeys", &Layout::List { element: Some("member"), of: &Layout::Text }),
+    Field::new("ExternalId", &Layout::Text),
+    Field::new("SerialNumber", &Layout::Unsupported),
+    Field::new("TokenCode", &Layout::Unsupported),
+    Field::new("SourceIdentity", &Layout::Text),
+    Field::new("ProvidedContexts", &Layout::Unsupported),
+    Field::new("MinimumSessionTokenSize", &Layout::Unsupported),
+]);
+static ASSUME_ROLE_RESPONSE_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("Credentials", &CREDENTIALS_LAYOUT),
+    Field::new("AssumedRoleUser", &ASSUMED_ROLE_USER_LAYOUT),
+    Field::new("PackedPolicySize", &Layout::Integer),
+    Field::new("SourceIdentity", &Layout::Text),
+    Field::new("SessionTokenUtilization", &Layout::Integer),
+    Field::new("SessionTokenSize", &Layout::Integer),
+]);
+static ASSUME_ROLE_WITH_WEB_IDENTITY_REQUEST_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("RoleArn", &Layout::Text),
+    Field::new("RoleSessionName", &Layout::Text),
+    Field::new("WebIdentityToken", &Layout::Text),
+    Field::new("ProviderId", &Layout::Unsupported),
+    Field::new("PolicyArns", &Layout::List { element: Some("member"), of: &POLICY_DESCRIPTOR_TYPE_LAYOUT }),
+    Field::new("Policy", &Layout::Text),
+    Field::new("DurationSeconds", &Layout::Integer),
+    Field::new("MinimumSessionTokenSize", &Layout::Unsupported),
+]);
+static ASSUME_ROLE_WITH_WEB_IDENTITY_RESPONSE_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("Credentials", &CREDENTIALS_LAYOUT),
+    Field::new("SubjectFromWebIdentityToken", &Layout::Text),
+    Field::new("AssumedRoleUser", &ASSUMED_ROLE_USER_LAYOUT),
+    Field::new("PackedPolicySize", &Layout::Integer),
+    Field::new("Provider", &Layout::Text),
+    Field::new("Audience", &Layout::Text),
+    Field::new("SourceIdentity", &Layout::Text),
+    Field::new("SessionTokenUtilization", &Layout::Integer),
+    Field::new("SessionTokenSize", &Layout::Integer),
+]);
+static ASSUMED_ROLE_USER_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("AssumedRoleId", &Layout::Text),
+    Field::new("Arn", &Layout::Text),
+]);
+static CREDENTIALS_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("AccessKeyId", &Layout::Text),
+    Field::new("SecretAccessKey", &Layout::Text),
+    Field::new("SessionToken", &Layout::Text),
+    Field::new("Expiration", &Layout::Timestamp),
+]);
+static GET_ACCESS_KEY_INFO_REQUEST_LAYOUT: Layout = Layout::Structure(&[Field::new("AccessKeyId", &Layout::Text)]);
+static GET_ACCESS_KEY_INFO_RESPONSE_LAYOUT: Layout = Layout::Structure(&[Field::new("Account", &Layout::Text)]);
 static GET_CALLER_IDENTITY_REQUEST_LAYOUT: Layout = Layout::Structure(&[]);
 static GET_CALLER_IDENTITY_RESPONSE_LAYOUT: Layout = Layout::Structure(&[
     Field::new("UserId", &Layout::Text),
     Field::new("Account", &Layout::Text),
     Field::new("Arn", &Layout::Text),
 ]);
+static GET_SESSION_TOKEN_REQUEST_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("DurationSeconds", &Layout::Integer),
+    Field::new("SerialNumber", &Layout::Unsupported),
+    Field::new("TokenCode", &Layout::Unsupported),
+    Field::new("MinimumSessionTokenSize", &Layout::Unsupported),
+]);
+static GET_SESSION_TOKEN_RESPONSE_LAYOUT: Layout = Layout::Structure(&[
+    Field::new("Credentials", &CREDENTIALS_LAYOUT),
+    Field::new("SessionTokenUtilization", &Layout::Integer),
+    Field::new("SessionTokenSize", &Layout::Integer),
+]);
+static POLICY_DESCRIPTOR_TYPE_LAYOUT: Layout = Layout::Structure(&[Field::new("arn", &Layout::Text)]);
+static TAG_LAYOUT: Layout = Layout::Structure(&[Field::new("Key", &Layout::Text), Field::new("Value", &Layout::Text)]);
+impl HasLayout for AssumeRoleRequest { const LAYOUT: &'static Layout = &ASSUME_ROLE_REQUEST_LAYOUT; }
+impl HasLayout for AssumeRoleResponse { const LAYOUT: &'static Layout = &ASSUME_ROLE_RESPONSE_LAYOUT; }
+impl HasLayout for AssumeRoleWithWebIdentityRequest {
+    const LAYOUT: &'static Layout = &ASSUME_ROLE_WITH_WEB_IDENTITY_REQUEST_LAYOUT;
+}
+impl HasLayout for AssumeRoleWithWebIdentityResponse {
+    const LAYOUT: &'static Layout = &ASSUME_ROLE_WITH_WEB_IDENTITY_RESPONSE_LAYOUT;
+}
+impl HasLayout for GetAccessKeyInfoRequest { const LAYOUT: &'static Layout = &GET_ACCESS_KEY_INFO_REQUEST_LAYOUT; }
+impl HasLayout for GetAccessKeyInfoResponse { const LAYOUT: &'static Layout = &GET_ACCESS_KEY_INFO_RESPONSE_LAYOUT; }
 impl HasLayout for GetCallerIdentityRequest { const LAYOUT: &'static Layout = &GET_CALLER_IDENTITY_REQUEST_LAYOUT; }
 impl HasLayout for GetCallerIdentityResponse { const LAYOUT: &'static Layout = &GET_CALLER_IDENTITY_RESPONSE_LAYOUT; }
+impl HasLayout for GetSessionTokenRequest { const LAYOUT: &'static Layout = &GET_SESSION_TOKEN_REQUEST_LAYOUT; }
+impl HasLayout for GetSessionTokenResponse { const LAYOUT: &'static Layout = &GET_SESSION_TOKEN_RESPONSE_LAYOUT; }

@@ -14,7 +14,7 @@ use stator_dynamodb_api::ApiError;
 use stator_dynamodb_service::handler::counts_of;
 use stator_expression::{Comparator, Condition, Operand, Path, Test, Update};
 use stator_item::{Key, KeyPart, TableId, Value};
-use stator_policy::Caller;
+use stator_policy::{Caller, Context};
 use std::sync::Arc;
 
 /// Maximum size of one attribute list, as computed by [`stored_bytes`]. Enough for about 4,000 names of 15 bytes.
@@ -23,8 +23,8 @@ const LIST_BYTES_MAX: u64 = 64 << 10;
 const ROW_OVERHEAD_BYTES: u64 = 32;
 /// The quota of each non-root caller is the cluster's quota divided by this number.
 const SHARES: u64 = 4;
-/// Names of the counter attributes in the row that tracks a caller's quota usage. That row is keyed by the caller's
-/// ARN, so it cannot collide with the rows of attribute lists, whose keys are numeric.
+/// Names of the counter attributes in the row that tracks a caller's quota usage. That row is keyed by an ARN, so
+/// it cannot collide with the rows of attribute lists, whose keys are numeric.
 const COUNTERS: [&str; 2] = ["lists", "bytes"];
 
 pub(super) fn stored_bytes(names: &[String]) -> u64 {
@@ -72,7 +72,7 @@ impl Quota {
         };
         let fits = below(COUNTERS[0], lists_max).and(below(COUNTERS[1], (bytes_max + 1).saturating_sub(bytes)));
         match self.add(table, caller, [1, bytes as i64], Some(fits), deadline).await {
-            Err(Refusal::ConditionFailed { .. }) => Err(exceeded(caller.arn(), lists_max, bytes_max)),
+            Err(Refusal::ConditionFailed { .. }) => Err(exceeded(owner_arn(caller), lists_max, bytes_max)),
             outcome => outcome.map_err(to_api_error),
         }
     }
@@ -96,12 +96,21 @@ impl Quota {
         condition: Option<Condition>,
         deadline: Deadline,
     ) -> Result<(), Refusal> {
-        let key = Key { hash: KeyPart::String(caller.arn().to_owned()), range: None };
+        let key = Key { hash: KeyPart::String(owner_arn(caller).to_owned()), range: None };
         let addition = |(counter, amount): (&str, i64)| (Path::attribute(counter), Value::Number(amount.into()));
         let update = Update { adds: COUNTERS.into_iter().zip(amounts).map(addition).collect(), ..Update::default() };
         let (target, options) = ((table, key.token()), WriteOptions { condition, ..WriteOptions::default() });
         let command = UpdateItem { key, update: Some(update), options };
         self.partition_client.ask(target, command, Consistency::Strong, deadline).await.map(drop)
+    }
+}
+
+/// Returns the ARN that a caller's lists count for. The sessions that STS issues for a role share one quota, because
+/// their clients choose the session names. A function's session is named after the function.
+fn owner_arn(caller: &Caller) -> &str {
+    match caller.role_session() {
+        Some((role_arn, _)) if !caller.keys().values("aws:tokenissuetime").is_empty() => role_arn,
+        _ => caller.arn(),
     }
 }
 
@@ -118,4 +127,18 @@ fn exceeded(owner: &str, lists_max: u64, bytes_max: u64) -> ApiError {
          them. Each item that uses ids or dates as attribute names creates a new set. Keep such attributes in a map, \
          or use DynamoDB's own API. An operator can delete all sets with `stator tables clear-attribute-lists`"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sts_sessions_share_their_roles_quota_and_a_function_has_its_own() {
+        let role = "arn:aws:iam::000000000000:role/app";
+        let function = Caller::session("000000000000", role, "orders");
+        assert_eq!(owner_arn(&function), "arn:aws:sts::000000000000:assumed-role/app/orders");
+        let assumed = function.with_key("aws:TokenIssueTime", vec!["2026-01-01T00:00:00Z".to_owned()]);
+        assert_eq!(owner_arn(&assumed), role);
+    }
 }

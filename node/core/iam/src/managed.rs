@@ -1,0 +1,146 @@
+//! The AWS managed policies. They are part of the binary, not of the catalog, so an upgrade can extend them.
+//!
+//! Each has the permissions that the AWS Managed Policy Reference documents, limited to the services that Stator has.
+
+use crate::{ADOPTED_TAG, Document, Entity, EntityKind, LAMBDA_SERVICE, ManagedPolicy, Metadata};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+/// The ARN of the policy of adopted keys and roles. It allows all that they could do before the cluster had IAM.
+pub const UNRESTRICTED_ARN: &str = "arn:aws:iam::aws:policy/StatorUnrestrictedAccess";
+
+/// The creation time that the policies report: the date of the policy language's version, 2012-10-17.
+const CREATED_MS: u64 = 1_350_432_000_000;
+
+/// The admin calls that change nothing and that every access key could make before the cluster had IAM. A new call must
+/// not be added, because adopted keys would gain it.
+const ADMIN_READS: &str = "stator:DescribeCluster stator:DescribeTableBackups stator:DescribeTableRestore \
+    stator:FindLogs stator:GetHeatMap stator:GetMetrics stator:Insights stator:ListConflicts stator:ListMappingLags \
+    stator:ListNodes stator:ListRegions stator:ListTables stator:Status stator:Tail";
+const DYNAMODB_READS: &str = "dynamodb:BatchGetItem dynamodb:Describe* dynamodb:List* dynamodb:GetAbacStatus \
+    dynamodb:GetItem dynamodb:GetResourcePolicy dynamodb:Query dynamodb:Scan dynamodb:SearchVectors \
+    dynamodb:PartiQLSelect dax:Describe* dax:List* dax:GetItem dax:BatchGetItem dax:Query dax:Scan \
+    application-autoscaling:Describe* kms:DescribeKey kms:ListAliases";
+const DYNAMODB_ALL: &str = "dynamodb:* dax:* application-autoscaling:DeleteScalingPolicy \
+    application-autoscaling:DeregisterScalableTarget application-autoscaling:Describe* \
+    application-autoscaling:PutScalingPolicy application-autoscaling:RegisterScalableTarget kms:DescribeKey \
+    kms:ListAliases iam:GetRole iam:ListRoles";
+const TRIGGER_SETUP: &str = "lambda:CreateFunction lambda:ListFunctions lambda:ListEventSourceMappings \
+    lambda:CreateEventSourceMapping lambda:DeleteEventSourceMapping lambda:GetFunctionConfiguration \
+    lambda:DeleteFunction";
+const STREAM_READS: &str = "dynamodb:DescribeStream dynamodb:GetRecords dynamodb:GetShardIterator dynamodb:ListStreams";
+const LOG_READS: &str = "logs:Describe* logs:Get* logs:List* logs:FilterLogEvents logs:StartQuery logs:StopQuery \
+    logs:StartLiveTail logs:StopLiveTail logs:TestMetricFilter";
+const LOG_WRITES: &str = "logs:CreateLogGroup logs:CreateLogStream logs:PutLogEvents";
+const ROLE_READS: &str = "iam:GetPolicy iam:GetPolicyVersion iam:GetRole iam:GetRolePolicy \
+    iam:ListAttachedRolePolicies iam:ListRolePolicies iam:ListRoles";
+const IAM_READS: &str = "iam:Get* iam:List* iam:SimulateCustomPolicy iam:SimulatePrincipalPolicy";
+const LAMBDA_READS: &str = "lambda:Get* lambda:List*";
+const S3_READS: &str = "s3:Get* s3:List* s3:Describe*";
+
+static POLICIES: LazyLock<BTreeMap<String, Entity>> = LazyLock::new(|| {
+    let general = general().into_iter().chain(lambda()).chain(stator()).map(|definition| ("/", definition));
+    let all = general.chain(service_roles().into_iter().map(|definition| ("/service-role/", definition)));
+    all.map(|(path, (name, statements))| {
+        let meta = Metadata::new(EntityKind::Policy, "aws", path, name, name.as_bytes(), CREATED_MS);
+        let document = Document::new(&format!("{:#}", json!({ "Version": "2012-10-17", "Statement": statements })));
+        (meta.arn.clone(), Entity::Policy(Arc::new(ManagedPolicy::new(meta, String::new(), document))))
+    })
+    .collect()
+});
+
+/// Returns whether `arn` has the form of an AWS managed policy's ARN. The policy may not exist.
+pub fn is_aws_managed(arn: &str) -> bool {
+    arn.starts_with("arn:aws:iam::aws:policy/")
+}
+
+/// Returns all AWS managed policies.
+pub fn all() -> impl Iterator<Item = &'static Entity> {
+    POLICIES.values()
+}
+
+pub(crate) fn get(arn: &str) -> Option<&'static Entity> {
+    POLICIES.get(arn)
+}
+
+/// A policy's name and its statements.
+type Definition = (&'static str, Vec<Value>);
+
+/// Returns a statement that allows actions, given as lists that are separated by blanks, on every resource.
+fn allow(actions: &[&str]) -> Value {
+    let actions: Vec<&str> = actions.iter().flat_map(|list| list.split_whitespace()).collect();
+    json!({ "Effect": "Allow", "Action": actions, "Resource": "*" })
+}
+
+fn allow_if(actions: &str, condition: Value) -> Value {
+    let mut statement = allow(&[actions]);
+    statement["Condition"] = json!({ "StringEquals": condition });
+    statement
+}
+
+fn general() -> Vec<Definition> {
+    let pass_role = || {
+        let services = ["application-autoscaling.amazonaws.com", "dax.amazonaws.com"];
+        allow_if("iam:PassRole", json!({ "iam:PassedToService": services }))
+    };
+    // Administering the cluster is no more a power user's task than administering the account is at AWS.
+    let all_but_administration = json!({ "Effect": "Allow", "NotAction": ["iam:*", "stator:*"], "Resource": "*" });
+    let other_reads = "application-autoscaling:ListTagsForResource kms:Describe* kms:Get* kms:List* \
+        sts:GetAccessKeyInfo";
+    let reads = [DYNAMODB_READS, STREAM_READS, IAM_READS, LAMBDA_READS, LOG_READS, S3_READS, ADMIN_READS, other_reads];
+    let function_reads = "lambda:ListFunctions lambda:ListEventSourceMappings lambda:GetFunctionConfiguration";
+    let xray = "xray:PutTraceSegments xray:PutTelemetryRecords xray:GetSampling*";
+    vec![
+        ("AdministratorAccess", vec![json!({ "Effect": "Allow", "Action": "*", "Resource": "*" })]),
+        ("PowerUserAccess", vec![all_but_administration, allow(&["iam:ListRoles", ADMIN_READS])]),
+        ("ReadOnlyAccess", vec![allow(&reads)]),
+        ("IAMFullAccess", vec![allow(&["iam:*"])]),
+        ("IAMReadOnlyAccess", vec![allow(&[IAM_READS])]),
+        ("AmazonDynamoDBFullAccess", vec![allow(&[DYNAMODB_ALL, TRIGGER_SETUP]), pass_role()]),
+        ("AmazonDynamoDBFullAccess_v2", vec![allow(&[DYNAMODB_ALL, function_reads]), pass_role()]),
+        ("AmazonDynamoDBReadOnlyAccess", vec![allow(&[DYNAMODB_READS, function_reads, "iam:GetRole iam:ListRoles"])]),
+        ("CloudWatchLogsFullAccess", vec![allow(&["logs:*"])]),
+        ("CloudWatchLogsReadOnlyAccess", vec![allow(&[LOG_READS])]),
+        ("AmazonS3FullAccess", vec![allow(&["s3:*"])]),
+        ("AmazonS3ReadOnlyAccess", vec![allow(&[S3_READS])]),
+        ("AWSXRayDaemonWriteAccess", vec![allow(&[xray])]),
+    ]
+}
+
+fn lambda() -> Vec<Definition> {
+    let function_logs = || {
+        let mut statement = allow(&["logs:DescribeLogStreams logs:GetLogEvents logs:FilterLogEvents"]);
+        statement["Resource"] = json!("arn:aws:logs:*:*:log-group:/aws/lambda/*");
+        statement
+    };
+    let lists = "kms:ListAliases logs:DescribeLogGroups";
+    let pass_role = allow_if("iam:PassRole", json!({ "iam:PassedToService": LAMBDA_SERVICE }));
+    vec![
+        ("AWSLambda_FullAccess", vec![allow(&["lambda:*", ROLE_READS, lists]), pass_role, function_logs()]),
+        ("AWSLambda_ReadOnlyAccess", vec![allow(&[LAMBDA_READS, ROLE_READS, lists]), function_logs()]),
+        ("AWSLambdaInvocation-DynamoDB", vec![allow(&["lambda:InvokeFunction", STREAM_READS])]),
+        ("AWSLambdaExecute", vec![allow(&["logs:* s3:GetObject s3:PutObject"])]),
+    ]
+}
+
+fn service_roles() -> Vec<Definition> {
+    vec![
+        ("AWSLambdaBasicExecutionRole", vec![allow(&[LOG_WRITES])]),
+        ("AWSLambdaDynamoDBExecutionRole", vec![allow(&[STREAM_READS, LOG_WRITES])]),
+        ("AWSLambdaRole", vec![allow(&["lambda:InvokeFunction"])]),
+        ("AWSLambdaVPCAccessExecutionRole", vec![allow(&[LOG_WRITES])]),
+    ]
+}
+
+fn stator() -> Vec<Definition> {
+    let unrestricted = vec![
+        allow(&["dynamodb:* dax:* lambda:* logs:* application-autoscaling:* kms:* s3:*"]),
+        // Functions could make no admin call before the cluster had IAM.
+        allow_if(ADMIN_READS, json!({ "aws:PrincipalType": "User" })),
+        allow_if("iam:PassRole", json!({ (format!("aws:ResourceTag/{ADOPTED_TAG}")): "true" })),
+    ];
+    vec![("StatorUnrestrictedAccess", unrestricted), ("StatorMonitoringAccess", vec![allow(&[ADMIN_READS])])]
+}

@@ -1,0 +1,84 @@
+//! The `Resource` and `NotResource` elements of a statement.
+
+use crate::{
+    Grammar, Kind, PolicyError,
+    key::Key,
+    members::malformed,
+    pattern::{Pattern, is_complete_arn},
+    request::Evaluation,
+    template::{OPENING, Template},
+};
+
+/// The resources that a statement covers. They are case-sensitive.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Resources {
+    templates: Vec<Template>,
+    /// Whether the element is `NotResource`.
+    is_negated: bool,
+}
+
+impl Resources {
+    pub(crate) fn all() -> Resources {
+        Resources { templates: Vec::new(), is_negated: true }
+    }
+
+    /// Checks that each resource is `*` or starts like an ARN.
+    pub(crate) fn check_format(texts: &[&str], kind: Kind) -> Result<(), PolicyError> {
+        match texts.iter().find(|text| **text != "*" && !text.starts_with("arn:")) {
+            None => Ok(()),
+            Some(text) if kind == Kind::Resource => Err(malformed(format!("Policy has invalid resource: {text}"))),
+            Some(text) => Err(malformed(format!("Resource {text} must be in ARN format or \"*\"."))),
+        }
+    }
+
+    /// Parses resources that passed [`Resources::check_format`].
+    pub(crate) fn read(texts: &[&str], is_negated: bool, grammar: Grammar) -> Result<Resources, PolicyError> {
+        let mut templates = Vec::new();
+        for &text in texts {
+            // Variables are allowed only in the last part of an ARN.
+            if grammar.has_variables && text.split_once(OPENING).is_some_and(|(before, _)| !is_complete_arn(before)) {
+                return Err(malformed(match grammar.kind {
+                    Kind::Resource => format!("A policy variable must follow the fifth colon of an ARN: {text}"),
+                    Kind::Identity | Kind::Trust => "The policy failed legacy parsing".to_owned(),
+                }));
+            }
+            templates.push(Template::read(text, grammar.has_variables, true)?);
+            // The missing parts of an ARN match anything. In a resource-based policy, this applies only to ARNs without
+            // wildcards, so that a stored policy means the same as in releases without IAM.
+            let is_extended = match grammar.kind {
+                Kind::Resource => is_partial_arn(text),
+                Kind::Identity | Kind::Trust => !is_complete_arn(text) && !text.ends_with('*'),
+            };
+            if is_extended {
+                templates.push(Pattern::new(&format!("{}:*", text.strip_suffix(':').unwrap_or(text))).into());
+            }
+        }
+        Ok(Resources { templates, is_negated })
+    }
+
+    pub(crate) fn cover(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
+        let mut patterns = self.templates.iter().filter_map(|template| template.expand(evaluation));
+        let (resource, budget) = (evaluation.request.resource, &evaluation.budget);
+        let is_listed = match resource.strip_suffix('*').filter(|prefix| prefix.starts_with("arn:aws:s3:::")) {
+            None => patterns.any(|pattern| pattern.matches(resource, budget)),
+            Some(prefix) if is_allow == self.is_negated => patterns.any(|pattern| pattern.matches_any_with(prefix)),
+            Some(prefix) => patterns.any(|pattern| pattern.matches_all_with(prefix, budget)),
+        };
+        is_listed != self.is_negated
+    }
+
+    /// Returns whether the element is `NotResource` or lists `*`, so that it covers resources of every service.
+    pub(crate) fn is_unbounded(&self) -> bool {
+        self.is_negated || self.templates.contains(&Pattern::new("*").into())
+    }
+
+    /// Returns the condition keys of the variables.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.templates.iter().flat_map(Template::keys)
+    }
+}
+
+/// Returns whether `text` has neither all parts of an ARN nor a wildcard.
+pub(crate) fn is_partial_arn(text: &str) -> bool {
+    !is_complete_arn(text) && !text.contains(['*', '?'])
+}

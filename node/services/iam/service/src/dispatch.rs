@@ -1,0 +1,67 @@
+//! Maps each operation to the function that implements it.
+
+use crate::{
+    access_keys, account, entities, managed_policies, own_policies, providers,
+    request::{Plan, Request},
+    simulation, tags,
+};
+use stator_aws::query::QueryError;
+use stator_iam_api::Operation::*;
+
+pub(crate) fn dispatch(request: &Request<'_>) -> Result<Plan, QueryError> {
+    let function: fn(&Request<'_>) -> Result<Plan, QueryError> = match request.operation {
+        CreateUser => entities::create_user,
+        GetUser => entities::get_user,
+        CreateGroup => entities::create_group,
+        GetGroup => entities::get_group,
+        AddUserToGroup | RemoveUserFromGroup => entities::change_membership,
+        ListGroupsForUser => entities::list_groups_for_user,
+        CreateRole => entities::create_role,
+        GetRole => entities::get_role,
+        UpdateRole => entities::update_role,
+        UpdateRoleDescription => entities::update_role_description,
+        UpdateAssumeRolePolicy => entities::update_trust_policy,
+        ListUsers | ListGroups | ListRoles => entities::list,
+        UpdateUser | UpdateGroup => entities::rename,
+        DeleteUser | DeleteGroup | DeleteRole | DeletePolicy | DeleteOpenIDConnectProvider => entities::delete,
+        CreateAccessKey => access_keys::create,
+        ListAccessKeys => access_keys::list,
+        UpdateAccessKey => access_keys::update,
+        DeleteAccessKey => access_keys::delete,
+        GetAccessKeyLastUsed => access_keys::last_used,
+        CreatePolicy => managed_policies::create,
+        GetPolicy => managed_policies::get,
+        ListPolicies => managed_policies::list,
+        ListEntitiesForPolicy => managed_policies::list_entities,
+        CreatePolicyVersion => managed_policies::create_version,
+        GetPolicyVersion => managed_policies::get_version,
+        ListPolicyVersions => managed_policies::list_versions,
+        SetDefaultPolicyVersion | DeletePolicyVersion => managed_policies::change_version,
+        AttachUserPolicy | AttachGroupPolicy | AttachRolePolicy => own_policies::attach,
+        DetachUserPolicy | DetachGroupPolicy | DetachRolePolicy => own_policies::detach,
+        ListAttachedUserPolicies | ListAttachedGroupPolicies | ListAttachedRolePolicies => own_policies::list_attached,
+        PutUserPolicy | PutGroupPolicy | PutRolePolicy => own_policies::put_inline,
+        GetUserPolicy | GetGroupPolicy | GetRolePolicy => own_policies::get_inline,
+        ListUserPolicies | ListGroupPolicies | ListRolePolicies => own_policies::list_inline,
+        DeleteUserPolicy | DeleteGroupPolicy | DeleteRolePolicy => own_policies::delete_inline,
+        PutUserPermissionsBoundary | PutRolePermissionsBoundary => own_policies::put_boundary,
+        DeleteUserPermissionsBoundary | DeleteRolePermissionsBoundary => own_policies::delete_boundary,
+        CreateOpenIDConnectProvider => providers::create,
+        GetOpenIDConnectProvider => providers::get,
+        ListOpenIDConnectProviders => providers::list,
+        UpdateOpenIDConnectProviderThumbprint => providers::update_thumbprints,
+        AddClientIDToOpenIDConnectProvider | RemoveClientIDFromOpenIDConnectProvider => providers::change_client_id,
+        TagUser | TagRole | TagPolicy | TagOpenIDConnectProvider => tags::tag,
+        UntagUser | UntagRole | UntagPolicy | UntagOpenIDConnectProvider => tags::untag,
+        ListUserTags | ListRoleTags | ListPolicyTags | ListOpenIDConnectProviderTags => tags::list,
+        GetAccountAuthorizationDetails => account::authorization_details,
+        GetAccountSummary => account::summary,
+        ListAccountAliases | ListVirtualMFADevices | ListInstanceProfilesForRole => account::empty_list,
+        ListSSHPublicKeys | ListMFADevices => account::empty_credential_list,
+        ListSigningCertificates | ListServiceSpecificCredentials => account::empty_credential_list,
+        GetLoginProfile | DeleteLoginProfile => account::missing_login_profile,
+        SimulatePrincipalPolicy => simulation::principal_policy,
+        SimulateCustomPolicy => simulation::custom_policy,
+    };
+    function(request)
+}

@@ -1,0 +1,152 @@
+//! The IAM API, whose requests are recognized by the service name in their signature.
+
+use crate::{
+    audit,
+    dispatch::dispatch,
+    request::{Body, Plan, Request},
+};
+use http::{HeaderValue, Response, request};
+use serde_json::Value;
+use stator_aws::{
+    Error,
+    query::{Parameters, QueryError},
+};
+use stator_catalog::{Catalog, CatalogRefusal, Outcome};
+use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
+use stator_iam::{Iam, IamChange};
+use stator_iam_api::{
+    Operation, describe,
+    generated::{CONTENT_TYPE, CreatePolicyVersionResponse, SIGNING_NAME},
+    operation_of, refusal_error,
+};
+use stator_lambda_state::LambdaCatalog;
+use std::{borrow::Cow, sync::Arc};
+
+const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
+/// Maximum size of a request body. It fits a simulation with several URL-encoded policies of the largest size.
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// The IAM service.
+pub struct IamService;
+
+/// The state of one IAM request.
+pub struct IamRequest {
+    /// The operation with its parameters, or the error for a request that names no supported operation.
+    parsed: Result<(Operation, Parameters), QueryError>,
+    /// The request id, which an error repeats in its body.
+    id: Option<RequestId>,
+}
+
+impl Handler for IamService {
+    const NAME: &'static str = SIGNING_NAME;
+    type Request = IamRequest;
+    type Reply = Response<ReplyBody>;
+    type Error = QueryError;
+
+    fn operation(request: &IamRequest) -> Option<Cow<'static, str>> {
+        request.parsed.as_ref().ok().map(|(operation, _)| operation.name().into())
+    }
+
+    /// IAM is a global service, so clients sign its requests for any region.
+    fn is_regional(_: &IamRequest) -> bool {
+        false
+    }
+
+    /// Only rejects sessions that may not call IAM. Each operation makes its decision once it has found its entity.
+    fn authorize(&self, request: &IamRequest, call: &Call<'_>) -> Result<(), Error> {
+        let Ok((operation, _)) = &request.parsed else {
+            return Ok(());
+        };
+        if call.session().is_none_or(|session| session.may_call_iam()) {
+            return Ok(());
+        }
+        let identity = call.identity()?;
+        Err(call.trail.denied(format!(
+            "User: {} is not authorized to perform: iam:{} because credentials from GetSessionToken cannot call IAM",
+            identity.as_ref().map_or("", |identity| identity.caller.arn()),
+            operation.name()
+        )))
+    }
+
+    async fn answer(&self, request: &mut IamRequest, call: &Call<'_>) -> Result<Self::Reply, QueryError> {
+        call.admitted()?;
+        let (operation, parameters) = request.parsed.as_ref().map_err(QueryError::clone)?;
+        let catalog = prepare_catalog(call, *operation).await?;
+        let Plan { change, body } = dispatch(&Request::new(call, &catalog, *operation, parameters)?)?;
+        let outcome = match change {
+            Some(change) => apply(call.gateway, change).await?,
+            None => Outcome::Unchanged,
+        };
+        let body = match body {
+            Body::Ready(body) => body,
+            Body::NewVersion { created_ms, is_default } => {
+                let number = *outcome.get::<Iam>().ok_or_else(Error::internal)?;
+                let policy_version = Some(describe::listed_version(number, created_ms, is_default));
+                operation.envelope(call.id.as_str()).with_output(&CreatePolicyVersionResponse { policy_version })?
+            }
+        };
+        Ok(reply::typed(200, body, XML))
+    }
+
+    fn audit_parameters(&self, _: (&str, Category), head: &request::Parts, body: &[u8]) -> Value {
+        audit::parameters(head.uri.query().unwrap_or_default(), body).into()
+    }
+}
+
+impl Service for IamService {
+    fn claim(&self, head: &request::Parts) -> Option<IamRequest> {
+        is_query(head, SIGNING_NAME).then(|| IamRequest { parsed: Err(Error::UnknownOperation.into()), id: None })
+    }
+
+    fn identify(request: &mut IamRequest, call: &Call<'_>) {
+        let body = call.admitted().map_or(&[][..], |admitted| &admitted.body.bytes[..]);
+        let parameters = Parameters::parse(call.head.uri.query().unwrap_or_default(), body);
+        let parsed = parameters.and_then(|parameters| Ok((operation_of(&parameters)?, parameters)));
+        *request = IamRequest { parsed, id: Some(*call.id) };
+    }
+
+    fn refuse(request: &IamRequest, _: &Gateway, error: QueryError) -> ErrorReply {
+        let body = error.xml(Operation::XML_NAMESPACE, request.id.as_ref().map_or("", RequestId::as_str));
+        (error.0.short_name().into(), reply::typed(error.0.status, body, XML))
+    }
+
+    fn body_bytes_max(_: &IamRequest) -> usize {
+        BODY_BYTES_MAX
+    }
+}
+
+/// Returns the leader's revision of the catalog, so that a client behind a load balancer reads its own writes. First
+/// adopts the keys and roles that predate IAM. Any caller may cause that, because it changes no permission.
+///
+/// Only a read may fall back to this node's catalog. A change would wait for the leader anyway, and could then be
+/// applied for a caller that has been revoked in the meantime.
+async fn prepare_catalog(call: &Call<'_>, operation: Operation) -> Result<Arc<Catalog>, QueryError> {
+    let gateway = call.gateway;
+    let is_read = ["Get", "List", "Simulate"].into_iter().any(|verb| operation.name().starts_with(verb));
+    let catalog =
+        if is_read { gateway.tables.newest(gateway.request_deadline()).await } else { call.refresh().await? };
+    if catalog.format() < stator_iam::FORMAT {
+        let message = "Some nodes run an older release that does not support IAM. Upgrade all nodes first.";
+        return Err(Error::validation(message.to_owned()).into());
+    }
+    let function_roles = || -> Vec<String> {
+        let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
+        versions.map(|version| version.configuration.role.clone()).collect()
+    };
+    let adoption = stator_iam::adoption(&catalog, function_roles, gateway.environment.random.next_u128());
+    let Some(adoption) = adoption else {
+        return Ok(catalog);
+    };
+    if apply(gateway, adoption).await? != Outcome::Unchanged {
+        tracing::info!("existing access keys and function roles are now managed as IAM users and roles");
+    }
+    Ok(gateway.tables.catalog())
+}
+
+async fn apply(gateway: &Gateway, change: IamChange) -> Result<Outcome, QueryError> {
+    let convert = |refusal: CatalogRefusal| match refusal.get::<Iam>() {
+        Some(refusal) => refusal_error(refusal),
+        None => Error::validation(refusal.to_string()).into(),
+    };
+    gateway.change_catalog(change.into(), gateway.request_deadline(), convert).await
+}

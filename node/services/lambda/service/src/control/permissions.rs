@@ -1,0 +1,225 @@
+//! Checks the permissions that a validated request needs in addition to its own action: the caller's permissions on the
+//! role, code, layers and tags that it names, and the execution role's permissions on streams and destinations.
+//!
+//! The error texts are Lambda's, because deployment tools look for them to decide whether to retry.
+
+use super::{ControlCall, change_error};
+use crate::{
+    Functions,
+    bucket_destination::record_key,
+    catalog_lease::no_leader,
+    permissions::{
+        FunctionResource, MappingResource, RoleSession,
+        caller::{lambda_action, tag_keys},
+        roles_of,
+    },
+};
+use stator_aws::{
+    Error,
+    arn::{Arn, Owner},
+};
+use stator_catalog::{Catalog, Change};
+use stator_cluster::Deadline;
+use stator_dynamodb_api::operation::streams::label_text;
+use stator_gateway::{Action, Call};
+use stator_iam::{Iam, LAMBDA_SERVICE};
+use stator_item::{Item, Value};
+use stator_lambda_api::{
+    FunctionReference, LambdaError, function_arn, layer_arn,
+    operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
+};
+use stator_lambda_state::{self as state, FunctionLayer, LambdaCatalog, MappingChange};
+use std::sync::Arc;
+
+/// Checks the further permissions of one request.
+pub(super) struct Authorizer<'a, 'c> {
+    functions: &'a Functions,
+    call: &'a Call<'c>,
+    owner: &'a Owner,
+    deadline: Deadline,
+}
+
+impl<'c> ControlCall<'_, 'c> {
+    pub(super) fn authorizer(&self) -> Authorizer<'_, 'c> {
+        Authorizer { functions: self.functions, call: self.call, owner: &self.owner, deadline: self.deadline }
+    }
+}
+
+impl Authorizer<'_, '_> {
+    pub(super) async fn authorize_creation(&self, input: &CreateFunction) -> Result<(), LambdaError> {
+        let (name, configuration) = (&input.function.name, &input.spec.configuration);
+        if !input.spec.tags.is_empty() {
+            let (function, keys) = (FunctionResource::new(name, None), tag_keys(&input.spec.tags));
+            self.call.authorize_with(lambda_action("TagResource"), &function, &keys)?;
+        }
+        self.authorize_layers(&configuration.layers)?;
+        self.authorize_code(&input.zip)?;
+        self.authorize_role(name, &configuration.role).await
+    }
+
+    pub(super) fn authorize_layers(&self, layers: &[FunctionLayer]) -> Result<(), Error> {
+        layers.iter().try_for_each(|layer| {
+            let arn = layer_arn(self.owner, &layer.name, Some(layer.version));
+            self.call.authorize(lambda_action("GetLayerVersion"), &arn.as_str())
+        })
+    }
+
+    /// The node reads a bucket with its own credentials, so the caller must be allowed to read the object.
+    pub(super) fn authorize_code(&self, source: &ZipSource) -> Result<(), Error> {
+        let ZipSource::Bucket(object) = source else { return Ok(()) };
+        let name = if object.version.is_some() { "GetObjectVersion" } else { "GetObject" };
+        let arn = format!("arn:aws:s3:::{}/{}", object.bucket, object.key);
+        self.call.authorize(Action { service: "s3", name }, &arn.as_str())
+    }
+
+    /// Checks that the caller may pass `role` to the function, and that Lambda can assume it.
+    pub(super) async fn authorize_role(&self, function: &str, role: &str) -> Result<(), LambdaError> {
+        if self.call.identity()?.is_none() {
+            return Ok(());
+        }
+        // Do not fall back to this node's catalog, whose older format would let any role through.
+        let catalog = self.functions.tables.fresh(self.deadline).await.ok_or_else(no_leader)?;
+        if catalog.format() < stator_iam::FORMAT {
+            return Ok(());
+        }
+        let catalog = self.adopt(catalog).await?;
+        // An adopted role is also known by the ARNs that functions used for it, even those of another account.
+        let role = catalog.section::<Iam>().role_with_arn(role).map_or(role, |known| known.meta.arn.as_str());
+        if Arn::parse(role).is_some_and(|arn| arn.account_id != self.owner.account_id) {
+            return Err(Error::AccessDenied("Cross-account pass role is not allowed.".to_owned()).into());
+        }
+        self.call.authorize_pass_role(role, LAMBDA_SERVICE, &function_arn(self.owner, function, None))?;
+        let now_ms = self.functions.environment.clock.wall_ms();
+        if !stator_iam::service_may_assume(&catalog, LAMBDA_SERVICE, role, now_ms) {
+            return Err(LambdaError::invalid("The role defined for the function cannot be assumed by Lambda."));
+        }
+        Ok(())
+    }
+
+    /// Adopts the keys and roles from before IAM, and returns the resulting catalog. This must come before a new
+    /// function, because every role that a function names at the first adoption gets unrestricted access.
+    async fn adopt(&self, catalog: Arc<Catalog>) -> Result<Arc<Catalog>, LambdaError> {
+        let roles = || {
+            let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
+            versions.map(|version| version.configuration.role.clone()).collect()
+        };
+        let random = self.functions.environment.random.next_u128();
+        let Some(change) = stator_iam::adoption(&catalog, roles, random) else { return Ok(catalog) };
+        self.functions.tables.change(Change::from(change), self.deadline).await.map_err(change_error)?;
+        self.functions.tables.fresh(self.deadline).await.ok_or_else(no_leader)
+    }
+
+    /// Returns the catalog to check an execution role against, or `None` if roles are not enforced.
+    async fn catalog_for_roles(&self) -> Result<Option<Arc<Catalog>>, LambdaError> {
+        if self.call.identity()?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(self.functions.tables.newest(self.deadline).await)
+            .filter(|catalog| catalog.format() >= stator_iam::FORMAT))
+    }
+
+    /// Checks that the function's role may write to the destinations that a change sets.
+    pub(super) async fn authorize_destinations(&self, request: &ChangeRequest) -> Result<(), LambdaError> {
+        let arns = request.destinations();
+        if arns.is_empty() {
+            return Ok(());
+        }
+        let Some(catalog) = self.catalog_for_roles().await? else { return Ok(()) };
+        let roles = request.role().map_or_else(|| roles_of(&catalog, &request.function), |role| vec![role]);
+        // A missing function has no role, and is reported when the change is applied.
+        for role in roles.into_iter().filter(|role| !role.is_empty()) {
+            for arn in &arns {
+                self.authorize_event_destination(&catalog, (&request.function.name, role), arn)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the role of a new function may write to its dead-letter target.
+    pub(super) async fn authorize_dead_letter(&self, input: &CreateFunction, arn: &str) -> Result<(), LambdaError> {
+        let Some(catalog) = self.catalog_for_roles().await? else { return Ok(()) };
+        self.authorize_event_destination(&catalog, (&input.function.name, &input.spec.configuration.role), arn)
+    }
+
+    fn authorize_event_destination(
+        &self,
+        catalog: &Catalog,
+        (function, role): (&str, &str),
+        arn: &str,
+    ) -> Result<(), LambdaError> {
+        let Some(destination) = Destination::parse(arn, self.owner) else { return Ok(()) };
+        let session = RoleSession::new(catalog, function, role, self.functions.environment.clock.wall_ms());
+        let source = format!("async/{function}");
+        self.try_destination(catalog, &session, &destination, &source).map_err(LambdaError::invalid)
+    }
+
+    /// Checks the tags of a new mapping, and that the function's role may read the stream and write to the destination.
+    /// An update that changes neither the function nor the destination is not checked, so that a mapping whose role has
+    /// lost its permissions can be disabled.
+    pub(super) async fn authorize_mapping(&self, change: &MappingChange) -> Result<(), LambdaError> {
+        let (MappingChange::Create { id, settings, .. } | MappingChange::Update { id, settings, .. }) = change else {
+            return Ok(());
+        };
+        if let MappingChange::Create { tags, .. } = change
+            && !tags.is_empty()
+        {
+            self.call.authorize_with(lambda_action("TagResource"), &MappingResource(*id), &tag_keys(tags))?;
+        }
+        let Some(catalog) = self.catalog_for_roles().await? else { return Ok(()) };
+        let known = catalog.mappings().get(*id);
+        let has_new_function = known.is_none_or(|known| known.settings.function != settings.function);
+        let source = match change {
+            MappingChange::Create { table, stream, .. } => {
+                catalog.stream_of(*table, *stream, 0).map(|found| (*table, found.0.name.as_str(), *stream))
+            }
+            _ => known.map(|known| (known.table, known.table_name.as_str(), known.stream)),
+        };
+        let is_new = has_new_function || known.is_some_and(|known| known.settings.on_failure != settings.on_failure);
+        let destination = settings.on_failure.as_ref().filter(|_| is_new).and_then(|destination| match destination {
+            state::Destination::Function(arn) => FunctionReference::parse(arn).map(Destination::Function),
+            state::Destination::Table(table) => Some(Destination::Table(table.clone())),
+            state::Destination::Bucket(bucket) => Some(Destination::Bucket(bucket.clone())),
+        });
+        let now_ms = self.functions.environment.clock.wall_ms();
+        let decision = RoleSession::for_each(&catalog, &settings.function, now_ms, |session| {
+            if let Some((table, name, stream)) = source.filter(|_| has_new_function) {
+                session.authorize_stream((table, name), stream).map_err(|denial| {
+                    format!(
+                        "Cannot access stream {}. Please ensure the role can perform the GetRecords, GetShardIterator, \
+                         DescribeStream, and ListStreams Actions on your stream in IAM. {denial}",
+                        self.owner.stream_arn(name, &label_text(stream))
+                    )
+                })?;
+            }
+            let Some(destination) = &destination else { return Ok(()) };
+            self.try_destination(&catalog, session, destination, &format!("{id}/shard"))
+        });
+        decision.map_err(LambdaError::invalid)
+    }
+
+    /// Authorizes the delivery of a sample record. Each real delivery is authorized again, with its own key and
+    /// attributes. `source` is the part of an object's key that names the function or mapping.
+    fn try_destination(
+        &self,
+        catalog: &Catalog,
+        session: &RoleSession<'_>,
+        destination: &Destination,
+        source: &str,
+    ) -> Result<(), String> {
+        let (id, now_ms) = (self.functions.new_request_id(), self.functions.environment.clock.wall_ms());
+        let (call, decision) = match destination {
+            Destination::Function(target) => ("InvokeFunction on Lambda", session.authorize_invoke(target)),
+            Destination::Bucket(bucket) => {
+                ("PutObject on S3", session.authorize_object(bucket, &record_key(source, now_ms, &id)))
+            }
+            Destination::Table(name) => {
+                // A mapping's destination table may be created later.
+                let Some(table) = catalog.table(name) else { return Ok(()) };
+                let item = Item::from([(table.key.hash.name.clone(), Value::String(id))]);
+                ("PutItem on DynamoDB", session.authorize_items(table, &[item]))
+            }
+        };
+        decision
+            .map_err(|denial| format!("The provided execution role does not have permissions to call {call}. {denial}"))
+    }
+}

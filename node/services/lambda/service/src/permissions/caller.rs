@@ -1,0 +1,240 @@
+//! Maps each Lambda API request to its IAM action, resource and condition keys. Further permissions that depend on a
+//! validated request, such as `iam:PassRole`, are checked in `control::permissions`.
+//!
+//! Source: AWS Service Authorization Reference, "Actions, resources, and condition keys for AWS Lambda".
+
+use super::{FunctionResource, MappingResource, version_arn};
+use serde_json::Value as Json;
+use stator_aws::{Error, arn::Owner, model::Input, rest::HttpRequest};
+use stator_catalog::MappingId;
+use stator_gateway::{ANY_RESOURCE, Action, Call, Keys};
+use stator_lambda_api::{
+    FunctionReference, LayerReference, Operation,
+    generated::{
+        AddPermissionRequest, CreateEventSourceMappingRequest, CreateFunctionRequest,
+        PutFunctionEventInvokeConfigRequest, PutProvisionedConcurrencyConfigRequest, PutRuntimeManagementConfigRequest,
+        TagResourceRequest, UntagResourceRequest, UpdateEventSourceMappingRequest, UpdateFunctionConfigurationRequest,
+    },
+    layer_arn,
+    operation::TaggedResource,
+};
+use stator_lambda_state::LambdaCatalog;
+use std::collections::BTreeMap;
+
+/// Returns the action `lambda:<name>`.
+pub(crate) fn lambda_action(name: &str) -> Action<'_> {
+    Action { service: "lambda", name }
+}
+
+/// Returns `aws:RequestTag/<key>` and `aws:TagKeys`.
+pub(crate) fn tag_keys(tags: &BTreeMap<String, String>) -> Keys {
+    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+}
+
+/// Decides whether the caller may perform the operation. Fails with `AccessDenied`.
+pub(crate) fn authorize(call: &Call<'_>, operation: Operation, request: &HttpRequest<'_>) -> Result<(), Error> {
+    let decision = Decision { call, owner: call.gateway.owner()?, operation, request };
+    decision.decide(lambda_action(match operation {
+        Operation::Invoke | Operation::InvokeWithResponseStream => "InvokeFunction",
+        Operation::GetLayerVersionByArn => "GetLayerVersion",
+        _ => operation.name(),
+    }))?;
+    // The deprecated operation has its own action, but must not get around a statement that denies invocations.
+    if operation == Operation::InvokeAsync { decision.decide(lambda_action("InvokeFunction")) } else { Ok(()) }
+}
+
+struct Decision<'a, 'c> {
+    call: &'a Call<'c>,
+    owner: Owner,
+    operation: Operation,
+    request: &'a HttpRequest<'a>,
+}
+
+impl Decision<'_, '_> {
+    fn decide(&self, action: Action<'_>) -> Result<(), Error> {
+        let on_arn = |arn: &str| self.call.authorize(action, &arn);
+        match (self.operation, self.request.path.first()) {
+            (Operation::CreateFunction, _) => self.create_function(action),
+            (Operation::CreateEventSourceMapping, _) => {
+                let keys = self.input::<CreateEventSourceMappingRequest>().map(|input| {
+                    self.with_function_arn(tag_keys(&input.tags.unwrap_or_default()), &input.function_name)
+                });
+                self.call.authorize_with(action, &ANY_RESOURCE, &keys.unwrap_or_default())
+            }
+            (Operation::GetLayerVersionByArn, _) => {
+                on_arn(&self.layer_arn(self.parameter("Arn").unwrap_or(ANY_RESOURCE), None))
+            }
+            (Operation::ListLayerVersions, _) | (_, None) => on_arn(ANY_RESOURCE),
+            (_, Some(("LayerName", layer))) => {
+                let version = self.request.path.get(1).and_then(|(_, number)| number.parse().ok());
+                on_arn(&self.layer_arn(layer, version))
+            }
+            (_, Some(("UUID", id))) => match id.parse() {
+                Ok(id) => self.on_mapping(action, id, &Keys::default()),
+                Err(_) => on_arn(&self.owner.arn("lambda", format_args!("event-source-mapping:{id}"))),
+            },
+            (_, Some(("Resource", arn))) => match TaggedResource::parse(arn, &self.owner) {
+                Ok(TaggedResource::Function(function)) => self.on_function(action, &function.name, None, &self.keys()),
+                Ok(TaggedResource::Mapping(id)) => self.on_mapping(action, id, &self.keys()),
+                Err(_) => on_arn(arn),
+            },
+            (_, Some((_, given))) => {
+                let Some(function) = FunctionReference::parse(given) else { return on_arn(given) };
+                let member = self.qualifier_member();
+                let qualifier = qualifier(self.operation, function.qualifier.as_deref(), member.as_deref());
+                let keys = match self.operation {
+                    Operation::RemovePermission => self.principal_of_statement(&function.name, qualifier),
+                    _ => self.keys(),
+                };
+                self.on_function(action, &function.name, qualifier, &keys)
+            }
+        }
+    }
+
+    /// Parses the request with the operation's own parser, so that the decision sees the values that take effect. An
+    /// invalid request is decided without condition keys, and then rejected by the operation.
+    fn input<T: Input>(&self) -> Option<T> {
+        T::from_http(self.request).ok()
+    }
+
+    /// Returns the first value of a query parameter, as the operations' parser does.
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.request.query.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the request's `Qualifier`. The parser also accepts it in a JSON body, if the query lacks it.
+    fn qualifier_member(&self) -> Option<String> {
+        self.parameter("Qualifier").map(str::to_owned).or_else(|| match self.operation {
+            Operation::AddPermission => self.input::<AddPermissionRequest>()?.qualifier,
+            Operation::PutFunctionEventInvokeConfig | Operation::UpdateFunctionEventInvokeConfig => {
+                self.input::<PutFunctionEventInvokeConfigRequest>()?.qualifier
+            }
+            Operation::PutProvisionedConcurrencyConfig => {
+                Some(self.input::<PutProvisionedConcurrencyConfigRequest>()?.qualifier)
+            }
+            Operation::PutRuntimeManagementConfig => self.input::<PutRuntimeManagementConfigRequest>()?.qualifier,
+            _ => None,
+        })
+    }
+
+    /// Returns the condition keys in a request that changes an existing resource.
+    fn keys(&self) -> Keys {
+        let keys = Keys::default();
+        match self.operation {
+            Operation::TagResource => self.input::<TagResourceRequest>().map(|input| tag_keys(&input.tags)),
+            Operation::UntagResource => {
+                self.input::<UntagResourceRequest>().map(|input| keys.with("aws:TagKeys", input.tag_keys))
+            }
+            Operation::AddPermission => {
+                self.input::<AddPermissionRequest>().map(|input| keys.with("lambda:Principal", [input.principal]))
+            }
+            Operation::UpdateFunctionConfiguration => {
+                self.input::<UpdateFunctionConfigurationRequest>().map(|input| self.with_layers(keys, input.layers))
+            }
+            _ => None,
+        }
+        .unwrap_or_default()
+    }
+
+    fn create_function(&self, action: Action<'_>) -> Result<(), Error> {
+        let Some(input) = self.input::<CreateFunctionRequest>() else {
+            return self.call.authorize_fields(action, &["FunctionName"], |owner, given| {
+                FunctionReference::parse(given).map_or_else(|| given.to_owned(), |function| function.arn(owner))
+            });
+        };
+        let name = FunctionReference::parse(&input.function_name).map_or(input.function_name, |given| given.name);
+        let keys = self.with_layers(tag_keys(&input.tags.unwrap_or_default()), input.layers);
+        self.call.authorize_with(action, &FunctionResource::new(&name, None), &keys)
+    }
+
+    fn on_function(&self, action: Action<'_>, name: &str, qualifier: Option<&str>, keys: &Keys) -> Result<(), Error> {
+        let (catalog, mut function) = (self.call.gateway.tables.catalog(), FunctionResource::new(name, qualifier));
+        // A function's policy can only allow, so parse it only if the caller's own policies do not suffice.
+        if function.has_policy(&catalog) && !self.call.is_allowed(action, &function, keys) {
+            function = function.with_policy(&catalog);
+        }
+        self.call.authorize_with(action, &function, keys)
+    }
+
+    /// An update that moves a mapping to another function must be allowed for both functions.
+    fn on_mapping(&self, action: Action<'_>, id: MappingId, keys: &Keys) -> Result<(), Error> {
+        let authorize = |function: &str| {
+            self.call.authorize_with(action, &MappingResource(id), &self.with_function_arn(keys.clone(), function))
+        };
+        let catalog = self.call.gateway.tables.catalog();
+        authorize(catalog.mappings().get(id).map_or("", |mapping| &mapping.settings.function))?;
+        if self.operation != Operation::UpdateEventSourceMapping {
+            return Ok(());
+        }
+        let function = self.input::<UpdateEventSourceMappingRequest>().and_then(|input| input.function_name);
+        function.map_or(Ok(()), |function| authorize(&function))
+    }
+
+    fn with_function_arn(&self, keys: Keys, given: &str) -> Keys {
+        let arn = |function: FunctionReference| version_arn(&self.owner, &function.name, function.qualifier.as_deref());
+        keys.with("lambda:FunctionArn", FunctionReference::parse(given).map(arn))
+    }
+
+    fn with_layers(&self, keys: Keys, layers: Option<Vec<String>>) -> Keys {
+        keys.with("lambda:Layer", layers.iter().flatten().map(|given| self.layer_arn(given, None)))
+    }
+
+    /// Returns `lambda:Principal` for the statement that a RemovePermission request names.
+    fn principal_of_statement(&self, name: &str, qualifier: Option<&str>) -> Keys {
+        let catalog = self.call.gateway.tables.catalog();
+        let principal = || {
+            let policy = catalog.functions().get(name)?.policies.get(qualifier.unwrap_or_default())?;
+            let statement: Json = serde_json::from_str(policy.statements.get(&self.request.path.get(1)?.1)?).ok()?;
+            let principal = statement.get("Principal")?;
+            principal.get("AWS").or(principal.get("Service")).unwrap_or(principal).as_str().map(str::to_owned)
+        };
+        Keys::default().with("lambda:Principal", principal())
+    }
+
+    /// Returns the ARN of a layer or layer version that is given by name or ARN. Any other text is returned unchanged.
+    fn layer_arn(&self, given: &str, version: Option<u64>) -> String {
+        let Some(layer) = LayerReference::parse(given) else { return given.to_owned() };
+        layer_arn(&self.owner, layer.name, version.or(layer.version))
+    }
+}
+
+/// Returns the version or alias that an operation acts on. A qualifier that the operation ignores must not be part of
+/// the resource, or a permission on `f:test` would let the caller replace the code of `f`.
+fn qualifier<'q>(operation: Operation, in_name: Option<&'q str>, member: Option<&'q str>) -> Option<&'q str> {
+    match operation {
+        Operation::AddPermission
+        | Operation::DeleteFunction
+        | Operation::DeleteFunctionEventInvokeConfig
+        | Operation::DeleteProvisionedConcurrencyConfig
+        | Operation::GetFunction
+        | Operation::GetFunctionConfiguration
+        | Operation::GetFunctionEventInvokeConfig
+        | Operation::GetPolicy
+        | Operation::GetProvisionedConcurrencyConfig
+        | Operation::GetRuntimeManagementConfig
+        | Operation::Invoke
+        | Operation::InvokeAsync
+        | Operation::InvokeWithResponseStream
+        | Operation::PutFunctionEventInvokeConfig
+        | Operation::PutProvisionedConcurrencyConfig
+        | Operation::PutRuntimeManagementConfig
+        | Operation::RemovePermission
+        | Operation::UpdateFunctionEventInvokeConfig => in_name.or(member.filter(|text| !text.is_empty())),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn qualifier_is_part_of_the_resource_only_if_the_operation_uses_it() {
+        assert_eq!(qualifier(Operation::Invoke, Some("live"), None), Some("live"));
+        assert_eq!(qualifier(Operation::Invoke, None, Some("live")), Some("live"));
+        assert_eq!(qualifier(Operation::DeleteFunction, None, Some("")), None);
+        assert_eq!(qualifier(Operation::InvokeAsync, None, Some("live")), Some("live"));
+        assert_eq!(qualifier(Operation::UpdateFunctionCode, Some("$LATEST"), Some("live")), None);
+        assert_eq!(qualifier(Operation::ListVersionsByFunction, Some("live"), None), None);
+    }
+}

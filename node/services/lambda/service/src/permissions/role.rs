@@ -1,0 +1,152 @@
+//! Decides the requests that a node makes for a function: reading a stream, and writing to destinations and logs.
+//!
+//! Source: AWS Lambda Developer Guide, "Defining Lambda function permissions with an execution role".
+
+use super::{caller::lambda_action, resources::resource_policy, version_arn};
+use stator_aws::arn::Owner;
+use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
+use stator_dynamodb_api::operation::{ItemAccess, streams::label_text};
+use stator_iam::{Identity, LAMBDA_SERVICE};
+use stator_item::{Item, TableId, Value};
+use stator_lambda_api::{FunctionReference, function_arn};
+use stator_lambda_state::{LATEST, LambdaCatalog, ResolvedQualifier};
+use stator_policy::{Action, Context, Keys, Kind, Policy};
+use std::collections::BTreeMap;
+
+/// Returns the identity of a function that runs as `role`. It has no permissions if the role is missing or does not
+/// trust Lambda, unless the cluster has not adopted its functions' roles yet.
+pub(crate) fn function_identity(catalog: &Catalog, function: &str, role: &str, now_ms: u64) -> Identity {
+    let mut identity = Identity::of_service_role(catalog, LAMBDA_SERVICE, role, function, now_ms);
+    let arn = function_arn(&owner_of(catalog), function, None);
+    identity.caller = identity.caller.with_key("lambda:SourceFunctionArn", vec![arn]);
+    identity
+}
+
+/// Returns the roles of the versions that a reference can run: two for a weighted alias, and otherwise one. If the
+/// function, version or alias does not exist, its role is the empty string, which names no role.
+pub(crate) fn roles_of<'c>(catalog: &'c Catalog, reference: &FunctionReference) -> Vec<&'c str> {
+    let roles = || {
+        let function = catalog.functions().get(&reference.name)?;
+        let numbers = match function.resolve_qualifier(reference.qualifier.as_deref().unwrap_or(LATEST))? {
+            ResolvedQualifier::Latest(_) => vec![None],
+            ResolvedQualifier::Version(number, _) => vec![Some(number)],
+            ResolvedQualifier::Alias(alias) => {
+                std::iter::once(alias.version).chain(alias.additional.map(|(number, _)| Some(number))).collect()
+            }
+        };
+        numbers
+            .into_iter()
+            .map(|number| Some(function.version(number)?.configuration.role.as_str()))
+            .collect::<Option<Vec<_>>>()
+    };
+    roles().unwrap_or_else(|| vec![""])
+}
+
+fn owner_of(catalog: &Catalog) -> Owner {
+    catalog.identity().map_or_else(|| Owner::new("", ""), |cluster| Owner::new(&cluster.region, &cluster.account_id))
+}
+
+/// A function's session of its execution role. Each `authorize` method fails with the message of the denial.
+pub(crate) struct RoleSession<'c> {
+    catalog: &'c Catalog,
+    owner: Owner,
+    identity: Identity,
+    now_ms: u64,
+}
+
+impl<'c> RoleSession<'c> {
+    pub fn new(catalog: &'c Catalog, function: &str, role: &str, now_ms: u64) -> RoleSession<'c> {
+        let identity = function_identity(catalog, function, role, now_ms);
+        RoleSession { catalog, owner: owner_of(catalog), identity, now_ms }
+    }
+
+    /// Runs `authorize` with the role of each version that the ARN `function` can run.
+    pub fn for_each(
+        catalog: &'c Catalog,
+        function: &str,
+        now_ms: u64,
+        authorize: impl Fn(&RoleSession<'c>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let Some(reference) = FunctionReference::parse(function) else {
+            return authorize(&RoleSession::new(catalog, function, "", now_ms));
+        };
+        let roles = roles_of(catalog, &reference);
+        roles.into_iter().try_for_each(|role| authorize(&RoleSession::new(catalog, &reference.name, role, now_ms)))
+    }
+
+    /// Authorizes reading a stream. `name` is the name of its table, which may have been deleted.
+    pub fn authorize_stream(&self, (table, name): (TableId, &str), stream: StreamLabel) -> Result<(), String> {
+        let arn = self.owner.stream_arn(name, &label_text(stream));
+        let policy = self.catalog.resource_policies().get(table, Some(stream)).map(parse);
+        let tags =
+            self.catalog.stream_of(table, stream, 0).map(|found| resource_tags(&found.0.tags)).unwrap_or_default();
+        ["DescribeStream", "GetRecords", "GetShardIterator"].into_iter().try_for_each(|name| {
+            // The records contain the items of all keys, with all attributes.
+            let items = if name == "GetRecords" { ItemAccess::all() } else { ItemAccess::default() };
+            let keys = (items.without_table(name), &tags);
+            self.authorize(Action { service: "dynamodb", name }, &arn, policy.as_ref(), &keys)
+        })
+    }
+
+    /// Authorizes a PutItem of each item, in a table whose only key is a string.
+    pub fn authorize_items(&self, table: &TableDescription, items: &[Item]) -> Result<(), String> {
+        let (action, arn) = (Action { service: "dynamodb", name: "PutItem" }, self.owner.table_arn(&table.name));
+        let policy = self.catalog.resource_policies().get(table.id, None).map(parse);
+        let common = resource_tags(&table.tags)
+            .with("dynamodb:ReturnValues", ["NONE"])
+            .with("dynamodb:ReturnConsumedCapacity", ["NONE"]);
+        items.iter().try_for_each(|item| {
+            let Some(Value::String(key)) = item.get(&table.key.hash.name) else {
+                return Err(format!("the key of the table {} is not a string", table.name));
+            };
+            let keys = common
+                .clone()
+                .with("dynamodb:LeadingKeys", [key.as_str()])
+                .with("dynamodb:FirstPartitionKeyValues", [key.as_str()])
+                .with("dynamodb:Attributes", item.keys());
+            self.authorize(action, &arn, policy.as_ref(), &keys)
+        })
+    }
+
+    /// Authorizes invoking another function.
+    pub fn authorize_invoke(&self, target: &FunctionReference) -> Result<(), String> {
+        let (function, qualifier) = (self.catalog.functions().get(&target.name), target.qualifier.as_deref());
+        let policy = function.and_then(|function| resource_policy(function, qualifier)).as_ref().map(parse);
+        let keys = function.map(|function| resource_tags(&function.tags)).unwrap_or_default();
+        let arn = version_arn(&self.owner, &target.name, qualifier);
+        self.authorize(lambda_action("InvokeFunction"), &arn, policy.as_ref(), &keys)
+    }
+
+    /// Authorizes writing an object.
+    pub fn authorize_object(&self, bucket: &str, key: &str) -> Result<(), String> {
+        let action = Action { service: "s3", name: "PutObject" };
+        self.authorize(action, &format!("arn:aws:s3:::{bucket}/{key}"), None, &Keys::default())
+    }
+
+    /// Authorizes creating a log stream and writing to it.
+    pub fn authorize_log(&self, group: &str, stream: &str) -> Result<(), String> {
+        let arn = self.owner.arn("logs", format_args!("log-group:{group}:log-stream:{stream}"));
+        ["CreateLogStream", "PutLogEvents"]
+            .into_iter()
+            .try_for_each(|name| self.authorize(Action { service: "logs", name }, &arn, None, &Keys::default()))
+    }
+
+    fn authorize(
+        &self,
+        action: Action<'_>,
+        arn: &str,
+        policy: Option<&Policy>,
+        keys: &dyn Context,
+    ) -> Result<(), String> {
+        self.identity.authorize(self.catalog, action, arn, policy, keys, self.now_ms)
+    }
+}
+
+/// A stored policy that cannot be parsed was written by a newer release. Deny access to be safe.
+fn parse(stored: &ResourcePolicy) -> Policy {
+    Policy::parse(&stored.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all())
+}
+
+fn resource_tags(tags: &BTreeMap<String, String>) -> Keys {
+    tags.iter().fold(Keys::default(), |keys, (key, value)| keys.with(&format!("aws:ResourceTag/{key}"), [value]))
+}
