@@ -5,6 +5,7 @@ import {
   DescribeClusterRequestSchema,
 } from "../generated/stator/console_pb.ts";
 import { admin } from "./admin.ts";
+import { isDenied } from "./errors.ts";
 import { credentials } from "./session.ts";
 import { Store } from "./store.ts";
 
@@ -19,9 +20,14 @@ export const latestCluster = new Store<DescribeClusterReply | undefined>(undefin
 export const isClusterCurrent = new Store(false);
 /** True from the time that a call becomes overdue until a call ends. */
 export const isClusterOverdue = new Store(false);
+/** True if the latest call was denied. */
+export const isClusterDenied = new Store(false);
 
-// The next key may be allowed to see fewer tables.
-credentials.subscribe(() => latestCluster.set(undefined));
+// The next key may have other permissions.
+credentials.subscribe(() => {
+  latestCluster.set(undefined);
+  isClusterDenied.set(false);
+});
 
 export async function describeCluster(
   request: MessageInitShape<typeof DescribeClusterRequestSchema>,
@@ -38,9 +44,15 @@ export async function describeCluster(
     const reply = await admin([DescribeClusterRequestSchema, DescribeClusterReplySchema], request, { signal });
     latestCluster.set(reply);
     isClusterCurrent.set(true);
+    isClusterDenied.set(false);
     return reply;
   } catch (error) {
-    if (!signal.aborted) isClusterCurrent.set(false);
+    if (signal.aborted) throw error;
+    isClusterCurrent.set(false);
+    if (isDenied(error)) {
+      latestCluster.set(undefined);
+      isClusterDenied.set(true);
+    }
     throw error;
   } finally {
     clearTimeout(timer);

@@ -23,6 +23,11 @@ export function hasCode(error: unknown, ...codes: string[]): error is ApiError {
   return error instanceof ApiError && codes.includes(error.code);
 }
 
+/** Returns whether a policy denied the request. The code depends on the service's protocol. */
+export function isDenied(error: unknown): boolean {
+  return hasCode(error, "AccessDenied", "AccessDeniedException");
+}
+
 /** Returns whether the node or a table is over a limit. DynamoDB reports this with status 400. */
 export function isThrottling(error: ApiError): boolean {
   return error.status === 429 || /Throttl|ThroughputExceeded|LimitExceeded$/.test(error.code);

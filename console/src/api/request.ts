@@ -26,6 +26,8 @@ export interface HttpRequest extends RequestOptions {
   path?: string;
   headers?: Record<string, string>;
   body?: string | Uint8Array<ArrayBuffer>;
+  /** Decodes the errors of a service that does not use JSON. */
+  decodeError?: typeof decodeError;
 }
 
 export interface HttpResponse {
@@ -38,7 +40,7 @@ function signingKey(request: HttpRequest, time: Date) {
   const own = config.authentication === "none" ? deriveCredentials("console", "any") : credentials.get();
   const signer = request.credentials ?? own;
   const dateKey = signer?.dateKeys[day(time)];
-  if (signer && dateKey) return { accessKeyId: signer.accessKeyId, dateKey };
+  if (signer && dateKey) return { accessKeyId: signer.accessKeyId, sessionToken: signer.sessionToken, dateKey };
   const reason = "Your session has expired. Sign in again.";
   if (signer) signOut(reason);
   throw new ApiError("ExpiredSession", reason);
@@ -54,7 +56,8 @@ export async function send(request: HttpRequest): Promise<HttpResponse> {
   const [url, time] = [new URL(path, location.origin), new Date(now())];
   const body = typeof request.body === "string" ? new TextEncoder().encode(request.body) : request.body;
   const scope = { ...signingKey(request, time), time, region: config.region, service };
-  const signed = sign({ method, url, headers, body: body ?? new Uint8Array() }, scope);
+  const token: Record<string, string> = scope.sessionToken ? { "x-amz-security-token": scope.sessionToken } : {};
+  const signed = sign({ method, url, headers: { ...headers, ...token }, body: body ?? new Uint8Array() }, scope);
   const timeout = AbortSignal.timeout(request.timeoutMs ?? TIMEOUT_MS);
   const signal = AbortSignal.any(request.signal ? [request.signal, timeout] : [timeout]);
   let response: Response;
@@ -70,10 +73,17 @@ export async function send(request: HttpRequest): Promise<HttpResponse> {
   isReachable.set(true);
   observeClock(response.headers);
   if (response.ok) return { headers: response.headers, body: received };
-  const error = decodeError(response.status, response.headers, new TextDecoder().decode(received));
+  const error = (request.decodeError ?? decodeError)(
+    response.status,
+    response.headers,
+    new TextDecoder().decode(received),
+  );
   // The user may have changed to another key while the request was on its way.
-  if (error.code === "UnrecognizedClientException" && credentials.get()?.accessKeyId === scope.accessKeyId) {
+  if (credentials.get()?.accessKeyId !== scope.accessKeyId) throw error;
+  if (/^(UnrecognizedClientException|InvalidClientTokenId)$/.test(error.code)) {
     signOut("Your access key has been disabled or deleted. Sign in with another key.");
+  } else if (error.code.startsWith("ExpiredToken")) {
+    signOut("Your temporary credentials have expired. Sign in with new ones.");
   }
   throw error;
 }

@@ -20,6 +20,8 @@ export interface Credentials {
   accessKeyId: string;
   /** Signing keys by UTC day (YYYYMMDD). */
   dateKeys: Record<string, string>;
+  /** The token of temporary credentials. It is useless without a signing key. */
+  sessionToken?: string;
 }
 
 const CREDENTIALS_KEY = "stator.credentials";

@@ -5,8 +5,9 @@ import { dax } from "./dax/index.ts";
 import { dynamodb } from "./dynamodb/index.ts";
 import { experiments } from "./experiments/index.ts";
 import { globalTables } from "./global_tables/index.ts";
+import { iam } from "./iam/index.ts";
 import { lambda } from "./lambda/index.ts";
 import { streams } from "./streams/index.ts";
 
 /** The services, in the order of their entries in the navigation and of their tabs on a table's page. */
-export const services: Service[] = [dynamodb, streams, lambda, backup, globalTables, dax, cluster, experiments];
+export const services: Service[] = [dynamodb, streams, lambda, backup, globalTables, dax, iam, cluster, experiments];

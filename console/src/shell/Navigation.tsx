@@ -1,6 +1,6 @@
 import { LogOut, Moon, Sun } from "lucide-preact";
 import { Link } from "wouter-preact";
-import { isClusterCurrent, latestCluster } from "../api/cluster.ts";
+import { isClusterCurrent, isClusterDenied, latestCluster } from "../api/cluster.ts";
 import { config, credentials, signOut } from "../api/session.ts";
 import { useStore } from "../api/store.ts";
 import { Health_State } from "../generated/stator/console_pb.ts";
@@ -26,7 +26,8 @@ interface NavigationProps {
 export function Navigation({ sections, current, onSkip }: NavigationProps) {
   const isDark = useStore(theme) === "dark";
   const state = useStore(latestCluster)?.health?.state;
-  const [health, tone] = HEALTH[(useStore(isClusterCurrent) && state) || Health_State.UNKNOWN];
+  const verdict = HEALTH[(useStore(isClusterCurrent) && state) || Health_State.UNKNOWN];
+  const [health, tone] = useStore(isClusterDenied) ? ["Not permitted", ""] : verdict;
   return (
     <header class="sidebar">
       <button type="button" class="button skip" onClick={onSkip}>

@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, hasCode } from "../api/errors.ts";
+import { ApiError, hasCode, isDenied } from "../api/errors.ts";
 import { dynamodb } from "../api/request.ts";
 import { config, deriveCredentials, signIn, signOutReason } from "../api/session.ts";
 import { useStore } from "../api/store.ts";
@@ -63,19 +63,23 @@ function PlainHttpWarning({ onAccept }: { onAccept: () => void }) {
   );
 }
 
-/** Signs in if the node accepts a request with this key. */
-async function verify(accessKeyId: string, secretAccessKey: string) {
-  const credentials = deriveCredentials(accessKeyId, secretAccessKey);
+/** Signs in if the node accepts the signature of a request with this key. */
+async function verify(accessKeyId: string, secretAccessKey: string, sessionToken: string) {
+  const credentials = { ...deriveCredentials(accessKeyId, secretAccessKey), sessionToken };
   try {
     await dynamodb("DescribeEndpoints", {}, { credentials });
   } catch (error) {
     if (hasCode(error, "UnrecognizedClientException")) {
-      throw new ApiError("UnknownAccessKey", "No active key has this ID. `stator keys list` shows the cluster's keys.");
+      const message = sessionToken
+        ? "The session token does not belong to this access key ID, or the session has been revoked."
+        : "No active key has this ID. Check it, or add the session token if the credentials are temporary.";
+      throw new ApiError("UnknownAccessKey", message);
     }
     if (hasCode(error, "InvalidSignatureException")) {
       throw new ApiError("WrongSecret", "The secret does not belong to this access key ID. Check both and try again.");
     }
-    throw error;
+    // A node checks permissions only after the signature, so a denial also proves that the key is valid.
+    if (!isDenied(error)) throw error;
   }
   signIn(credentials);
 }
@@ -83,20 +87,29 @@ async function verify(accessKeyId: string, secretAccessKey: string) {
 function KeyForm() {
   const [id, setId] = useState("");
   const [secret, setSecret] = useState("");
+  const [token, setToken] = useState("");
   const reason = useStore(signOutReason);
-  const submit = useAction(() => verify(id.trim(), secret.trim()));
+  const submit = useAction(() => verify(id.trim(), secret.trim(), token.trim()));
   return (
     <Form onSubmit={submit.run}>
       {reason && <Notice tone="info">{reason}</Notice>}
       <TextField label="Access key ID" value={id} onChange={setId} pattern=" *[!-~]+ *" required autofocus />
       <TextField label="Secret access key" type="password" value={secret} onChange={setSecret} required />
+      <TextField
+        label="Session token"
+        hint="Only for temporary credentials."
+        type="password"
+        value={token}
+        onChange={setToken}
+        pattern=" *[!-~]* *"
+      />
       <ErrorNotice error={submit.error} />
       <Button type="submit" variant="primary" isBusy={submit.isRunning}>
         Sign in
       </Button>
       <p class="muted">
-        The key signs requests in this tab only, until you sign out or close the tab. To get a key, run{" "}
-        <code>stator keys create</code> on a node.
+        The key signs requests in this tab only, until you sign out or close the tab. To get a key, ask an administrator
+        to run <code>aws iam create-access-key</code>.
       </p>
     </Form>
   );

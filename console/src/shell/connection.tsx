@@ -1,6 +1,7 @@
 // The state of the connection to the node that served the page.
 
-import { clusterPollMs, describeCluster, isClusterOverdue, latestCluster } from "../api/cluster.ts";
+import { clusterPollMs, describeCluster, isClusterDenied, isClusterOverdue, latestCluster } from "../api/cluster.ts";
+import { isDenied } from "../api/errors.ts";
 import { isReachable } from "../api/request.ts";
 import { config } from "../api/session.ts";
 import { useStore } from "../api/store.ts";
@@ -12,7 +13,19 @@ const LINKS_MAX = 5;
 
 /** Polls the cluster's health. This also notices when the node stops responding, and when it is back. */
 export function useClusterPolling() {
-  useResource("", (signal) => describeCluster({}, signal), clusterPollMs(POLL_MS));
+  useResource("", pollCluster, (delayMs) => delayMs);
+}
+
+/** Returns the delay until the next poll. */
+async function pollCluster(signal: AbortSignal): Promise<number> {
+  // Each denial is an audit event. So after the first, call only to find out whether a lost node is back.
+  if (isClusterDenied.get() && isReachable.get()) return POLL_MS;
+  try {
+    return clusterPollMs(POLL_MS)(await describeCluster({}, signal));
+  } catch (error) {
+    if (isDenied(error)) return POLL_MS;
+    throw error;
+  }
 }
 
 /** While the node is slow or does not respond, links to the same view on the other nodes. */

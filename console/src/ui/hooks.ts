@@ -33,7 +33,7 @@ export function pause(ms: number, signal: AbortSignal): Promise<void> {
 export function isTemporary(error: unknown): boolean {
   if (!(error instanceof ApiError)) return false;
   // A signature of a verified key is invalid if the browser's clock has jumped, which the response has corrected.
-  const isRetryable = [NO_RESPONSE, "InvalidSignatureException"].includes(error.code);
+  const isRetryable = [NO_RESPONSE, "InvalidSignatureException", "SignatureDoesNotMatch"].includes(error.code);
   return isRetryable || isThrottling(error) || error.status === 408 || error.status >= 500;
 }
 

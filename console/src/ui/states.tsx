@@ -2,7 +2,8 @@
 
 import { CircleAlert, CircleCheck, Info, LoaderCircle, type LucideIcon, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { ApiError, isThrottling, NO_RESPONSE } from "../api/errors.ts";
+import { Link } from "wouter-preact";
+import { ApiError, isDenied, isThrottling, NO_RESPONSE } from "../api/errors.ts";
 import { Store, useStore } from "../api/store.ts";
 import { Button } from "./controls.tsx";
 import type { Resource } from "./hooks.ts";
@@ -37,7 +38,7 @@ function explain(error: unknown): [title: string, advice?: string] {
   if (error.code === NO_RESPONSE) {
     return ["No response", "Check that the node is running. If you made a change, check whether it took effect."];
   }
-  if (error.code.startsWith("AccessDenied")) {
+  if (isDenied(error)) {
     if (/^User: \S+:root .* resource-based policy/.test(error.message)) {
       return ["Access denied", "The policy also applies to the root key, but this key can always remove the policy."];
     }
@@ -65,7 +66,21 @@ export function ErrorNotice({ error, onRetry }: { error: unknown; onRetry?: () =
         <TextWithCode text={error instanceof Error ? error.message : String(error)} />
       </p>
       {advice && <p>{advice}</p>}
+      {error instanceof ApiError && isDenied(error) && <ExplainLink message={error.message} />}
     </Notice>
+  );
+}
+
+/** Links to the explanation of the request that a denial's message names. */
+function ExplainLink({ message }: { message: string }) {
+  const pattern =
+    /User: (?<principal>\S+) is not authorized to perform: (?<action>\S+)(?: on resource: (?<resource>\S+))?/;
+  const { principal = "", action = "", resource = "" } = pattern.exec(message)?.groups ?? {};
+  return (
+    <p>
+      <Link href={`/access/explain?${new URLSearchParams({ principal, action, resource })}`}>Explain this denial</Link>.
+      That needs <code>iam:SimulatePrincipalPolicy</code>, so you may have to send the link to an administrator.
+    </p>
   );
 }
 

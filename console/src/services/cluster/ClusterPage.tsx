@@ -69,6 +69,11 @@ function ClusterPage() {
                 <p>Dead nodes are not replaced, and partitions do not move, split or merge by themselves.</p>
               </Notice>
             )}
+            {data.status.notices.map((notice) => (
+              <Notice key={notice} tone="info">
+                {notice}
+              </Notice>
+            ))}
             <Sections overview={data} reload={overview.reload} />
           </>
         )}

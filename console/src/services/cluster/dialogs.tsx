@@ -1,4 +1,4 @@
-// The dialogs that confirm changes to the cluster. The nodes accept these changes only from the root key.
+// The dialogs that confirm changes to the cluster.
 
 import { useState } from "preact/hooks";
 import { admin, adminStream } from "../../api/admin.ts";
@@ -31,8 +31,12 @@ interface ChangeProps {
 const HOUR_MS = 3_600_000;
 const HOLD_OPTIONS = [0.25, 1, 4, 24].map((hours) => [String(hours * HOUR_MS), duration(hours * HOUR_MS)] as const);
 
-function RootKeyHint() {
-  return config.authentication === "key" ? <small class="muted">This change needs the root key.</small> : null;
+function PermissionHint({ action }: { action: string }) {
+  return config.authentication === "key" ? (
+    <small class="muted">
+      This change needs the permission <code>stator:{action}</code>.
+    </small>
+  ) : null;
 }
 
 export function ResizeDialog(props: ChangeProps & { kind: "Split" | "Merge"; partition: Partition }) {
@@ -62,7 +66,7 @@ export function ResizeDialog(props: ChangeProps & { kind: "Split" | "Merge"; par
           <p>{obstacle}</p>
         </Notice>
       )}
-      <RootKeyHint />
+      <PermissionHint action={`${kind}Table`} />
     </FormDialog>
   );
 }
@@ -90,7 +94,7 @@ export function HoldDialog({ isRelease, onDone, onClose }: ChangeProps & { isRel
           <SelectField label="Duration" value={holdMs} options={HOLD_OPTIONS} onChange={setHoldMs} />
         </>
       )}
-      <RootKeyHint />
+      <PermissionHint action="HoldNodes" />
     </FormDialog>
   );
 }
@@ -110,7 +114,7 @@ export function RemoveNodeDialog({ node, onDone, onClose }: ChangeProps & { node
           : "It is removed immediately, and other nodes rebuild its replicas. If it can be restarted, do that instead."}
       </p>
       <p>This cannot be undone. The machine can join again only with an empty data directory.</p>
-      <RootKeyHint />
+      <PermissionHint action="RemoveNode" />
     </FormDialog>
   );
 }

@@ -91,6 +91,11 @@ function NoFunctions() {
         setup={[
           `echo 'def handler(event, context): return {"received": event}' > hello.py`,
           "python3 -m zipfile -c hello.zip hello.py",
+          `trust='{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}'`,
+          `aws iam create-role --role-name hello --endpoint-url ${location.origin} \\`,
+          '  --assume-role-policy-document "{\\"Statement\\": $trust}"',
+          `aws iam attach-role-policy --role-name hello --endpoint-url ${location.origin} \\`,
+          "  --policy-arn arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole",
         ]}
         lines={[
           "aws lambda create-function --function-name hello --runtime python3.12 --handler hello.handler",

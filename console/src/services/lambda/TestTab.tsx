@@ -5,12 +5,12 @@ import { Button, CopyButton } from "../../ui/controls.tsx";
 import { Editor } from "../../ui/Editor.tsx";
 import { count, duration } from "../../ui/format.ts";
 import { useAction } from "../../ui/hooks.ts";
+import { indentJson } from "../../ui/indentJson.ts";
 import { Card, CodeBlock } from "../../ui/layout.tsx";
 import { Empty, ErrorNotice, Loading, Notice } from "../../ui/states.tsx";
 import { type FunctionConfiguration, type Invocation, invoke } from "./api.ts";
 import { parseReport } from "./calls.ts";
 import { type EventName, streamEvent } from "./events.ts";
-import { indentJson } from "./indentJson.ts";
 
 const RESPONSE_LENGTH_MAX = 50_000;
 /** Longer events are not saved, because session storage is small. */

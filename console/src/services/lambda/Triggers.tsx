@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { admin } from "../../api/admin.ts";
+import { isDenied } from "../../api/errors.ts";
 import { ListMappingLagsReplySchema, ListMappingLagsRequestSchema } from "../../generated/stator/console_pb.ts";
 import { Button } from "../../ui/controls.tsx";
 import { FormDialog } from "../../ui/Dialog.tsx";
@@ -18,12 +19,19 @@ const CHANGING_POLL_MS_PER_PAGE = 1_000;
 
 const isChanging = ({ State }: Mapping) => State.endsWith("ing");
 
-async function load(name: string, signal: AbortSignal) {
+/** A key that may not read the lags still sees the triggers, and asks for the lags only once. */
+async function load(name: string, signal: AbortSignal, isLagDenied = false) {
   const list = await listMappings(signal);
   const mappings = list.mappings.filter((mapping) => functionOf(mapping) === name);
   const types = [ListMappingLagsRequestSchema, ListMappingLagsReplySchema] as const;
-  const reply = mappings.length > 0 ? await admin([...types], { function: name }, { signal }) : undefined;
-  return { ...list, mappings, lagsMs: reply?.lagsMs ?? {} };
+  const result = { ...list, mappings, lagsMs: {} as Record<string, bigint>, isLagDenied };
+  if (mappings.length === 0 || isLagDenied) return result;
+  try {
+    return { ...result, lagsMs: (await admin([...types], { function: name }, { signal })).lagsMs };
+  } catch (error) {
+    if (isDenied(error)) return { ...result, isLagDenied: true };
+    throw error;
+  }
 }
 
 function lagOf(mapping: Mapping, lagMs?: bigint): string {
@@ -55,7 +63,7 @@ export function MappingWarning({ mapping }: { mapping: Mapping }) {
 export function Triggers({ name }: { name: string }) {
   const triggers = useResource(
     name,
-    (signal) => load(name, signal),
+    (signal, previous?: Awaited<ReturnType<typeof load>>) => load(name, signal, previous?.isLagDenied),
     ({ mappings, pages }) => pages * (mappings.some(isChanging) ? CHANGING_POLL_MS_PER_PAGE : POLL_MS_PER_PAGE),
   );
   const [disabling, setDisabling] = useState<Mapping>();

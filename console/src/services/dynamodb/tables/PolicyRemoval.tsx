@@ -32,7 +32,7 @@ export function PolicyRemoval({ error, onRemoved }: { error: unknown; onRemoved:
           onClose={() => setOpen(false)}
           footer={<CopyRequestButton operation={OPERATION} request={{ ResourceArn }} />}
         >
-          <p>The whole policy is deleted. Every access key will have full access to the table until you add another.</p>
+          <p>The whole policy is deleted. Until you add another, only IAM policies decide who can use the table.</p>
         </FormDialog>
       )}
     </div>

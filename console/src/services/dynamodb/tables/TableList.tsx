@@ -1,11 +1,11 @@
 import { Plug, Plus, RefreshCw, SearchX, Table2, Trash2 } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { Link } from "wouter-preact";
-import { hasCode } from "../../../api/errors.ts";
+import { Link, useLocation } from "wouter-preact";
+import { hasCode, isDenied } from "../../../api/errors.ts";
 import { config } from "../../../api/session.ts";
 import type { TableDescription } from "../../../api/types.ts";
-import { Button, LinkButton, TextField } from "../../../ui/controls.tsx";
+import { Button, Form, LinkButton, TextField } from "../../../ui/controls.tsx";
 import { Dialog } from "../../../ui/Dialog.tsx";
 import { bytes, count, counted } from "../../../ui/format.ts";
 import { isTemporary, pause, useQueryParameter, useResource } from "../../../ui/hooks.ts";
@@ -57,7 +57,7 @@ async function describeRows(previous: Row[], signal: AbortSignal): Promise<Row[]
 function Status({ table, error }: Row) {
   if (table) return <TableStatus table={table} />;
   if (error === undefined) return <span class="muted">Loading…</span>;
-  return <Badge tone="warning">{hasCode(error, "AccessDeniedException") ? "Access denied" : "Unknown"}</Badge>;
+  return <Badge tone="warning">{isDenied(error) ? "Access denied" : "Unknown"}</Badge>;
 }
 
 function described(cell: (table: TableDescription) => ComponentChildren) {
@@ -186,6 +186,22 @@ function DemoNote() {
   );
 }
 
+/** Lets a key that may not list the tables open one that it may describe. */
+function OpenTableCard() {
+  const [name, setName] = useState("");
+  const [, navigate] = useLocation();
+  return (
+    <Card title="Open a table by name" description="This needs dynamodb:DescribeTable on the table.">
+      <Form onSubmit={() => navigate(`${tablePath(name.trim())}/items`)}>
+        <TextField label="Table name" value={name} onChange={setName} required pattern=" *\S+ *" />
+        <div>
+          <Button type="submit">Open table</Button>
+        </div>
+      </Form>
+    </Card>
+  );
+}
+
 export function TableList() {
   // Poll while the list is empty, so that a first table from the CLI appears by itself.
   const names = useResource("", listTableNames, (names) => (names.length === 0 ? POLL_MS : undefined));
@@ -229,6 +245,7 @@ export function TableList() {
           )
         }
       </Loaded>
+      {isDenied(names.error) && <OpenTableCard />}
       {isSetupOpen && (
         <Dialog title={CLIENT_SETUP_TITLE} isWide onClose={() => setSetupOpen(false)}>
           <ClientSetup />

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { isClusterCurrent, latestCluster } from "../../../api/cluster.ts";
+import { isClusterCurrent, isClusterDenied, latestCluster } from "../../../api/cluster.ts";
 import { useStore } from "../../../api/store.ts";
 import { Health_State } from "../../../generated/stator/console_pb.ts";
 
@@ -16,6 +16,7 @@ function useIsAvailable(): boolean | undefined {
 /** Shows a count from DescribeTable, or the text `unknown` while the count may be incomplete. */
 export function Count({ unknown = "Unknown", children }: { unknown?: string; children: ComponentChildren }) {
   const isAvailable = useIsAvailable();
+  if (useStore(isClusterDenied)) return <span title="During an outage, this count may be too low.">{children}</span>;
   if (isAvailable === undefined) return null;
   if (isAvailable) return <>{children}</>;
   return (

@@ -5,8 +5,9 @@ import { config } from "../../../../api/session.ts";
 import type { TableDescription } from "../../../../api/types.ts";
 import { Editor } from "../../../../ui/Editor.tsx";
 import { useResource } from "../../../../ui/hooks.ts";
-import { Card, CodeBlock } from "../../../../ui/layout.tsx";
+import { Card } from "../../../../ui/layout.tsx";
 import { Loaded } from "../../../../ui/states.tsx";
+import { PolicyDocument, PolicyWarnings } from "../../../iam/PolicyDocument.tsx";
 import { RequestDialog, type TableDialogProps } from "../dialogs.tsx";
 import { PolicyRemoval } from "../PolicyRemoval.tsx";
 import { DialogButton } from "./Setting.tsx";
@@ -34,12 +35,12 @@ function explainConflict(error: unknown): unknown {
   return new Error("Someone else has changed the policy. Cancel to see the current one, then repeat your change.");
 }
 
-/** Returns a starting point: a policy that forbids one access key to delete or update the table. */
+/** Returns a starting point: a policy that forbids one user to delete or update the table. */
 function examplePolicy({ TableArn }: TableDescription): string {
   const [, partition, , , account] = TableArn.split(":");
   const statement = {
     Effect: "Deny",
-    Principal: { AWS: `arn:${partition}:iam::${account}:user/ACCESS_KEY_ID` },
+    Principal: { AWS: `arn:${partition}:iam::${account}:user/USER_NAME` },
     Action: ["dynamodb:DeleteTable", "dynamodb:UpdateTable"],
     Resource: TableArn,
   };
@@ -61,10 +62,12 @@ function EditPolicyDialog({ table, stored, ...dialog }: PolicyDialogProps) {
       confirmation="Saved the resource policy"
     >
       <p class="muted">
-        Every access key may do everything unless a <code>Deny</code> statement forbids it.
+        An <code>Allow</code> statement adds to the permissions from IAM policies. A <code>Deny</code> statement
+        overrides them.
         {config.authentication === "none" && " This node accepts any key, so it stores the policy but denies nothing."}
       </p>
       <Editor label="Policy" language="json" lines={12} value={policy} onChange={setPolicy} />
+      <PolicyWarnings text={policy} />
     </RequestDialog>
   );
 }
@@ -82,7 +85,7 @@ function RemovePolicyDialog({ table, stored, ...dialog }: PolicyDialogProps) {
       explainError={explainConflict}
       confirmation="Removed the resource policy"
     >
-      <p>Every access key will have full access to the table.</p>
+      <p>Only IAM policies will decide who can use the table.</p>
     </RequestDialog>
   );
 }
@@ -107,11 +110,11 @@ export function PolicyCard({ table }: { table: TableDescription }) {
       {stored.Policy && button("Remove policy", RemovePolicyDialog)}
     </>
   );
-  const description = stored && !stored.Policy && "No policy. Every access key has full access to the table.";
+  const description = stored && !stored.Policy && "No policy. Only IAM policies decide who can use the table.";
   return (
     <Card title="Resource policy" description={description} actions={actions}>
       <Loaded resource={policy} label="Loading the policy">
-        {({ Policy }) => Policy && <CodeBlock label="Policy document">{Policy}</CodeBlock>}
+        {({ Policy }) => Policy && <PolicyDocument label="Policy document" text={Policy} />}
       </Loaded>
       {!stored && <PolicyRemoval error={policy.error} onRemoved={reload} />}
     </Card>
