@@ -26,7 +26,6 @@ PARSER = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.R
 PARSER.add_argument("endpoint", nargs="?", default="http://127.0.0.1:8000")
 PARSER.add_argument("--rust", action="store_true", help="use the Rust function instead of the Python one")
 ARGS = PARSER.parse_args()
-ROLE = "arn:aws:iam::000000000000:role/any"
 RUN = uuid.uuid4().hex[:8]
 ORDERS, TOTALS, FUNCTION = f"orders-{RUN}", f"totals-{RUN}", f"totals-{RUN}"
 
@@ -75,12 +74,29 @@ def package_function():
     return runtime, package.getvalue()
 
 
-def create_function(functions, stream, runtime, code):
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow"} | each for each in statements]})
+
+
+def create_role(iam, stream):
+    """Creates a role that may read the stream, update the totals and store the function's log. Returns its ARN."""
+    trust = policy({"Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}})
+    role = iam.create_role(RoleName=FUNCTION, AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    permissions = policy(
+        {"Action": ["dynamodb:DescribeStream", "dynamodb:GetRecords", "dynamodb:GetShardIterator"], "Resource": stream},
+        {"Action": ["dynamodb:PutItem", "dynamodb:UpdateItem"], "Resource": f"arn:aws:dynamodb:*:*:table/{TOTALS}"},
+        {"Action": ["logs:CreateLogStream", "logs:PutLogEvents"], "Resource": "*"},
+    )
+    iam.put_role_policy(RoleName=FUNCTION, PolicyName="totals", PolicyDocument=permissions)
+    return role
+
+
+def create_function(functions, role, stream, runtime, code):
     functions.create_function(
         FunctionName=FUNCTION,
         Runtime=runtime,
         Handler="totals.handler",
-        Role=ROLE,
+        Role=role,
         Code={"ZipFile": code},
         Timeout=30,
         MemorySize=256,
@@ -121,12 +137,13 @@ def function_log(logs):
 
 def main():
     runtime, code = package_function()
-    database, functions = client("dynamodb"), client("lambda")
-    mapping = None
+    database, functions, iam = client("dynamodb"), client("lambda"), client("iam")
+    role = mapping = None
     try:
         create_tables(database)
         stream = database.describe_table(TableName=ORDERS)["Table"]["LatestStreamArn"]
-        mapping = create_function(functions, stream, runtime, code)
+        role = create_role(iam, stream)
+        mapping = create_function(functions, role, stream, runtime, code)
         expected = order(database, 30)
         end = time.monotonic() + 60
         while (found := totals(database)) != expected:
@@ -141,6 +158,9 @@ def main():
         if mapping:
             functions.delete_event_source_mapping(UUID=mapping)
             functions.delete_function(FunctionName=FUNCTION)
+        if role:
+            iam.delete_role_policy(RoleName=FUNCTION, PolicyName="totals")
+            iam.delete_role(RoleName=FUNCTION)
         for name in (ORDERS, TOTALS):
             database.delete_table(TableName=name)
 

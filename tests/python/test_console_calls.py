@@ -110,7 +110,7 @@ def test_unsigned_calls_are_refused(node):
 
 def test_changes_are_refused_without_the_root_key(node, user):
     for name in CHANGES:
-        with pytest.raises(Refused, match=f"{DENIED}.*root access key"):
+        with pytest.raises(Refused, match=f"{DENIED}.*allows the stator:{name} action"):
             call(node, name, {1: "orders"}, user)
         assert last(node, name, errorCode=DENIED)["requestParameters"]["tableName"] == "orders"
 

@@ -17,9 +17,9 @@ from botocore.exceptions import ClientError, EndpointConnectionError
 
 import cluster as clusters
 from cluster import REGION, wait_until
+from execution_role import ROLE, create_role, create_role_in
 
 NUMBERS = itertools.count(1)
-ROLE = "arn:aws:iam::000000000000:role/any"
 ECHO = "def handle(event, context):\n    return event\n"
 
 
@@ -33,7 +33,13 @@ def zipped(**files):
 
 
 def lambda_client(cluster, node=0, seconds_max=60):
-    return boto3.client(
+    """Returns a Lambda client that creates `ROLE` before it creates a function with that role."""
+
+    def prepare_role(params, **_):
+        if params.get("Role") == ROLE:
+            create_role_in(cluster, node)
+
+    client = boto3.client(
         "lambda",
         endpoint_url=cluster.nodes[node].endpoint,
         region_name=cluster.region,
@@ -41,6 +47,8 @@ def lambda_client(cluster, node=0, seconds_max=60):
         aws_secret_access_key=cluster.secret_key,
         config=Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=seconds_max),
     )
+    client.meta.events.register("provide-client-params.lambda.CreateFunction", prepare_role)
+    return client
 
 
 @pytest.fixture(scope="session")
@@ -268,6 +276,7 @@ def client_of_tls_node(tmp_path):
 
 def test_function_can_call_a_tls_node_without_configuring_a_certificate(client_of_tls_node, name):
     database, functions = client_of_tls_node("dynamodb"), client_of_tls_node("lambda")
+    create_role(client_of_tls_node("iam"))
     records_table(database, name)
     code = (
         "import boto3\n"

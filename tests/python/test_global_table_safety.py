@@ -3,9 +3,11 @@
 import json
 import os
 
+import boto3
 import pytest
 
 import cluster as clusters
+import iam
 import two_regions
 from cluster import REGION, wait_until
 from refusals import refused
@@ -102,6 +104,30 @@ def test_delete_replica_from_another_region_enforces_replica_policy(regions, tab
     home.wait_for_links(eu_west_1=True)
     deny(away, table_name, key, "Scan")
     delete_replica(client_of(home, key), table_name)
+
+
+def test_replica_policy_sees_the_user_its_tags_and_the_replicas_tags(regions, table_name):
+    home, away, _ = regions
+    make_table(home.cluster.client(), table_name)
+    replicate(home.cluster.client(), table_name)
+    there, arn = away.cluster.client(), f"arn:aws:dynamodb:{AWAY}:{ACCOUNT}:table/{table_name}"
+    tags = [{"Key": "team", "Value": "blue"}]
+    wait_active(there, table_name)
+    there.tag_resource(ResourceArn=arn, Tags=tags)
+    user = iam.create_user(home.cluster, iam.allow("dynamodb:*"), Path="/staff/", Tags=tags)
+    issued = user.client("sts").get_session_token()["Credentials"]
+    credentials = {
+        "aws_access_key_id": issued["AccessKeyId"],
+        "aws_secret_access_key": issued["SecretAccessKey"],
+        "aws_session_token": issued["SessionToken"],
+    }
+    session = boto3.client("dynamodb", **home.cluster._settings(0, 1, 20, {}) | credentials)
+    keys = {"aws:PrincipalArn": user.arn, "aws:PrincipalTag/team": "blue", "aws:ResourceTag/team": "blue"}
+    statement = iam.deny("dynamodb:DeleteTableReplica", arn, StringEquals=keys) | {"Principal": "*"}
+    there.put_resource_policy(ResourceArn=arn, Policy=iam.policy(statement))
+    for client in (user.client("dynamodb"), session):
+        with iam.denied(f"{user.arn} .* on resource: {arn} with an explicit deny"):
+            delete_replica(client, table_name)
 
 
 def test_documented_rollback_restores_items_in_all_regions(regions, table_name):

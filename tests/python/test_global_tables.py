@@ -12,7 +12,7 @@ import cluster as clusters
 from cluster import REGION, binary, wait_until
 from refusals import refused
 from region import Region
-from test_functions import ROLE, zipped
+from test_functions import ROLE, lambda_client, zipped
 
 AWAY = "eu-west-1"
 
@@ -479,7 +479,7 @@ def handle(event, context):
 
 def test_recursive_function_loop_across_two_regions_is_stopped(linked, regions, global_table):
     for parity, (cluster, client) in enumerate(zip(linked, regions)):
-        functions = boto3.client("lambda", **cluster._settings(0, 3, 30, {}))
+        functions = lambda_client(cluster)
         functions.create_function(
             FunctionName=global_table,
             Runtime=f"python3.{sys.version_info.minor}",

@@ -130,13 +130,14 @@ def test_access_keys_are_copied_only_if_both_regions_use_the_with_keys_flag(regi
     assert not eu.accepts_key(*disabled) and re.search(rf"{disabled[0]} +disabled", eu.keys("list"))
     assert us.accepts_key(ROOT_KEY, ROOT_SECRET) and eu.accepts_key(ROOT_KEY, own_secret.read_text())
 
-    # After the copy, each cluster manages its keys independently.
-    us.keys("delete", us_key[0])
-    assert not us.accepts_key(*us_key) and eu.accepts_key(*us_key)
-    assert not eu.accepts_key(*us.new_key())
+    # Later changes are replicated too.
+    later = us.new_key()
+    wait_until(lambda: eu.accepts_key(*later), description="the new key")
+    us.keys("delete", later[0])
+    wait_until(lambda: not eu.accepts_key(*later), description="the deletion")
     for one in (us, eu):
         log = one.node.log.read_text()
-        assert "copied the access keys of a linked region" in log
+        assert "access keys are now replicated with a linked region" in log
         assert not any(secret in log for secret in (us_key[1], eu_key[1], disabled[1], ROOT_SECRET))
 
     output = eu.run("remove", "us-east-1")

@@ -75,11 +75,11 @@ def test_put_policy_rejects_more_than_20_kb(client, table):
         client.put_resource_policy(ResourceArn=resource, Policy=policy.ljust(20 * 1024 + 1))
 
 
-def test_put_policy_rejects_unsupported_condition_key_and_missing_table(client, table):
+def test_put_policy_rejects_unknown_condition_operator_and_missing_table(client, table):
     resource = arn(client, table)
     policy = json.loads(deny_policy("*", "GetItem", resource))
-    policy["Statement"][0]["Condition"] = {"StringNotEquals": {"aws:SourceVpce": "vpce-1"}}
-    with refused("ValidationException", "aws:SourceVpce is not supported yet"):
+    policy["Statement"][0]["Condition"] = {"StringResembles": {"aws:username": "ada"}}
+    with refused("ValidationException", "Invalid condition operator: StringResembles"):
         client.put_resource_policy(ResourceArn=resource, Policy=json.dumps(policy))
     with refused("ResourceNotFoundException"):
         client.put_resource_policy(ResourceArn=resource + "-other", Policy=allow_policy(resource))

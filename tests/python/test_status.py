@@ -161,7 +161,7 @@ def test_status_reports_a_failing_function_until_its_mapping_is_deleted(single_n
 
     session = json.load(functions.invoke(FunctionName="bad", Payload=b"{}")["Payload"])
     for words in (["status"], ["logs", "bad"], ["nodes", "remove", 1], ["tail", stream_table["TableName"]]):
-        assert "functions cannot administer" in remote(node, *words, key=session).stderr
+        assert "is not authorized to perform: stator:" in remote(node, *words, key=session).stderr
     functions.delete_function(FunctionName="bad")
     assert f"--uuid {mapping}" in remote(node, "status").stdout
     functions.delete_event_source_mapping(UUID=mapping)
@@ -209,7 +209,7 @@ def test_remote_commands_enforce_same_permissions_as_api(single_node, stream_tab
         assert (done.returncode, done.stdout) == (1, "") and words in done.stderr
     assert table in stator("status", AWS_ENDPOINT_URL=node.endpoint, **user).stdout
     assert str(node.port) in remote(node, "nodes", "list", key=user).stdout
-    assert "takes the root access key" in remote(node, "nodes", "remove", 1, key=user).stderr
+    assert "is not authorized to perform: stator:RemoveNode" in remote(node, "nodes", "remove", 1, key=user).stderr
     assert "the last storage node" in remote(node, "nodes", "remove", 1).stderr
     assert "first" in remote(node, *tail, key=user).stdout
     assert remote(node, "insights", table, key=user).returncode == 0

@@ -74,10 +74,11 @@ def test_get_caller_identity_of_a_user_and_a_function_matches_the_audit_log(thre
     create_function(three_nodes, "identified")
     try:
         _, session = invoke(lambda_client(three_nodes), "identified", {})
-        name = key["AWS_ACCESS_KEY_ID"]
+        name, iam = key["AWS_ACCESS_KEY_ID"], connect("iam", three_nodes)
+        user, role = iam.get_user(UserName=name)["User"], iam.get_role(RoleName="any")["Role"]
         for variables, arn, user_id in [
-            (key, f"arn:aws:iam::{ACCOUNT}:user/{name}", name),
-            (session, f"arn:aws:sts::{ACCOUNT}:assumed-role/any/identified", "any:identified"),
+            (key, f"arn:aws:iam::{ACCOUNT}:user/{name}", user["UserId"]),
+            (session, f"arn:aws:sts::{ACCOUNT}:assumed-role/any/identified", f"{role['RoleId']}:identified"),
         ]:
             sts = connect("sts", three_nodes, **{variable.lower(): value for variable, value in variables.items()})
             reply = sts.get_caller_identity()
@@ -116,9 +117,9 @@ def test_sts_rejects_wrong_credentials_with_its_own_error_codes(three_nodes, set
 
 def test_other_sts_actions_are_rejected_by_name(cluster):
     sts = connect("sts", cluster)
-    status, code, message = refused(sts.assume_role, RoleArn=f"arn:aws:iam::{ACCOUNT}:role/a", RoleSessionName="ab")
-    assert (status, code) == (400, "InvalidAction") and "AssumeRole" in message
-    assert "does not serve iam" in refused(connect("iam", cluster).list_roles)[2]
+    status, code, message = refused(sts.get_federation_token, Name="ab")
+    assert (status, code) == (400, "InvalidAction") and "GetFederationToken" in message
+    assert "does not serve sns" in refused(connect("sns", cluster).list_topics)[2]
 
 
 @pytest.mark.parametrize(

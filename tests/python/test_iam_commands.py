@@ -1,0 +1,147 @@
+"""`stator iam explain` and `stator iam suggest`."""
+
+import json
+import shutil
+
+import pytest
+
+import cluster as clusters
+from cluster import wait_until
+from iam import allow, create_role, create_user, denied, deny, iam_client, policy, trust_policy, unique
+from test_status import remote, stator
+from test_triggers import STREAM, create_table
+
+ALLOWED, DENIED = 0, 3
+KEY = {"pk": {"S": "ada"}}
+
+
+@pytest.fixture(scope="module")
+def audited(tmp_path_factory):
+    """One node that audits all item writes, and the reads of two tables."""
+    flags = ["--audit-writes", "*", "--audit-reads", "orders,carts"]
+    cluster = clusters.start(clusters.started_nodes(tmp_path_factory.mktemp("iam-commands"), 1, *flags))
+    try:
+        create_table(cluster.client(), "orders", StreamSpecification=STREAM)
+        create_table(cluster.client(), "carts")
+        create_table(cluster.client(), "guarded", Tags=[{"Key": "stage", "Value": "live"}])
+        yield cluster
+    finally:
+        cluster.kill()
+
+
+def explain(cluster, *words, status):
+    done = remote(cluster.nodes[0], "iam", "explain", *words)
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def table_arn(cluster, name):
+    return cluster.client().describe_table(TableName=name)["Table"]["TableArn"]
+
+
+def test_explain_agrees_with_the_node_on_leading_keys_and_warns_about_scans(audited):
+    own_items = allow("dynamodb:*", **{"ForAllValues:StringEquals": {"dynamodb:LeadingKeys": "ada"}})
+    user = create_user(audited, own_items | {"Sid": "Own"}, Path="/team/")
+    client = user.client("dynamodb")
+
+    client.get_item(TableName="orders", Key=KEY)
+    for principal in (user.name, user.arn, user.access_key):
+        text = explain(audited, principal, "GetItem", "orders", "--context", "dynamodb:LeadingKeys=ada", status=ALLOWED)
+        assert f"identity policy user/{user.name}/test, statement 1 (Own)" in text and '"Sid": "Own"' in text
+
+    with denied() as raised:
+        client.get_item(TableName="orders", Key={"pk": {"S": "bob"}})
+    text = explain(audited, raised.value, "--context", "dynamodb:LeadingKeys=bob", status=DENIED)
+    assert "No identity policy allows it" in text
+    assert "the message reports a denial" in explain(audited, raised.value, status=ALLOWED)
+
+    client.scan(TableName="orders")
+    text = explain(audited, user.name, "dynamodb:Scan", "orders", "--index", "by-date", status=ALLOWED)
+    assert f"{table_arn(audited, 'orders')}/index/by-date" in text
+    assert "Missing condition keys: dynamodb:LeadingKeys" in text and "ForAllValues is true" in text
+
+
+def test_explain_includes_groups_boundary_resource_policy_and_tags(audited):
+    iam, arn, group = iam_client(audited), table_arn(audited, "guarded"), unique("group")
+    reads = policy(allow(["dynamodb:GetItem", "dynamodb:Scan"]))
+    boundary = iam.create_policy(PolicyName=unique("reads"), PolicyDocument=reads)["Policy"]["Arn"]
+    user = create_user(audited, PermissionsBoundary=boundary)
+    iam.create_group(GroupName=group)
+    iam.attach_group_policy(GroupName=group, PolicyArn="arn:aws:iam::aws:policy/AmazonDynamoDBFullAccess")
+    iam.add_user_to_group(GroupName=group, UserName=user.name)
+    no_scans = deny("dynamodb:Scan", arn, StringEquals={"aws:ResourceTag/stage": "live"})
+    audited.client().put_resource_policy(ResourceArn=arn, Policy=policy(no_scans | {"Principal": {"AWS": user.arn}}))
+    client = user.client("dynamodb")
+
+    client.get_item(TableName="guarded", Key=KEY)
+    assert "AmazonDynamoDBFullAccess" in explain(audited, user.name, "GetItem", arn, status=ALLOWED)
+    with denied() as raised:
+        client.put_item(TableName="guarded", Item=KEY)
+    text = explain(audited, raised.value, status=DENIED)
+    assert f"No permissions boundary allows it. Policies checked: {boundary}" in text
+    with denied() as raised:
+        client.scan(TableName="guarded")
+    assert f"Explicitly denied by:\n  resource policy {arn}, statement 1" in explain(
+        audited, raised.value, status=DENIED
+    )
+
+
+def test_explain_handles_roles_trust_policies_and_missing_names(audited):
+    user, other = create_user(audited), create_user(audited, allow("sts:AssumeRole"))
+    role = create_role(audited, allow("dynamodb:CreateTable"), trust=trust_policy(AWS=user.arn))
+    assert "trust policy" in explain(audited, user.name, "sts:AssumeRole", role, status=ALLOWED)
+    assert "No trust policy allows it" in explain(audited, other.name, "sts:AssumeRole", role, status=DENIED)
+    assert "does not exist" in explain(audited, role, "CreateTable", "missing", status=ALLOWED)
+    assert "no such user" in explain(audited, "nobody", "ListTables", "*", status=1)
+    assert "AccessDenied message" in explain(audited, user.name, status=2)
+
+
+def run_application(user):
+    client = user.client("dynamodb")
+    client.put_item(TableName="orders", Item=KEY)
+    client.get_item(TableName="carts", Key=KEY)
+    client.transact_write_items(TransactItems=[{"Delete": {"TableName": "carts", "Key": KEY}}])
+    stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
+    user.client("dynamodbstreams").describe_stream(StreamArn=stream)
+    client.list_tables()
+
+
+def test_suggested_policy_allows_the_same_requests_and_no_others(audited, tmp_path):
+    (node,) = audited.nodes
+    user = create_user(audited, allow("dynamodb:*"), deny("dynamodb:DeleteTable"))
+    with denied():
+        user.client("dynamodb").delete_table(TableName="carts")
+    run_application(user)
+
+    def suggest(*words):
+        return stator("iam", "suggest", user.name, *words)
+
+    # The log is written in order, and ListTables is the last request.
+    wait_until(lambda: "ListTables" in suggest("--data", node.data).stdout, description="the last audit event")
+    done = suggest("--data", node.data, "--since", "1h")
+    orders, carts = table_arn(audited, "orders"), table_arn(audited, "carts")
+    statements = json.loads(done.stdout)["Statement"]
+    assert {resource: one["Action"] for one in statements for resource in one["Resource"]} == {
+        "*": ["dynamodb:ListTables"],
+        carts: ["dynamodb:DeleteItem", "dynamodb:GetItem"],
+        orders: ["dynamodb:DescribeTable", "dynamodb:PutItem"],
+        f"{orders}/stream/*": ["dynamodb:DescribeStream"],
+    }
+    assert "did not audit item reads except on orders, carts" in done.stderr and "item writes" not in done.stderr
+    copy = shutil.copytree(node.data / "audit", tmp_path / "copy")
+    assert "dynamodb:DeleteTable" in suggest("--folder", copy, "--data", node.data, "--include-denied").stdout
+    empty = suggest("--folder", copy, "--until", "1h")
+    assert (empty.returncode, empty.stdout) == (1, "")
+
+    narrow = create_user(audited)
+    iam_client(audited).put_user_policy(UserName=narrow.name, PolicyName="suggested", PolicyDocument=done.stdout)
+    run_application(narrow)
+    client = narrow.client("dynamodb")
+    for request in (
+        lambda: client.get_item(TableName="orders", Key=KEY),
+        lambda: client.put_item(TableName="carts", Item=KEY),
+        lambda: client.describe_table(TableName="guarded"),
+        lambda: client.delete_table(TableName="carts"),
+    ):
+        with denied():
+            request()
