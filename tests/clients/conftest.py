@@ -9,6 +9,7 @@ import boto3
 import pytest
 
 from cluster import REGION
+from execution_role import ROLE, create_role_in
 from node_fixtures import cluster, one_node, three_nodes  # noqa: F401
 
 NUMBERS = itertools.count(1)
@@ -45,6 +46,13 @@ def aws(environment, monkeypatch):
         monkeypatch.setenv(name, value)
     # boto3 caches the first credentials that it finds.
     boto3.setup_default_session()
+
+
+@pytest.fixture
+def role(cluster):
+    """The ARN of an execution role for functions."""
+    create_role_in(cluster, node=-1)
+    return ROLE
 
 
 @pytest.fixture

@@ -59,13 +59,14 @@ class Console:
     def go(self, path):
         self.page.goto(f"{self.url}/console{path}")
 
-    def sign_in(self, access_key, secret_key):
+    def sign_in(self, access_key, secret_key, session_token=""):
         self.page.get_by_label("Access key ID").fill(access_key)
         self.page.get_by_label("Secret access key").fill(secret_key)
+        self.page.get_by_label("Session token").fill(session_token)
         self.click("Sign in")
 
     def connect(self, cluster, path="/", node=0, key=None):
-        """Opens a view, and signs in with `key` (id and secret) or the root key unless the node is `stator dev`."""
+        """Opens a view, and signs in with `key` (id, secret, token) or the root key, except on `stator dev`."""
         self.open(cluster.nodes[node].endpoint, path)
         if cluster.nodes[node].arguments[0] != "dev":
             self.sign_in(*(key or (cluster.access_key, cluster.secret_key)))

@@ -198,5 +198,5 @@ def test_root_removes_a_policy_that_hides_the_policy_editor(console, secured, ac
     console.check(f"table-denied-{action}")
     console.click("Remove policy")
     console.click("Remove policy")
-    expect(page.get_by_text("No policy. Every access key")).to_be_visible()
+    expect(page.get_by_text("No policy. Only IAM policies")).to_be_visible()
     assert describe(client, "orders")["TableStatus"] == "ACTIVE"

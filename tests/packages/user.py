@@ -13,6 +13,7 @@ import boto3
 import urllib3
 from botocore.config import Config
 from cluster import REGION, ROOT_KEY, ROOT_SECRET, wait_until
+from execution_role import ROLE, create_role
 
 ROOT = Path(__file__).parents[2]
 DIST = Path(os.environ.get("STATOR_DIST", ROOT / "dist")).resolve()
@@ -114,10 +115,11 @@ class User:
         code = io.BytesIO()
         with zipfile.ZipFile(code, "w") as archive:
             archive.writestr(file, text)
+        create_role(self.client("iam"))
         functions = self.client("lambda")
         settings = {
             "Handler": "app.handle",
-            "Role": "arn:aws:iam::000000000000:role/any",
+            "Role": ROLE,
             "Timeout": 50,
             "MemorySize": 256,
         }

@@ -2,11 +2,13 @@
 
 import re
 
+import boto3
 import pytest
 
 import pages
-from cluster import wait_until
-from test_functions import zipped
+from cluster import ROOT_KEY, ROOT_SECRET, wait_until
+from execution_role import create_role
+from test_functions import invoke, refused, zipped
 
 # Fails unless the function's code and its layer have the same revision.
 HANDLER = """
@@ -17,6 +19,19 @@ def handle(event, context):
     for record in event.get("Records", []):
         print("revision {revision} got", record["dynamodb"]["Keys"]["id"]["S"])
     return {revision}
+"""
+# Returns the error code of a read from each of the tables in the event, or `None` if the read succeeds.
+READER = """
+import boto3, botocore
+
+def handle(event, context):
+    return {table: error_of(table) for table in event}
+
+def error_of(table):
+    try:
+        boto3.client("dynamodb").get_item(TableName=table, Key={"id": {"S": "1"}})
+    except botocore.exceptions.ClientError as error:
+        return error.response["Error"]["Code"]
 """
 DEFAULT_TAGS = """
 provider "aws" {
@@ -34,6 +49,12 @@ def zips(tofu, bucket):
         for revision in (1, 2):
             (folder / f"function-{revision}.zip").write_bytes(zipped(app=HANDLER.format(revision=revision)))
             (folder / f"layer-{revision}.zip").write_bytes(zipped(**{"python/shared": f"REVISION = {revision}"}))
+
+
+def grant_administrator(home):
+    """Lets the provider's key manage IAM. As on the page, this comes after the link, which copies no keys of users."""
+    root = boto3.client("iam", **home.cluster._settings(0, 3, 60, {"access_key": ROOT_KEY, "secret_key": ROOT_SECRET}))
+    root.attach_user_policy(UserName=home.cluster.access_key, PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
 
 
 def types(addresses):
@@ -77,6 +98,8 @@ def test_application_in_two_regions_is_applied_changed_and_destroyed(tofu, clien
             found = client("application-autoscaling", region).describe_scalable_targets(**reads)["ScalableTargets"]
             assert [target["MaxCapacity"] for target in found] == [limit * revision]
 
+    grant_administrator(home)
+    create_role(client("iam"))
     tofu.load("application")
     created = tofu.converge()
     check(1)
@@ -123,6 +146,8 @@ def test_function_resources_are_applied_changed_and_destroyed(tofu, client, home
         assert outputs["functions"] == ["from-bucket", "report"]
         assert (outputs["log_groups"], outputs["log_group_tags"]) == (["/aws/lambda/report"], tags)
 
+    grant_administrator(home)
+    create_role(client("iam"))
     tofu.load("functions")
     created = tofu.converge()
     check(1, {"team": "blue", "stage": "test"})
@@ -133,7 +158,34 @@ def test_function_resources_are_applied_changed_and_destroyed(tofu, client, home
     destroy(tofu, client, home)
 
 
+def test_function_and_user_read_only_the_table_that_their_policy_names(tofu, client, home):
+    def check(allowed, denied):
+        _, errors = invoke(client("lambda"), "reader", [allowed, denied])
+        assert errors == {allowed: None, denied: "AccessDeniedException"}
+        user = boto3.client("dynamodb", **home.cluster._settings(0, 1, 20, tofu.outputs()["key"]))
+        key = {"id": {"S": "1"}}
+        user.get_item(TableName=allowed, Key=key)
+        assert refused(user.get_item, TableName=denied, Key=key)[1] == "AccessDeniedException"
+
+    grant_administrator(home)
+    tofu.load("iam")
+    (tofu.folder / "function.zip").write_bytes(zipped(app=READER))
+    created = tofu.converge()
+    check(allowed="orders", denied="salaries")
+    tofu.variables = {"changed": True}
+    actions = tofu.converge()
+    # The tables and the function stay as they are, so the new permissions come from the policy alone.
+    assert types(actions) == types(created) - {"aws_dynamodb_table", "aws_lambda_function"}
+    check(allowed="salaries", denied="orders")
+    destroy(tofu, client, home)
+    iam = client("iam")
+    assert [user["UserName"] for user in iam.list_users()["Users"]] == [home.cluster.access_key]
+    assert iam.list_roles()["Roles"] == iam.list_groups()["Groups"] == []
+    assert iam.list_policies(Scope="Local")["Policies"] == []
+
+
 def test_examples_on_the_pages_are_applied_changed_and_destroyed(tofu, client, home, away):
+    grant_administrator(home)
     examples = pages.examples()
     (tofu.folder / "examples.tf").write_text(examples)
     (tofu.folder / "function.zip").write_bytes(zipped(app="def handle(event, context): pass"))

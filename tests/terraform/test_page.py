@@ -6,7 +6,7 @@ import pages
 from tofu import HERE
 
 # The configurations in which test_lifecycles.py changes every type of resource.
-CONFIGURATIONS = ["application", "dax", "functions", "tables"]
+CONFIGURATIONS = ["application", "dax", "functions", "iam", "tables"]
 # A Rust crate whose name looks like a resource type.
 NOT_TYPES = {"aws_lambda_events"}
 

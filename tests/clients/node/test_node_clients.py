@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster import free_ports
+from cluster import ROOT_KEY, free_ports
 
 HERE = Path(__file__).parent
 # Shared helper modules, which are not test scripts.
@@ -33,6 +33,7 @@ def test_npm_client_script_passes(script, cluster, environment):
             "NODE_PATH": os.environ["STATOR_NODE_MODULES"],
             "STATOR_FREE_PORT": str(port),
             "STATOR_ACCELERATOR": cluster.nodes[-1].accelerator,
+            "STATOR_ENFORCES_POLICIES": "1" if cluster.access_key == ROOT_KEY else "",
         },
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -6,7 +6,7 @@ from importlib.metadata import version
 import boto3
 import pytest
 
-from test_functions import ROLE, invoke, zipped
+from test_functions import invoke, zipped
 
 CODE = """
 import awslambdaric
@@ -21,13 +21,13 @@ def handle(event, context):
 
 
 @pytest.fixture
-def functions(aws, table_name):
+def functions(aws, role, table_name):
     functions = boto3.client("lambda")
     functions.create_function(
         FunctionName=table_name,
         Runtime=f"python3.{sys.version_info.minor}",
         Handler="app.handle",
-        Role=ROLE,
+        Role=role,
         Code={"ZipFile": zipped(app=CODE)},
         Timeout=30,
     )

@@ -8,19 +8,19 @@ import pytest
 
 from conftest import PROGRAMS
 from eventual import eventually
-from test_functions import ROLE, invoke, zipped
+from test_functions import invoke, zipped
 
 PRINTING = "def handle(event, context):\n    print(event)\n"
 
 
 @pytest.fixture
-def function(aws, table_name):
+def function(aws, role, table_name):
     functions = boto3.client("lambda")
     functions.create_function(
         FunctionName=table_name,
         Runtime=f"python3.{sys.version_info.minor}",
         Handler="app.handle",
-        Role=ROLE,
+        Role=role,
         Code={"ZipFile": zipped(app=PRINTING)},
         Timeout=30,
     )

@@ -9,7 +9,6 @@ import pytest
 
 from conftest import PROGRAMS
 from eventual import eventually
-from test_functions import ROLE
 
 APP = """
 import os
@@ -47,13 +46,13 @@ def orders(aws, table_name):
 
 
 @pytest.fixture
-def chalice(orders, tmp_path):
+def chalice(orders, role, tmp_path):
     """Runs the Chalice CLI in a separate project directory."""
     settings = {
         "version": "2.0",
         "app_name": orders.name,
         "manage_iam_role": False,
-        "iam_role_arn": ROLE,
+        "iam_role_arn": role,
         "environment_variables": {"STREAM": orders.latest_stream_arn},
         "stages": {"dev": {}},
     }

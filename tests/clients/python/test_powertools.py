@@ -10,7 +10,6 @@ import boto3
 import pytest
 
 from eventual import eventually
-from test_functions import ROLE
 
 # Counts the deliveries of each record. A record's `fails` attribute sets how many of them fail.
 COUNTING = """
@@ -75,7 +74,7 @@ def package(code):
     return memory.getvalue()
 
 
-def test_powertools_failed_records_are_redelivered(make_table, table_name):
+def test_powertools_failed_records_are_redelivered(make_table, role, table_name):
     orders = make_table(table_name, StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
     counts = make_table(f"{table_name}-counts")
     # All items share a partition key, so one shard has all records in order.
@@ -86,7 +85,7 @@ def test_powertools_failed_records_are_redelivered(make_table, table_name):
         FunctionName=table_name,
         Runtime=f"python3.{sys.version_info.minor}",
         Handler="app.handle",
-        Role=ROLE,
+        Role=role,
         Code={"ZipFile": package(COUNTING)},
         Timeout=30,
         MemorySize=256,

@@ -13,7 +13,7 @@ from bloop import BaseModel, Column, Engine, String
 import cluster as clusters
 from cluster import wait_until
 from host_faults import set_clock
-from test_functions import ROLE, zipped
+from test_functions import zipped
 
 SECONDS_MAX = 120
 PRINTING = """
@@ -68,14 +68,14 @@ def next_step(stream):
     return wait_until(lambda: next(stream), SECONDS_MAX, "a record")["new"].step
 
 
-def test_all_readers_except_dynamodb_streams_readable_continue_in_the_child_shard(aws, javascript_readers):
+def test_all_readers_except_dynamodb_streams_readable_continue_in_the_child_shard(aws, role, javascript_readers):
     """One test covers all readers, because a node looks for old shards only every 30 seconds."""
     arn, streams, functions = Event.Meta.stream["arn"], boto3.client("dynamodbstreams"), boto3.client("lambda")
     functions.create_function(
         FunctionName="printing",
         Runtime=f"python3.{sys.version_info.minor}",
         Handler="app.handle",
-        Role=ROLE,
+        Role=role,
         Code={"ZipFile": zipped(app=PRINTING)},
         Timeout=30,
     )

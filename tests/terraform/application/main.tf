@@ -1,5 +1,5 @@
 # An application in two regions: a table with an index, a stream, auto scaling and a replica, and a function with a
-# layer, a log group and a mapping. The test writes the zips beside this file.
+# layer, a log group and a mapping. The test creates the role, and writes the zips beside this file.
 
 variable "changed" {
   default = false
@@ -104,7 +104,7 @@ resource "aws_cloudwatch_log_group" "orders" {
 
 resource "aws_lambda_function" "orders" {
   function_name    = "orders"
-  role             = "arn:aws:iam::${data.aws_caller_identity.current.account_id}:role/orders"
+  role             = "arn:aws:iam::${data.aws_caller_identity.current.account_id}:role/any"
   runtime          = "python3.12"
   handler          = "app.handle"
   timeout          = 30

@@ -1,4 +1,4 @@
-# Functions and their settings. The test writes the zips, beside this file and into the bucket.
+# Functions and their settings. The test creates the role, and writes the zips beside this file and into the bucket.
 
 variable "changed" {
   default = false
