@@ -113,6 +113,7 @@ pub fn entry(input: &[u8]) {
     stator_dax_state::register();
     stator_backup_state::register();
     stator_iam::register();
+    stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
     if let Ok(entry) = decode_entry(input) {
         check_round_trip(&entry, decode_entry(&encode_entry(&entry)));
     }

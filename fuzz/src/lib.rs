@@ -18,7 +18,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 29] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -46,6 +46,7 @@ pub const TARGETS: [Target; 28] = [
     Target { name: "record", run: disk::record },
     Target { name: "segment", run: disk::segment },
     Target { name: "archive", run: disk::archive },
+    Target { name: "encryption", run: stator_encryption::fuzz::parse_any },
     Target { name: "frame", run: peer::frame },
 ];
 

@@ -66,6 +66,9 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
         "RemoveNode" => of(body, |call: calls::RemoveNodeRequest| json!({ "node": call.id })),
         "HoldNodes" => of(body, |call: calls::HoldNodesRequest| json!({ "durationMs": call.duration_ms })),
+        "RotateEncryptionKeys" => {
+            of(body, |call: calls::RotateEncryptionKeysRequest| json!({ "dataKey": call.data_key }))
+        }
         "Recover" => of(body, |call: calls::RecoverRequest| json!({ "lost": call.lost })),
         "JoinSecret" => {
             of(body, |call: calls::JoinSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "uses": call.nodes_max }))

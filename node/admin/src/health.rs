@@ -20,7 +20,7 @@ use stator_cluster::{
 use stator_environment::Environment;
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_partition::streams::stream_bytes;
-use stator_proto::admin::{MappingLag, NodeHealth, Streams};
+use stator_proto::admin::{MappingLag, NodeEncryption, NodeHealth, Streams};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
@@ -122,6 +122,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         work: work::encode(&admin.node.progress.reports()),
         queued_invocations: admin.runner.queued_invocations() as u64,
         mapping_lags: stator_lambda_service::admin::own_mapping_lags(&admin.node),
+        encryption: Some(admin.encryption.status()),
         archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
     }
 }
@@ -145,6 +146,11 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
 }
 
 impl ClusterHealth {
+    /// Returns the state of encryption at rest by node id.
+    pub fn encryption(&self) -> impl Iterator<Item = (u64, NodeEncryption)> {
+        self.reports.iter().filter_map(|(node, report)| Some((node.0, report.encryption.clone()?)))
+    }
+
     /// Returns one message for each distinct error in accessing the backup archive, naming the affected nodes.
     pub fn archive_failures(&self) -> Vec<String> {
         let is_configured = self.reports.values().any(|report| report.lacks_archive == Some(false));

@@ -10,6 +10,7 @@ mod audit;
 mod balance;
 mod ca;
 pub mod client;
+mod encryption;
 mod health;
 mod history;
 mod join_secrets;
@@ -29,6 +30,7 @@ mod work;
 
 pub use admission::JoinPolicy;
 pub use ca::{cluster_name, new_authority, signing_authority};
+pub use encryption::EncryptionControl;
 pub use health::serve_health;
 pub use history::{History, serve_history};
 pub use keys::KeyPair;
@@ -91,6 +93,7 @@ pub struct Administration {
     pub environment: Environment,
     pub data: PathBuf,
     pub rows: Arc<RocksRows>,
+    pub encryption: Arc<dyn EncryptionControl>,
     pub memory_bytes: u64,
     pub is_tls: bool,
     pub policies_are_enforced: bool,

@@ -1,6 +1,9 @@
 //! The admin Unix socket. It has mode 0600 in a directory of mode 0700, and callers must also present the admin token.
 
-use super::{Administration, audit, health::cluster_health, recovery::RecoveryService, token::Token};
+use super::{
+    Administration, audit, encryption::KeyRotationService, health::cluster_health, recovery::RecoveryService,
+    token::Token,
+};
 use futures::{FutureExt, TryFutureExt, future, stream};
 use http::{Request, Response};
 use stator_audit::Audit;
@@ -13,6 +16,7 @@ use stator_proto::{
         admin_server::AdminServer,
         anti_entropy_server::{self, AntiEntropyServer},
         disaster_recovery_server::{self, DisasterRecoveryServer},
+        key_rotation_server::{self, KeyRotationServer},
     },
     backups::backups_server::{self, BackupsServer},
 };
@@ -93,6 +97,7 @@ impl Socket {
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(backups(administration.clone()));
         let anti_entropy = AntiEntropyServer::new(AntiEntropy(node.clone()));
+        let rotation = KeyRotationServer::new(KeyRotationService(administration.encryption.clone()));
         let (admin, recovery) =
             (AdminServer::from_arc(administration), DisasterRecoveryServer::new(RecoveryService(node.clone())));
         Socket::listen(path, stopping, move |call| match token.check(call.headers()) {
@@ -104,6 +109,9 @@ impl Socket {
             }
             checked if is_for(anti_entropy_server::SERVICE_NAME, &call) => {
                 Box::pin(audit::serve_audited((node.clone(), audit.clone()), anti_entropy.clone(), checked, call))
+            }
+            checked if is_for(key_rotation_server::SERVICE_NAME, &call) => {
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), rotation.clone(), checked, call))
             }
             checked => Box::pin(audit::serve_audited((node.clone(), audit.clone()), admin.clone(), checked, call)),
         })

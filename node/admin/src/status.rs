@@ -1,7 +1,7 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
 use super::{Administration, balance, health::failed_replicas, work};
-use crate::{readiness, unrestricted_notice};
+use crate::{encryption::plain_backups_notice, readiness, unrestricted_notice};
 use futures::future::join_all;
 use stator_admin_common::text;
 use stator_backup_service::admin::health as archive_health;
@@ -35,6 +35,11 @@ struct ClusterSnapshot {
 
 fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms }: AcceleratorStats) -> CacheStats {
     CacheStats { hits, misses, entries, bytes, age_ms }
+}
+
+fn notices(catalog: &Catalog, policies_are_enforced: bool) -> Vec<String> {
+    let unrestricted = unrestricted_notice(catalog).filter(|_| policies_are_enforced);
+    unrestricted.into_iter().chain(plain_backups_notice(catalog)).collect()
 }
 
 impl Administration {
@@ -93,7 +98,8 @@ impl Administration {
                 work::warnings(&unfinished),
             ]
             .concat(),
-            notices: unrestricted_notice(&catalog).filter(|_| self.policies_are_enforced).into_iter().collect(),
+            notices: notices(&catalog, self.policies_are_enforced),
+            encryption: node_health.encryption().collect(),
             streams: Some(streams.all),
             work: work::encode(&unfinished),
             verifications,

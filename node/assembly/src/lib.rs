@@ -57,6 +57,7 @@ pub fn register_catalog_sections() {
     stator_dax_state::register();
     stator_backup_state::register();
     stator_iam::register();
+    stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
 }
 
 /// Starts a node's background jobs. They stop when the node closes.

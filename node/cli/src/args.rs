@@ -5,6 +5,7 @@ pub mod audit;
 pub mod backups;
 pub mod ca;
 pub mod cluster;
+pub mod encryption;
 pub mod file;
 pub mod help;
 pub mod join_secret;
@@ -106,7 +107,14 @@ pub enum Command {
     Export(Box<crate::commands::export::ExportArgs>),
     #[command(flatten)]
     Backups(backups::BackupsCommand),
-    /// Verify the audit log
+    /// Rotate the keys that encrypt a node's data directory
+    Encryption {
+        #[command(subcommand)]
+        command: encryption::EncryptionCommand,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Verify or print the audit log
     #[command(subcommand)]
     Audit(audit::AuditCommand),
     /// Show the most accessed keys of a table or global index that has Contributor Insights enabled

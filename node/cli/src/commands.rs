@@ -9,6 +9,7 @@ mod clone;
 pub mod connection;
 pub mod demo;
 mod dev;
+mod encryption;
 pub mod export;
 pub mod iam;
 pub mod import;
@@ -61,6 +62,7 @@ fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
         Command::Ca { command, target, json } => run_client(ca::run(command, target, json)),
         Command::Status(settings) => return run_client(status::run(settings)),
         Command::Backups(command) => run_client(backups::run(command)),
+        Command::Encryption { command, target } => encryption::run(command, target),
         Command::Audit(command) => audit::run(command),
         Command::Insights { table, index, target, top, json } => {
             run_client(insights::run(target, table, index, top, json))

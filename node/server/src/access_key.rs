@@ -1,20 +1,20 @@
 //! Creates the root access key of a new cluster, and that of `stator dev --enforce-policies`.
 
-use crate::{error::ServerError, logging};
+use crate::{encryption::files, error::ServerError, logging};
 use stator_admin::KeyPair;
 use stator_admin_common::{CATALOG_TIMEOUT, text};
 use stator_catalog::{AccessKey, Change};
 use stator_cluster::Node;
+use stator_encryption::Encryption;
 use stator_environment::Random;
 use stator_iam::{EntityKind, Iam};
-use stator_storage::replace_file;
 use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
 };
 
 /// Name of the file in the data directory that receives the root access key.
-const ROOT_FILE: &str = "root-access-key";
+pub const ROOT_FILE: &str = "root-access-key";
 const ROOT_DESCRIPTION: &str = "created at first start";
 /// Identifies a root key of `stator dev`. It is stored in data directories, so it must not change.
 const DEVELOPMENT_DESCRIPTION: &str = "created by stator dev";
@@ -29,6 +29,8 @@ pub enum RootKey {
     Generated(KeyPair),
     /// The root key was just generated and written to this file.
     Written(PathBuf),
+    /// The root key was just generated and written to an encrypted file.
+    Encrypted,
 }
 
 /// Creates the root access key if the cluster has no access keys, or if its only root keys are those of `stator dev`.
@@ -39,7 +41,7 @@ pub async fn ensure_root(
     node: &Node,
     random: &dyn Random,
     given: Option<KeyPair>,
-    data: &Path,
+    (data, encryption): (&Path, &Encryption),
     shell: impl Fn(&KeyPair) -> String,
 ) -> Result<RootKey, ServerError> {
     let catalog = node.catalog();
@@ -74,9 +76,9 @@ pub async fn ensure_root(
                 // Write the file before adding the key to the catalog, so that a crash cannot leave a root key that is
                 // unknown to the operator.
                 let path = data.join(ROOT_FILE);
-                let written = replace_file(&path, format!("{}\n", shell(&pair)).as_bytes());
+                let written = files::write(&path, encryption, format!("{}\n", shell(&pair)).as_bytes());
                 written.map_err(ServerError::io(format!("cannot write {}", path.display())))?;
-                RootKey::Written(path)
+                if encryption.is_on() { RootKey::Encrypted } else { RootKey::Written(path) }
             };
             (pair, root)
         }

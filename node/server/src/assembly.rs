@@ -3,6 +3,7 @@
 use crate::{
     access_key::{self, RootKey, aws_env_commands},
     audit, ca_rotation, console,
+    encryption::{Rewriter, RewriterDeps, UnlockedKeys},
     error::ServerError,
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
@@ -33,7 +34,13 @@ use stator_gateway::{Authentication, Tls};
 use stator_global_tables_service::Links;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
 use stator_transport::TonicNetwork;
-use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
@@ -160,12 +167,7 @@ pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNo
 async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<RunningNode, ServerError> {
     let files = OpenFiles::raise_limit(node_settings.storage.table_files_max);
     node_settings.storage.table_files_max = files.tables;
-    // Check the settings and bind the ports before writing anything, so that a path that is too long or a port in use
-    // leaves no files behind.
-    let admin_path = socket_path(&node_settings.data)?;
-    check_free(&node_settings.data).await?;
-    let mut sockets = Sockets::bind(&node_settings)?;
-    let directory = DataDirectory::open(&node_settings.data)?;
+    let (admin_path, mut sockets, directory) = open_directory(&mut node_settings).await?;
     let environment = Environment::system();
     let addresses = sockets.addresses(&node_settings)?;
     let (accelerator, accelerator_url) = accelerator(sockets.accelerator.take(), &node_settings, &addresses).await?;
@@ -228,6 +230,19 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     })
 }
 
+/// Binds the ports, opens the data directory and puts its keys into `node_settings`. Also returns the path of the admin
+/// socket. Writes nothing before the last step, so that a path that is too long, a wrong master key or a port in use
+/// leaves no files behind.
+async fn open_directory(node_settings: &mut NodeSettings) -> Result<(PathBuf, Sockets, DataDirectory), ServerError> {
+    let admin_path = socket_path(&node_settings.data)?;
+    check_free(&node_settings.data).await?;
+    let keys = UnlockedKeys::obtain(&node_settings.data, &node_settings.encryption).await?;
+    let sockets = Sockets::bind(node_settings)?;
+    let directory = DataDirectory::open(&node_settings.data)?;
+    node_settings.storage.encryption = keys.commit(&directory)?;
+    Ok((admin_path, sockets, directory))
+}
+
 /// Starts Lambda functions, the backup archive, the background jobs and the read cache. Functions reach the node at
 /// `plain_address`.
 fn start_services(
@@ -241,12 +256,24 @@ fn start_services(
     let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
     let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
     let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
-    let functions = functions::open(function_settings, data, plain_address, node, buckets, &mut opened.registry)?;
+    let storage = (data.as_path(), &node_settings.encryption);
+    let functions = functions::open(function_settings, storage, plain_address, node, buckets, &mut opened.registry)?;
     let archive = node_settings.stores.open(node, &mut opened.registry);
     stator_cluster::balance::set_probe(node, crate::resources::probe(data.clone()));
     let settings = node_settings.all_settings();
     stator_assembly::start(node, network.clone(), &settings, functions.for_jobs(), &archive, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
+    // Start this after the functions, which delete their plain code, because it reports the node as encrypted.
+    let rewriter = RewriterDeps {
+        data: data.clone(),
+        log_path: opened.directory.log_path(),
+        settings: node_settings.encryption.clone(),
+        encryption: node_settings.storage.encryption.clone(),
+        node: node.clone(),
+        rows: opened.rows.clone(),
+        log: opened.log.clone(),
+        audit: audit.clone(),
+    };
     let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
@@ -261,6 +288,7 @@ fn start_services(
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         rows: opened.rows.clone(),
+        encryption: Rewriter::start(rewriter, &mut opened.registry),
         memory_bytes: node_settings.memory_budget().total(),
         is_tls,
         policies_are_enforced: node_settings.clients.authentication == Authentication::Verify,
@@ -291,7 +319,8 @@ async fn root_key(
     let root_key = if node_settings.peers.is_none() {
         RootKey::Generated(access_key::ensure_development_root(node, random).await?)
     } else {
-        let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
+        let storage = (node_settings.data.as_path(), &node_settings.storage.encryption);
+        let root_key = access_key::ensure_root(node, random, given, storage, shell).await?;
         // Delete these keys last, so that a crash cannot leave the cluster without a root key.
         access_key::delete_development_roots(node).await?;
         root_key

@@ -1,10 +1,10 @@
 //! The node's TLS certificates and keys, stored in the data directory and readable only by their owner.
 
-use crate::error::ServerError;
+use crate::{encryption::files, error::ServerError};
 use bytes::Bytes;
 use stator_catalog::Secret;
+use stator_encryption::Encryption;
 use stator_item::NodeId;
-use stator_storage::replace_file;
 use stator_transport::{CertificateAuthority, Credentials, NodeKey};
 use std::{
     fs::{self, DirBuilder},
@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+const FOLDER: &str = "tls";
 const CA_CERT_FILE: &str = "ca.pem";
 /// Holds the node's certificate followed by its private key, so that both are replaced atomically.
 const NODE_CERT_FILE: &str = "node.pem";
@@ -22,15 +23,21 @@ const LEGACY_KEY_FILE: &str = "node-key.pem";
 const CA_KEY_FILE: &str = "ca-key.pem";
 const KEY_PEM_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
 
+/// Returns the paths of the files that a member of a cluster may have in the data directory `data`.
+pub(crate) fn paths(data: &Path) -> [PathBuf; 3] {
+    [CA_CERT_FILE, NODE_CERT_FILE, LEGACY_KEY_FILE].map(|name| data.join(FOLDER).join(name))
+}
+
 /// The certificate and key files of one data directory.
 #[derive(Clone)]
 pub struct CredentialFiles {
     directory: PathBuf,
+    encryption: Encryption,
 }
 
 impl CredentialFiles {
-    pub fn of(data: &Path) -> CredentialFiles {
-        CredentialFiles { directory: data.join("tls") }
+    pub fn of(data: &Path, encryption: &Encryption) -> CredentialFiles {
+        CredentialFiles { directory: data.join(FOLDER), encryption: encryption.clone() }
     }
 
     /// Creates the CA of a new cluster and the certificate of its first node.
@@ -85,11 +92,14 @@ impl CredentialFiles {
     }
 
     fn text(&self, name: &str) -> Result<String, ServerError> {
-        fs::read_to_string(self.directory.join(name)).map_err(self.io_error("read", name))
+        let bytes = files::read(&self.directory.join(name), &self.encryption);
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes.to_vec()).map_err(io::Error::other));
+        text.map_err(self.io_error("read", name))
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), ServerError> {
-        replace_file(&self.directory.join(name), text.as_bytes()).map_err(self.io_error("write", name))
+        files::write(&self.directory.join(name), &self.encryption, text.as_bytes())
+            .map_err(self.io_error("write", name))
     }
 
     fn io_error(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> ServerError {
@@ -117,7 +127,7 @@ mod tests {
     #[test]
     fn bootstrapped_ca_can_be_loaded_from_the_catalog_and_used_for_signing() {
         let data = tempfile::tempdir().expect("create a temporary directory");
-        let files = CredentialFiles::of(data.path());
+        let files = CredentialFiles::of(data.path(), &Encryption::default());
         files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");
         for entry in fs::read_dir(data.path().join("tls")).expect("the file exists") {
             let mode = entry.and_then(|entry| entry.metadata()).expect("the read succeeds").permissions().mode();
@@ -138,7 +148,7 @@ mod tests {
     #[test]
     fn legacy_key_file_is_read_and_saving_moves_the_key_into_the_certificate_file() {
         let data = tempfile::tempdir().expect("create a temporary directory");
-        let files = CredentialFiles::of(data.path());
+        let files = CredentialFiles::of(data.path(), &Encryption::default());
         files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");
         let original = files.read().expect("the read succeeds");
         assert!(original.key_pem.starts_with(KEY_PEM_HEADER) && !original.certificate_pem.contains(KEY_PEM_HEADER));

@@ -29,6 +29,9 @@ pub enum ServerError {
     Directory(#[from] DirectoryError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The master key is missing or cannot be used. The message says what to do.
+    #[error("{0}")]
+    Encryption(String),
     #[error("cannot open the stored data")]
     Storage(#[from] DiskError),
     #[error(transparent)]

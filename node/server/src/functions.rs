@@ -1,11 +1,14 @@
 //! Sets up function execution on this node: the runner, the invocation service and the function logs.
 
-use crate::{error::ServerError, settings::functions::FunctionSettings};
+use crate::{
+    error::ServerError,
+    settings::{encryption::EncryptionSettings, functions::FunctionSettings},
+};
 use prometheus_client::registry::Registry;
 use stator_backup_service::ErrorLog;
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Buckets, Task};
-use stator_functions::{ForwardingEndpoint, Runner, RunnerSettings};
+use stator_functions::{ForwardingEndpoint, MemoryFolder, Runner, RunnerSettings};
 use stator_lambda_service::{FunctionCredentials, FunctionOutput, Functions, FunctionsDeps, Invoker, StoredCode};
 use stator_logs_service::Logs;
 use std::{
@@ -21,6 +24,7 @@ pub struct NodeFunctions {
     pub runner: Arc<Runner>,
     tasks: Vec<Task>,
     log_tasks: Vec<Task>,
+    _memory_folder: Option<MemoryFolder>,
 }
 
 /// Writes import errors to the log service.
@@ -35,7 +39,7 @@ impl ErrorLog for LogWriter {
 /// Creates the function services. No function runs until the first event arrives.
 pub fn open(
     (function_settings, settings): (&FunctionSettings, stator_lambda_service::Settings),
-    data: &Path,
+    (data, encryption): (&Path, &EncryptionSettings),
     plain_address: SocketAddr,
     node: &Arc<Node>,
     buckets: Arc<dyn Buckets>,
@@ -44,6 +48,11 @@ pub fn open(
     let environment = node.environment();
     let mut runner_settings = RunnerSettings::new(data.to_path_buf());
     function_settings.apply_to(&mut runner_settings);
+    runner_settings.secrets.extend(encryption.secret_files());
+    let tmpfs = &encryption.functions_tmpfs;
+    let memory_folder = encryption.master.is_some().then(|| MemoryFolder::create(tmpfs, &mut runner_settings));
+    let action = format!("cannot keep the code of functions in {} (--functions-tmpfs)", tmpfs.display());
+    let memory_folder = memory_folder.transpose().map_err(ServerError::io(action))?;
     if let Some(identity) = node.catalog().identity() {
         runner_settings.region = identity.region.clone();
     }
@@ -74,7 +83,7 @@ pub fn open(
     let functions = Functions::new(deps, registry);
     let tasks = functions.start();
     let log_tasks = logs.start();
-    Ok(NodeFunctions { functions, logs, runner, tasks, log_tasks })
+    Ok(NodeFunctions { functions, logs, runner, tasks, log_tasks, _memory_folder: memory_folder })
 }
 
 impl NodeFunctions {

@@ -1,20 +1,21 @@
 //! The node's identity: a small file in the data directory that is replaced atomically.
 //!
 //! The start counter is incremented and made durable before the node contacts any other node. A checksum detects any
-//! changed byte. The file is human-readable: a header line with the checksum, followed by TOML.
+//! changed byte. Unless it is encrypted, the file is human-readable: a header line with the checksum, followed by TOML.
 
+use crate::encryption::files;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use stator_admin::cluster_name;
+use stator_encryption::Encryption;
 use stator_item::NodeId;
-use stator_storage::replace_file;
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     marker::PhantomData,
     path::{Path, PathBuf},
 };
 
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 const FORMAT: u32 = 1;
 const HEADING: &str = "stator node identity, format ";
 
@@ -93,23 +94,25 @@ impl Membership {
 /// The identity file of a data directory, or another file in the same checksummed format that contains a `T`.
 pub struct IdentityFile<T = Identity> {
     path: PathBuf,
+    encryption: Encryption,
     content: PhantomData<T>,
 }
 
 impl IdentityFile {
-    pub fn of(directory: &Path) -> IdentityFile {
-        IdentityFile::at(directory.join(FILE))
+    pub fn of(directory: &Path, encryption: &Encryption) -> IdentityFile {
+        IdentityFile { path: directory.join(FILE), encryption: encryption.clone(), content: PhantomData }
     }
 }
 
 impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
+    /// Returns a file that is never encrypted.
     pub fn at(path: PathBuf) -> IdentityFile<T> {
-        IdentityFile { path, content: PhantomData }
+        IdentityFile { path, encryption: Encryption::default(), content: PhantomData }
     }
 
     /// Reads the file. Returns `None` if it does not exist yet.
     pub fn load(&self) -> Result<Option<T>, IdentityError> {
-        match fs::read(&self.path) {
+        match files::read(&self.path, &self.encryption) {
             Ok(bytes) => self.decode(&bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(self.io_error("read")(source)),
@@ -118,7 +121,7 @@ impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
 
     /// Replaces the file atomically. The new contents are durable when this returns.
     pub fn save(&self, identity: &T) -> Result<(), IdentityError> {
-        replace_file(&self.path, encode(identity).as_bytes()).map_err(self.io_error("write"))
+        files::write(&self.path, &self.encryption, encode(identity).as_bytes()).map_err(self.io_error("write"))
     }
 
     /// Returns the error for a data directory that contains data but lacks this file.
@@ -180,7 +183,7 @@ mod hexadecimal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
+    use std::{fs, os::unix::fs::PermissionsExt};
 
     fn example() -> Identity {
         let member = Membership {
@@ -197,7 +200,7 @@ mod tests {
     #[test]
     fn identity_round_trips_through_save_and_load() {
         let directory = tempfile::tempdir().expect("create a temporary directory");
-        let file = IdentityFile::of(directory.path());
+        let file = IdentityFile::of(directory.path(), &Encryption::default());
         assert_eq!(file.load().expect("the read succeeds"), None);
         for identity in [Identity { directory: 0, starts: 0, member: None }, example()] {
             file.save(&identity).expect("write the file");
@@ -212,7 +215,7 @@ mod tests {
     #[test]
     fn load_detects_any_changed_byte_or_truncation() {
         let directory = tempfile::tempdir().expect("create a temporary directory");
-        let file = IdentityFile::of(directory.path());
+        let file = IdentityFile::of(directory.path(), &Encryption::default());
         let good = encode(&example()).into_bytes();
         for offset in 0..good.len() {
             let mut bad = good.clone();
@@ -231,7 +234,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("create a temporary directory");
         fs::write(directory.path().join(FILE), format!("{HEADING}2, checksum 00000000\nx = 1\n"))
             .expect("write the file");
-        let error = IdentityFile::of(directory.path()).load().expect_err("newer").to_string();
+        let error = IdentityFile::of(directory.path(), &Encryption::default()).load().expect_err("newer").to_string();
         assert!(error.contains("format 2") && error.contains("newer stator"), "{error}");
     }
 }

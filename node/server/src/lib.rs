@@ -11,6 +11,7 @@ pub mod audit;
 mod ca_rotation;
 mod console;
 pub mod credentials;
+pub mod encryption;
 pub mod error;
 mod functions;
 pub mod identity;

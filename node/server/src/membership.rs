@@ -51,8 +51,8 @@ impl MembershipState {
         addresses: &Addresses,
         environment: &Environment,
     ) -> Result<MembershipState, ServerError> {
-        let file = IdentityFile::of(directory.path());
-        let credentials = CredentialFiles::of(directory.path());
+        let file = IdentityFile::of(directory.path(), &node_settings.storage.encryption);
+        let credentials = CredentialFiles::of(directory.path(), &node_settings.storage.encryption);
         let mut identity = match file.load()? {
             Some(identity) => identity,
             None if directory.rows_path().join("CURRENT").exists() => return Err(file.missing().into()),

@@ -4,7 +4,8 @@ use crate::{
     memory::{MemoryBudget, as_usize},
     objects::ObjectStores,
     settings::{
-        ArnSettings, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
+        ArnSettings, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings,
+        encryption::EncryptionSettings, functions::FunctionSettings,
     },
 };
 use stator_admin::KeyPair;
@@ -29,7 +30,9 @@ pub struct NodeSettings {
     pub arn: ArnSettings,
     pub audit: AuditSettings,
     pub memory: Size,
+    /// The start fills in `storage.encryption`, once it has unlocked the data keys.
     pub storage: stator_storage::Settings,
+    pub encryption: EncryptionSettings,
     /// The upper limit of background I/O per second, or `None` for the default.
     pub background_rate: Option<Size>,
     pub tables: TableSettings,

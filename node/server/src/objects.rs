@@ -53,7 +53,7 @@ impl ObjectStores {
         };
         let mut folders = Vec::from_iter(archive_folder.clone());
         let buckets: Option<Arc<dyn Buckets>> =
-            match settings.buckets.clone().unwrap_or(BucketsLocation::Folder(data.join("buckets"))) {
+            match settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data))) {
                 BucketsLocation::None => None,
                 BucketsLocation::S3 => Some(Arc::new(S3Buckets::new(server(access)?, archive_in_s3))),
                 BucketsLocation::Folder(folder) => {
@@ -116,8 +116,16 @@ impl ObjectStores {
     }
 }
 
+pub(crate) fn default_buckets(data: &Path) -> PathBuf {
+    data.join("buckets")
+}
+
+pub(crate) fn default_archive_folder(data: &Path) -> PathBuf {
+    data.join("archive")
+}
+
 pub fn default_archive(data: &Path) -> ArchiveLocation {
-    ArchiveLocation::Folder(data.join("archive"))
+    ArchiveLocation::Folder(default_archive_folder(data))
 }
 
 pub fn archive_at(location: &ArchiveLocation, access: &ArchiveAccess) -> Result<Arc<dyn Objects>, ServerError> {

@@ -5,6 +5,7 @@ pub mod anti_entropy;
 pub mod archive;
 pub mod audit;
 pub mod balancing;
+pub mod encryption;
 pub mod functions;
 pub mod secret;
 pub mod time;
@@ -50,6 +51,8 @@ pub struct DevSettings {
     #[command(flatten)]
     pub expiry: Expiry,
     #[command(flatten)]
+    pub encryption: encryption::EncryptionArgs,
+    #[command(flatten)]
     pub archive: archive::ArchiveSettings,
     #[command(flatten)]
     pub functions: FunctionSettings,
@@ -73,18 +76,10 @@ pub struct StartSettings {
     #[arg(long, env = "STATOR_MEMORY", value_name = "SIZE", help_heading = "Data")]
     #[arg(value_parser = values::size)]
     pub memory: Option<Size>,
-    /// Reject writes other than deletes below this much free disk space [default: 1GiB, or a quarter of a smaller disk]
-    #[arg(long, env = "STATOR_DISK_RESERVE", value_name = "SIZE", help_heading = "Data")]
-    #[arg(value_parser = values::size)]
-    pub disk_reserve: Option<Size>,
     /// Number of worker threads; one is enough if several nodes share few cores [default: number of cores, at least 2]
     #[arg(long, env = "STATOR_THREADS", value_name = "COUNT")]
     #[arg(help_heading = "Data", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,
-    /// When to acknowledge a write: once a quorum has it on disk (strict), or in the OS page cache (relaxed, which
-    /// loses acknowledged writes if machines crash together)
-    #[arg(long, env = "STATOR_DURABILITY", default_value = "strict", help_heading = "Data")]
-    pub durability: Durability,
     /// Number of partitions for a new table, below which no table is merged [default: 1, or as its capacity needs]
     #[arg(long, env = "STATOR_PARTITIONS", value_name = "COUNT")]
     #[arg(help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=1024))]
@@ -94,6 +89,8 @@ pub struct StartSettings {
     #[arg(long, env = "STATOR_TABLES_MAX", value_name = "COUNT")]
     #[arg(help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub tables_max: Option<u64>,
+    #[command(flatten)]
+    pub storage: StorageArgs,
     #[command(flatten)]
     pub clients: ClientArgs,
     #[command(flatten)]
@@ -120,6 +117,31 @@ pub struct StartSettings {
     pub audit: audit::AuditSettings,
     #[command(flatten)]
     pub source: ConfigFileArgs,
+}
+
+/// Settings of the files in the data directory.
+#[derive(Args, Debug)]
+pub struct StorageArgs {
+    /// Reject writes other than deletes below this much free disk space [default: 1GiB, or a quarter of a smaller disk]
+    #[arg(long, env = "STATOR_DISK_RESERVE", value_name = "SIZE", help_heading = "Data")]
+    #[arg(value_parser = values::size)]
+    pub disk_reserve: Option<Size>,
+    /// When to acknowledge a write: once a quorum has it on disk (strict), or in the OS page cache (relaxed, which
+    /// loses acknowledged writes if machines crash together)
+    #[arg(long, env = "STATOR_DURABILITY", default_value = "strict", help_heading = "Data")]
+    pub durability: Durability,
+    #[command(flatten)]
+    pub encryption: encryption::EncryptionArgs,
+}
+
+impl From<&StorageArgs> for stator_storage::Settings {
+    fn from(arguments: &StorageArgs) -> stator_storage::Settings {
+        stator_storage::Settings {
+            reserve_bytes: arguments.disk_reserve.map(|size| size.0),
+            durability: arguments.durability.into(),
+            ..Default::default()
+        }
+    }
 }
 
 /// Settings of the client port.

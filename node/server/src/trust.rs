@@ -47,6 +47,17 @@ pub(crate) fn oidc_fetcher(environment: Environment, ca_file: Option<PathBuf>) -
     HttpsFetcher { environment, load_tls: Arc::new(load_tls) }
 }
 
+/// Returns the TLS configuration for a key server, which also trusts the CAs in `ca_file`.
+pub(crate) fn key_server_config(ca_file: Option<String>) -> Result<ClientConfig, String> {
+    let load = || -> Result<ClientConfig, BoxError> {
+        match ca_file {
+            Some(path) => config(CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?),
+            None => config(Vec::new()),
+        }
+    };
+    load().map_err(|error| format!("cannot read the trusted certificates: {error}"))
+}
+
 fn read_oidc_ca_file(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let certificates = CertificateDer::pem_file_iter(path).and_then(|all| all.collect::<Result<Vec<_>, _>>());
     match certificates {

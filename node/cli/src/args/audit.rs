@@ -2,6 +2,7 @@
 
 use super::Target;
 use clap::Subcommand;
+use stator_server::settings::encryption::MasterKeyArgs;
 use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
@@ -17,5 +18,17 @@ pub enum AuditCommand {
         /// directory]
         #[arg(long, value_name = "HEX")]
         public_key: Option<String>,
+        #[command(flatten)]
+        key: MasterKeyArgs,
+    },
+    /// Print a node's audit log as lines of JSON, and decrypt it if necessary; the node may be running
+    Read {
+        #[command(flatten)]
+        target: Target,
+        /// Print a copy of the audit files in this directory instead of those in the data directory
+        #[arg(long, value_name = "DIR")]
+        folder: Option<PathBuf>,
+        #[command(flatten)]
+        key: MasterKeyArgs,
     },
 }

@@ -2,7 +2,7 @@
 
 use super::Target;
 use clap::{Args, Subcommand};
-use stator_server::settings::values::positive_time;
+use stator_server::settings::{encryption::MasterKeyArgs, values::positive_time};
 use std::{path::PathBuf, time::Duration};
 
 #[derive(Subcommand, Debug)]
@@ -68,4 +68,6 @@ pub struct CloneSettings {
     /// The data directory for the first node of the new cluster; must be empty or missing
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
+    #[command(flatten)]
+    pub key: MasterKeyArgs,
 }

@@ -107,7 +107,7 @@ fn flag_overrides_settings_file_and_file_overrides_default() {
     assert_eq!(settings.clients.listen.port(), 2);
     assert_eq!(settings.data, Path::new("/srv/a"));
     assert_eq!(settings.memory, Some(Size(1 << 30)));
-    assert_eq!((settings.partitions, settings.durability), (Some(7), Durability::Relaxed));
+    assert_eq!((settings.partitions, settings.storage.durability), (Some(7), Durability::Relaxed));
     assert_eq!((settings.cluster.zone.as_str(), settings.capacity.throttling), ("z", Throttling::Enforce));
     assert_eq!(settings.expiry.ttl_changes, TtlChanges::Unlimited);
     assert_eq!(settings.cluster.peer_listen.port(), 8100, "an unspecified setting keeps its default");

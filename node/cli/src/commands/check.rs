@@ -14,7 +14,11 @@ use stator_item::{PartitionId, ReplicaId};
 use stator_partition::{check::IndexComparison, codec};
 use stator_proto::admin::DigestsRequest;
 use stator_replica::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
-use stator_server::{error::ServerError, settings::data_directory};
+use stator_server::{
+    encryption::unlock,
+    error::ServerError,
+    settings::{data_directory, encryption::MasterKeyArgs},
+};
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows, Settings};
 use std::{
     collections::BTreeMap,
@@ -35,6 +39,8 @@ pub struct CheckArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    key: MasterKeyArgs,
 }
 
 /// The results of checking a node's data.
@@ -56,7 +62,7 @@ pub fn run(arguments: &CheckArgs) -> Result<ExitCode, ServerError> {
     }
     let mut report = Report::default();
     // Report unreadable data as a problem that the check found, rather than as a failure of the command.
-    if let Err(error) = check_directory(&data, &mut report)? {
+    if let Err(error) = check_directory(&data, &arguments.key, &mut report)? {
         report.findings.push(error.to_string());
     }
     if arguments.json {
@@ -69,7 +75,12 @@ pub fn run(arguments: &CheckArgs) -> Result<ExitCode, ServerError> {
 }
 
 /// Opens and checks the data directory. As at node startup, opening truncates a torn tail of the Raft log.
-fn check_directory(data: &Path, report: &mut Report) -> Result<Result<(), DiskError>, ServerError> {
+fn check_directory(
+    data: &Path,
+    key: &MasterKeyArgs,
+    report: &mut Report,
+) -> Result<Result<(), DiskError>, ServerError> {
+    let encryption = unlock(data, key)?;
     let directory = DataDirectory::open(data).map_err(|error| match error {
         DirectoryError::InUse { path, by } => ServerError::Administration(format!(
             "{path} is in use by a node{by}: stop the node first, or use `--digests` to get its replica digests while \
@@ -77,7 +88,7 @@ fn check_directory(data: &Path, report: &mut Report) -> Result<Result<(), DiskEr
         )),
         error => error.into(),
     })?;
-    let settings = Settings::default().for_disk(directory.path());
+    let settings = Settings { encryption, ..Settings::default() }.for_disk(directory.path());
     let log = match FileLog::open(&directory.log_path(), &settings, LogMetrics::new(&mut Registry::default())) {
         Ok(log) => log,
         Err(error) => return Ok(Err(error)),

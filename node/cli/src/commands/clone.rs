@@ -16,11 +16,13 @@ use stator_admin_common::text;
 use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity};
 use stator_cluster::{Node, NodeDeps, clone};
+use stator_encryption::Encryption;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Rows, Service};
 use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
 use stator_server::{
     credentials::CredentialFiles,
+    encryption::unlock,
     error::ServerError,
     identity::{Identity, IdentityFile, Membership, State},
     shutdown::failed,
@@ -34,11 +36,12 @@ const THREADS: usize = 2;
 /// How long the node may take to start once it is the only voter of every Raft group.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError> {
+pub fn run(CloneSettings { from, to, key }: &CloneSettings) -> Result<(), ServerError> {
     umask(Mode::RWXG | Mode::RWXO);
     let _source_lock = files::lock_source(from)?;
+    let encryption = unlock(from, key)?;
     let Some(Identity { directory, starts, member: Some(original @ Membership { state: State::Joined, .. }) }) =
-        IdentityFile::of(from).load()?
+        IdentityFile::of(from, &encryption).load()?
     else {
         return Err(ServerError::Usage(format!("--from {}: not a node's data directory", from.display())));
     };
@@ -56,10 +59,10 @@ pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError
     output::line(&format!("copying {} to {}", text::path(from), text::path(to)));
     let cloned = files::copy_data(from, &target).and_then(|()| {
         output::line("giving the copy a new identity");
-        serving_runtime(THREADS)?.block_on(convert(&target, &identity, &member))
+        serving_runtime(THREADS)?.block_on(convert(&target, &encryption, &identity, &member))
     });
     let original = cloned.inspect_err(|_| files::remove_data(&target))?;
-    IdentityFile::of(to).save(&identity)?;
+    IdentityFile::of(to, &encryption).save(&identity)?;
     summary::print(&original, &member, to);
     Ok(())
 }
@@ -67,14 +70,15 @@ pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError
 /// Runs the copied node until it has become an independent cluster. Returns the original cluster's catalog.
 async fn convert(
     target: &DataDirectory,
+    encryption: &Encryption,
     identity: &Identity,
     member: &Membership,
 ) -> Result<Arc<Catalog>, ServerError> {
-    let credentials = CredentialFiles::of(target.path());
+    let credentials = CredentialFiles::of(target.path(), encryption);
     credentials.bootstrap(&member.cluster_name(), member.node())?;
     let new_identity = NewIdentity { cluster_id: member.cluster, authority: credentials.read_ca()? };
     let mut registry = Registry::default();
-    let deps = open(target, identity, member, &mut registry)?;
+    let deps = open(target, encryption, identity, member, &mut registry)?;
     let (rows, mut failure) = (deps.rows.clone(), deps.failure.subscribe());
     let work = async {
         let node = start_as_sole_voter(deps, &mut registry).await?;
@@ -96,11 +100,13 @@ async fn convert(
 
 fn open(
     target: &DataDirectory,
+    encryption: &Encryption,
     identity: &Identity,
     member: &Membership,
     registry: &mut Registry,
 ) -> Result<NodeDeps, ServerError> {
-    let (environment, storage) = (Environment::system(), stator_storage::Settings::default().for_disk(target.path()));
+    let storage = stator_storage::Settings { encryption: encryption.clone(), ..Default::default() };
+    let (environment, storage) = (Environment::system(), storage.for_disk(target.path()));
     let log = FileLog::open(&target.log_path(), &storage, LogMetrics::new(registry))?;
     let rows = RocksRows::open(&target.rows_path(), &storage)?;
     let transport_identity = stator_transport::Identity {
@@ -111,7 +117,7 @@ fn open(
         history: Vec::new(),
         address: String::new(),
     };
-    let credentials = CredentialFiles::of(target.path()).read()?;
+    let credentials = CredentialFiles::of(target.path(), encryption).read()?;
     let network = Arc::new(TonicNetwork::new(transport_identity, environment.clone(), credentials, registry)?);
     let start = NodeInfo {
         directory: identity.directory,

@@ -22,7 +22,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 /// have to wait a minute.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-pub fn run(settings: DevSettings) -> Result<(), ServerError> {
+pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
     logging::start(&settings.logs, "warn")?;
     let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
     for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
@@ -38,6 +38,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         Some(temporary) => temporary.path().to_owned(),
         None => data_directory(settings.data)?,
     };
+    let encryption = settings.encryption.validate(&mut settings.archive, &data, true)?;
     let stores = ObjectStores::new(&settings.archive, &data, ARCHIVE_INTERVAL)?;
     let node_settings = NodeSettings {
         data,
@@ -64,6 +65,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         audit: settings.audit,
         memory: settings.memory,
         storage: stator_storage::Settings { segment_bytes: SEGMENT_BYTES, ..Default::default() },
+        encryption,
         background_rate: None,
         tables: TableSettings {
             partitions: None,

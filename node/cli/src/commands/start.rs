@@ -35,11 +35,12 @@ pub fn run(mut settings: StartSettings, is_accelerator: bool) -> Result<(), Serv
     }
     let cores = || thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
     let threads = settings.threads.map_or_else(cores, usize::from);
-    let node_settings = NodeSettings { is_accelerator, ..node_settings(settings)? };
+    let node_settings = node_settings(settings, is_accelerator)?;
     serving_runtime(threads)?.block_on(assembly::run(node_settings, print_startup_banner))
 }
 
-fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
+fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<NodeSettings, ServerError> {
+    let encryption = settings.storage.encryption.validate(&mut settings.archive, &settings.data, !is_accelerator)?;
     let secrets =
         [&settings.clients.tls_key, &settings.cluster.join_secret_file, &settings.clients.root_secret_key_file];
     let secrets = secrets.into_iter().flatten().cloned().collect();
@@ -86,16 +87,13 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
             balancer: settings.cluster.balancing.into(),
         }),
         zone: settings.cluster.zone,
-        is_accelerator: false,
+        is_accelerator,
         format: settings.cluster.format,
         arn: settings.arn,
         audit: settings.audit,
         memory,
-        storage: stator_storage::Settings {
-            reserve_bytes: settings.disk_reserve.map(|size| size.0),
-            durability: settings.durability.into(),
-            ..Default::default()
-        },
+        storage: (&settings.storage).into(),
+        encryption,
         background_rate: settings.cluster.background_rate,
         tables: TableSettings {
             partitions: settings.partitions,
@@ -143,6 +141,10 @@ fn print_startup_banner(running: &RunningNode) {
                 "The root access key was written to {} as shell commands: copy it, then delete the file",
                 path.display()
             ));
+        }
+        RootKey::Encrypted => {
+            let show = text::command("encryption root-key --master-key SOURCE", running.directory.path());
+            output::announce(&format!("The root access key was written to an encrypted file: {show} prints it"));
         }
         RootKey::Given => output::announce("Using the root access key from the configuration"),
         RootKey::NotNeeded => {

@@ -2,6 +2,7 @@
 //! JSON.
 
 mod balance;
+mod encryption;
 mod frame;
 mod work;
 
@@ -120,6 +121,7 @@ fn print(status: &StatusReply, with_partitions: bool) {
         ));
     }
     output::line(&archive(status.archive.as_ref()));
+    encryption::lines(status).iter().for_each(|line| output::line(line));
     status.notices.iter().for_each(|notice| output::line(&format!("note: {notice}")));
     status.verifications.iter().for_each(|table| output::line(&super::anti_entropy::status_line(table)));
     if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
@@ -235,6 +237,7 @@ fn as_json(status: &StatusReply) -> Value {
             "version": node.version, "alive": node.alive, "replicas": node.replicas, "leaders": node.leaders,
             "start_count": node.start_counter, "last_seen_ms_ago": node.last_seen_ms_ago,
             "accelerator": node.accelerator, "impairments": node.impairments,
+            "encryption": status.encryption.get(&node.id).map(encryption::as_json),
             "queued_invocations": status.queued_invocations.get(&node.id).copied().unwrap_or(0),
         })
     });

@@ -21,6 +21,7 @@ pub mod clone;
 pub mod cluster;
 pub mod codec;
 pub mod decommission;
+pub mod encryption;
 pub mod global_table;
 pub mod hold;
 pub mod loading;

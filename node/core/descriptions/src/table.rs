@@ -386,7 +386,7 @@ pub struct TableDescription {
     pub class_changed_ms: Option<u64>,
     /// Whether DeleteTable is rejected (`DeletionProtectionEnabled`).
     pub deletion_protection: bool,
-    /// Whether `SSESpecification` is enabled. The flag is only stored and does not encrypt anything.
+    /// Whether `SSESpecification` is enabled. It only decides whether `SSEDescription` is reported.
     pub sse: bool,
     /// The table's tags, as a map from key to value.
     pub tags: BTreeMap<String, String>,

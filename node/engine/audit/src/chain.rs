@@ -1,10 +1,12 @@
 //! The audit log's files, which form a hash chain. Each file is named after the sequence number of its first line. Each
 //! line ends with its own sequence number and the hash of the previous line.
 
+use crate::encryption::{decode, encode, key_and_size};
 use ring::{
     digest::{SHA256, digest},
     signature::{Ed25519KeyPair, KeyPair},
 };
+use stator_encryption::{Encryption, KeyId};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -47,6 +49,9 @@ pub(crate) struct Chain {
     bytes_max: u64,
     file: File,
     file_bytes: u64,
+    encryption: Encryption,
+    /// The data key of the file's first line, or `None` if that line is plain.
+    file_key: Option<KeyId>,
     /// Sequence number of the next line.
     pub next: u64,
     /// Hex-encoded SHA-256 hash of the last line. Empty if the log has no lines yet.
@@ -56,7 +61,7 @@ pub(crate) struct Chain {
 impl Chain {
     /// Opens the log for appending after its last complete line. The lines are not validated, so that a corrupt audit
     /// log cannot stop a node. Detecting corruption is the job of [`verify`](crate::verify).
-    pub fn open(folder: &Path, bytes_max: u64) -> io::Result<Chain> {
+    pub fn open(folder: &Path, bytes_max: u64, encryption: Encryption) -> io::Result<Chain> {
         fs::create_dir_all(folder)?;
         let mut all = files(folder)?;
         let first = all.pop_last().map_or(1, |(first, _)| first);
@@ -66,8 +71,11 @@ impl Chain {
         if let Some((_, before)) = all.pop_last().filter(|_| last.is_none()) {
             (_, _, last) = scan_lines(&File::open(before)?)?;
         }
-        let (next, last_hash) = (first.saturating_add(count), last.as_deref().map(hash).unwrap_or_default());
-        Ok(Chain { folder: folder.to_owned(), bytes_max, file, file_bytes, next, last_hash })
+        let last_hash =
+            last.map(|stored| decode(&encryption, &stored).map_or_else(|_| hash(&stored), |line| hash(&line)));
+        let (next, last_hash) = (first.saturating_add(count), last_hash.unwrap_or_default());
+        let (file_key, _) = key_and_size(&file_path(folder, first))?;
+        Ok(Chain { folder: folder.to_owned(), bytes_max, file, file_bytes, encryption, file_key, next, last_hash })
     }
 
     /// Appends `event`, which must be a non-empty JSON object, and adds its sequence number and the previous line's
@@ -75,8 +83,12 @@ impl Chain {
     pub fn append(&mut self, event: &str) -> io::Result<()> {
         let open = event.strip_suffix('}').unwrap_or(event);
         let line = format!("{open},\"sequence\":{},\"previousHash\":\"{}\"}}\n", self.next, self.last_hash);
-        self.file.write_all(line.as_bytes())?;
-        self.file_bytes += line.len() as u64;
+        if self.file_bytes == 0 {
+            self.file_key = self.encryption.current_key();
+        }
+        let stored = encode(&self.encryption, line.as_bytes());
+        self.file.write_all(&stored)?;
+        self.file_bytes += stored.len() as u64;
         (self.next, self.last_hash) = (self.next.saturating_add(1), hash(line.as_bytes()));
         Ok(())
     }
@@ -91,6 +103,11 @@ impl Chain {
 
     pub fn is_file_full(&self) -> bool {
         self.file_bytes >= self.file_bytes_max()
+    }
+
+    /// Returns whether the file has lines that are plain or have an old data key, while encryption is on.
+    pub fn is_file_outdated(&self) -> bool {
+        self.file_bytes > 0 && self.encryption.is_outdated(self.file_key)
     }
 
     /// Starts a new file, after deleting as many of the oldest files as the size limit requires.
@@ -112,8 +129,12 @@ impl Chain {
     }
 }
 
+fn file_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:016}.jsonl"))
+}
+
 fn open_file(folder: &Path, first: u64) -> io::Result<File> {
-    let file = File::options().read(true).append(true).create(true).open(folder.join(format!("{first:016}.jsonl")))?;
+    let file = File::options().read(true).append(true).create(true).open(file_path(folder, first))?;
     File::open(folder)?.sync_all()?;
     Ok(file)
 }

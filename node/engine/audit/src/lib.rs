@@ -8,6 +8,7 @@
 
 mod authorizations;
 mod chain;
+mod encryption;
 mod event;
 mod queue;
 mod settings;
@@ -21,4 +22,4 @@ pub use chain::SealKey;
 pub use event::{Event, Identity, OUTCOME_UNKNOWN, STATOR, SignedBy, truncate_text};
 pub use queue::Audit;
 pub use settings::Settings;
-pub use verify::{VerifiedRange, VerifyError, verify};
+pub use verify::{VerifiedRange, VerifyError, read, verify};

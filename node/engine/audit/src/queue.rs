@@ -35,6 +35,8 @@ pub struct Audit {
     pub(crate) environment: Environment,
     pub(crate) queue: Mutex<Queue>,
     pub(crate) changed: Condvar,
+    /// Held while files are deleted or replaced, so that a rewrite cannot bring back a deleted file.
+    pub(crate) files_lock: Mutex<()>,
     pub(crate) written: Counter,
     dropped: Counter,
     /// Rate limiter for events of unauthenticated callers. Maps each error code (there are only a few) to the earliest
@@ -68,6 +70,7 @@ impl Audit {
             environment,
             queue: Mutex::default(),
             changed: Condvar::new(),
+            files_lock: Mutex::default(),
             written: registry.metric("events", "Events written to the audit log"),
             dropped: registry.metric("events_dropped", "Events dropped because the audit log's queue was full"),
             rate_limits: Mutex::default(),

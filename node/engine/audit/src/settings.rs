@@ -1,5 +1,6 @@
 //! Audit log settings, and the region, account and node that events are attributed to.
 
+use stator_encryption::Encryption;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default)]
@@ -16,6 +17,7 @@ pub struct Settings {
     pub region: String,
     pub account_id: String,
     pub node: u64,
+    pub encryption: Encryption,
 }
 
 impl Settings {

@@ -4,9 +4,11 @@ use crate::{
 };
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
+use stator_encryption::{DataKeys, Encryption};
 use stator_environment::Environment;
 use std::{
     fs,
+    ops::ControlFlow,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -18,7 +20,11 @@ fn key() -> SealKey {
 }
 
 fn start(folder: &Path, bytes_max: u64) -> Arc<Audit> {
-    let settings = Settings { folder: folder.to_owned(), bytes_max, ..Settings::default() };
+    start_with(folder, bytes_max, Encryption::default())
+}
+
+fn start_with(folder: &Path, bytes_max: u64, encryption: Encryption) -> Arc<Audit> {
+    let settings = Settings { folder: folder.to_owned(), bytes_max, encryption, ..Settings::default() };
     Audit::start(settings, key(), Environment::system(), &mut Registry::default()).expect("start the audit log")
 }
 
@@ -43,7 +49,7 @@ fn read(path: &PathBuf) -> String {
 #[test]
 fn audit_log_still_passes_verification_after_file_rotation_and_a_crash() {
     let folder = tempfile::tempdir().expect("create a temp directory");
-    let verified = || verify(folder.path(), &key().public()).expect("whole");
+    let verified = || verify(folder.path(), &key().public(), &Encryption::default()).expect("whole");
     let all = run(folder.path(), 200);
     assert!(all.iter().map(|path| read(path).len() as u64).sum::<u64>() <= BYTES_MAX);
     let before = verified();
@@ -58,7 +64,8 @@ fn audit_log_still_passes_verification_after_file_rotation_and_a_crash() {
 #[test]
 fn verify_detects_tampered_log() {
     let folder = tempfile::tempdir().expect("create a temp directory");
-    let verify_error = |public_key: &str| verify(folder.path(), public_key).expect_err("broken").to_string();
+    let verify_error =
+        |public_key: &str| verify(folder.path(), public_key, &Encryption::default()).expect_err("broken").to_string();
     let all = run(folder.path(), 30);
     assert!(verify_error(&SealKey::from_seed(&[8; 32]).expect("valid seed").public()).contains("signature"));
     let text = read(&all[1]);
@@ -75,7 +82,7 @@ fn verify_detects_tampered_log() {
     // Forge an event and recompute the hash chain, which needs no key. Only the log's signature reveals the forgery.
     let forged = read(&all[0]).replacen("DeleteKey", "ListKeys", 1);
     all.iter().for_each(|path| fs::remove_file(path).expect("removed"));
-    let mut chain = Chain::open(folder.path(), BYTES_MAX).expect("opened");
+    let mut chain = Chain::open(folder.path(), BYTES_MAX, Encryption::default()).expect("opened");
     for (open, _) in forged.lines().filter_map(|line| line.split_once(",\"sequence\"")) {
         chain.append(&format!("{open}}}")).expect("written");
     }
@@ -98,4 +105,38 @@ fn unwritable_log_drops_and_counts_data_events_but_keeps_management_events() {
     let events = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let dropped: u64 = events.filter_map(|event| event["requestParameters"]["count"].as_u64()).sum();
     assert_eq!((text.matches("PutItem").count(), dropped, text.matches("DeleteKey").count()), (4, 6, 1));
+}
+
+#[test]
+fn log_stays_verifiable_and_readable_while_it_is_encrypted_and_its_key_is_rotated() {
+    let (folder, encryption) = (tempfile::tempdir().expect("a temp directory"), Encryption::new(DataKeys::generate()));
+    run(folder.path(), 20);
+    for _ in 0..2 {
+        let audit = start_with(folder.path(), 1 << 20, encryption.clone());
+        audit.record(Event::internal("DeleteKey", Value::Null));
+        close(&audit);
+        assert!(!audit.backlog().expect("listed").is_empty());
+        while audit.rewrite_outdated_file().expect("rewritten").is_some() {
+            verify(folder.path(), &key().public(), &encryption).expect("whole");
+        }
+        assert!(audit.backlog().expect("listed").is_empty());
+        encryption.set_keys(encryption.keys().expect("encryption is on").rotated());
+    }
+    let all = files(folder.path()).expect("readable");
+    assert!(all.values().all(|path| !read(path).contains("DeleteKey")));
+    let mut events = 0;
+    let count = |line: &[u8]| {
+        events += String::from_utf8_lossy(line).matches("DeleteKey").count();
+        ControlFlow::Continue(())
+    };
+    crate::read(folder.path(), &encryption, count).expect("readable");
+    assert_eq!(events, 22);
+    let without_keys = verify(folder.path(), &key().public(), &Encryption::default());
+    assert!(without_keys.expect_err("encrypted").to_string().contains("--master-key"));
+
+    let last = all.values().next_back().expect("a file");
+    let mut bytes = fs::read(last).expect("readable");
+    bytes[60] = if bytes[60] == b'A' { b'B' } else { b'A' };
+    fs::write(last, bytes).expect("written");
+    assert!(matches!(verify(folder.path(), &key().public(), &encryption), Err(VerifyError::Encrypted { line: 1, .. })));
 }

@@ -72,11 +72,14 @@ impl Writer {
 
     fn write(&mut self, is_closing: bool) -> io::Result<()> {
         let (settings, now) = (&self.audit.settings, self.audit.environment.clock.elapsed());
-        let mut chain = self.chain.take().map_or_else(|| Chain::open(&settings.folder, settings.bytes_max), Ok)?;
+        let open = || Chain::open(&settings.folder, settings.bytes_max, settings.encryption.clone());
+        let mut chain = self.chain.take().map_or_else(open, Ok)?;
+        if chain.is_file_outdated() {
+            self.rotate(&mut chain)?;
+        }
         while let Some(event) = self.pending.front() {
             if chain.is_file_full() {
-                self.seal(&mut chain)?;
-                chain.rotate()?;
+                self.rotate(&mut chain)?;
             }
             chain.append(event)?;
             self.audit.queue.lock().bytes -= event.len();
@@ -94,6 +97,12 @@ impl Writer {
         }
         self.chain = Some(chain);
         Ok(())
+    }
+
+    fn rotate(&self, chain: &mut Chain) -> io::Result<()> {
+        self.seal(chain)?;
+        let _guard = self.audit.files_lock.lock();
+        chain.rotate()
     }
 
     fn seal(&self, chain: &mut Chain) -> io::Result<()> {

@@ -56,6 +56,17 @@ impl S3 {
         }))
     }
 
+    /// Returns the region of the AWS environment variables.
+    pub fn region(&self) -> &str {
+        &self.region
+    }
+
+    /// Returns the id, secret and session token of the current access key, for requests to other AWS services.
+    pub async fn access_key(&self) -> Result<(String, String, Option<String>), String> {
+        let key = self.credentials.get_credential().await.map_err(|error| error.to_string())?;
+        Ok((key.key_id.clone(), key.secret_key.clone(), key.token.clone()))
+    }
+
     /// Validates an endpoint URL and returns it in normalized form, without a trailing slash.
     pub fn check_endpoint(text: &str) -> Result<String, String> {
         let is_plain = |url: &Url| {

@@ -9,8 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The directory format version that this program writes, and the newest one that it can read.
-const FORMAT_VERSION: u32 = 1;
+/// The newest directory format version that this program can read.
+const FORMAT_VERSION: u32 = 2;
+const PLAIN_FORMAT: u32 = 1;
+/// The format of a directory that may contain encrypted files. Releases without encryption refuse it.
+const ENCRYPTED_FORMAT: u32 = 2;
+/// The file with the data keys of an encrypted directory.
+pub const KEY_FILE: &str = "encryption-keys";
 const FORMAT_PREFIX: &str = "stator data directory, format ";
 const LOCK: &str = "lock";
 const RAFT_LOG: &str = "raft-log";
@@ -80,7 +85,7 @@ impl DataDirectory {
         }
         if is_new {
             sync_ancestors(path).map_err(failed("sync the parent directories"))?;
-            write_format(path).map_err(failed("write the format version"))?;
+            write_format(path, PLAIN_FORMAT).map_err(failed("write the format version"))?;
         }
         // Sync at every start, because the previous process may have crashed between creating a file and syncing its
         // directory entry.
@@ -204,12 +209,46 @@ fn check_new(path: &Path) -> Result<(), DirectoryError> {
 }
 
 /// Writes the `format` file atomically.
-fn write_format(path: &Path) -> io::Result<()> {
+fn write_format(path: &Path, version: u32) -> io::Result<()> {
     let new = path.join("format.new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    writeln!(file, "{FORMAT_PREFIX}{FORMAT_VERSION}")?;
+    writeln!(file, "{FORMAT_PREFIX}{version}")?;
     file.sync_all()?;
     fs::rename(new, path.join("format"))
+}
+
+/// Returns the key file of the directory at `path`, or `None` if the directory is not encrypted or does not exist.
+/// Needs no lock, and changes nothing.
+pub fn read_key_file(path: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
+    if !path.is_dir() {
+        return Ok(None);
+    }
+    let format = read_format(path)?.unwrap_or(PLAIN_FORMAT);
+    if format > FORMAT_VERSION {
+        return Err(DirectoryError::Newer { path: show(path), found: format });
+    }
+    match fs::read(path.join(KEY_FILE)) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(classify(path, "read the data keys", &error)),
+        Err(_) if format == ENCRYPTED_FORMAT => {
+            let reason = format!("it is encrypted, but the file `{KEY_FILE}` is missing");
+            Err(DirectoryError::Damaged { path: show(path), reason })
+        }
+        Err(_) => Ok(None),
+    }
+}
+
+/// Durably stores the key file, and then marks the directory as encrypted. The caller must hold the directory's lock,
+/// and may use the keys only after this returns. Writes nothing if the directory is already in that state.
+pub fn save_key_file(path: &Path, content: &[u8]) -> Result<(), DirectoryError> {
+    let failed = |error: io::Error| classify(path, "save the data keys", &error);
+    if read_key_file(path)?.as_deref() != Some(content) {
+        replace_file(&path.join(KEY_FILE), content).map_err(failed)?;
+    }
+    if read_format(path)? != Some(ENCRYPTED_FORMAT) {
+        write_format(path, ENCRYPTED_FORMAT).and_then(|()| File::open(path)?.sync_all()).map_err(failed)?;
+    }
+    Ok(())
 }
 
 fn classify(path: &Path, action: &'static str, error: &io::Error) -> DirectoryError {
@@ -334,6 +373,22 @@ mod tests {
         for _ in 0..2 {
             assert!(error(path).contains(&format!("({})", std::process::id())), "{}", error(path));
         }
+    }
+
+    #[test]
+    fn saving_the_key_file_raises_the_format_and_makes_its_loss_an_error() {
+        let parent = tempfile::tempdir().expect("create a temp directory");
+        let path = parent.path().join("data");
+        assert_eq!(read_key_file(&path).expect("a missing directory is plain"), None);
+        let _open = DataDirectory::open(&path).expect("new");
+        assert_eq!(read_format(&path).expect("readable"), Some(1));
+        for content in [b"one", b"two"] {
+            save_key_file(&path, content).expect("saved");
+            assert_eq!(read_key_file(&path).expect("readable"), Some(content.to_vec()));
+        }
+        assert_eq!(read_format(&path).expect("readable"), Some(2));
+        fs::remove_file(path.join(KEY_FILE)).expect("remove");
+        assert!(matches!(read_key_file(&path), Err(DirectoryError::Damaged { .. })));
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod raft_log;
 mod rows;
 mod settings;
 
-pub use directory::{DataDirectory, DirectoryError, replace_file};
+pub use directory::{DataDirectory, DirectoryError, KEY_FILE, read_key_file, replace_file, save_key_file};
 pub use metrics::LogMetrics;
 #[cfg(feature = "fuzz")]
 pub use raft_log::fuzz;

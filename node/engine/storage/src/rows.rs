@@ -5,9 +5,11 @@
 //! are verified on every read from disk, and a mismatch is reported as `Damaged`.
 
 mod error;
+mod ffi;
 mod files;
 mod metrics;
 mod options;
+mod rewrite;
 
 #[cfg(test)]
 mod tests;
@@ -21,9 +23,10 @@ use options::Budget;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, FlushOptions, Range, ReadOptions, ReadTier, Snapshot,
-    WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, Env, FlushOptions, Options, Range, ReadOptions,
+    ReadTier, Snapshot, WriteOptions,
 };
+use stator_encryption::Encryption;
 use stator_environment::{
     Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
     disk::{Visit, Write},
@@ -31,7 +34,7 @@ use stator_environment::{
 use std::{
     path::Path,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -60,6 +63,11 @@ pub struct RocksRows {
 struct Database {
     db: DB,
     budget: Budget,
+    encryption: Encryption,
+    /// The encrypting environment. With encryption off, RocksDB uses its default environment.
+    env: Option<Env>,
+    /// The options of each column family's sorted files, created on first use.
+    file_options: [OnceLock<Arc<Options>>; 3],
     reserve_bytes: Option<u64>,
     durable: ReadOptions,
     in_memory: ReadOptions,
@@ -88,7 +96,8 @@ impl RocksRows {
     pub fn open(directory: &Path, settings: &Settings) -> Result<RocksRows, DiskError> {
         let budget = Budget::new(settings);
         let families = FAMILIES.map(|family| (name(family), options::family(&budget, settings, family)));
-        let db = DB::open_cf_with_opts(&options::database(&budget, settings), directory, families);
+        let env = ffi::encrypted_env(&settings.encryption);
+        let db = DB::open_cf_with_opts(&options::database(&budget, settings, env.as_ref()), directory, families);
         let db = db.map_err(|error| rocksdb_error("open the RocksDB database", &error))?;
         files::remove_leftovers(directory)?;
         let mut durable = ReadOptions::default();
@@ -99,6 +108,9 @@ impl RocksRows {
             database: Arc::new(Database {
                 db,
                 budget,
+                encryption: settings.encryption.clone(),
+                env,
+                file_options: Default::default(),
                 reserve_bytes: settings.reserve_bytes,
                 durable,
                 in_memory: read_options(MaxReadTier::Memory),

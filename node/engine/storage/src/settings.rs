@@ -1,5 +1,6 @@
 //! Storage settings, and the division of the memory budget among the caches.
 
+use stator_encryption::Encryption;
 use std::path::Path;
 
 /// Determines when a Raft log append is acknowledged.
@@ -32,6 +33,8 @@ pub struct Settings {
     /// Size of SST files and write buffers on a small disk, as set by [`Settings::for_disk`]. `None` uses the normal
     /// sizes.
     pub small_file_bytes: Option<u64>,
+    /// The keys that encrypt the rows and the Raft log. Off by default.
+    pub encryption: Encryption,
 }
 
 const MIB: u64 = 1 << 20;
@@ -51,6 +54,7 @@ impl Default for Settings {
             table_files_max: 512,
             reserve_bytes: None,
             small_file_bytes: None,
+            encryption: Encryption::default(),
         }
     }
 }

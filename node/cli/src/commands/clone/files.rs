@@ -6,7 +6,7 @@ use rustix::{
     io::Errno,
 };
 use stator_server::error::ServerError;
-use stator_storage::{DataDirectory, replace_file};
+use stator_storage::{DataDirectory, KEY_FILE, read_key_file, replace_file, save_key_file};
 use std::{
     fs::{self, File},
     io,
@@ -35,8 +35,11 @@ pub fn lock_source(source: &Path) -> Result<Option<File>, ServerError> {
     }
 }
 
-/// Copies the Raft log and the rows into a new data directory. They are durable when this returns.
+/// Copies the data keys, the Raft log and the rows into a new data directory. They are durable when this returns.
 pub fn copy_data(source: &Path, target: &DataDirectory) -> Result<(), ServerError> {
+    if let Some(keys) = read_key_file(source)? {
+        save_key_file(target.path(), &keys)?;
+    }
     let format_file = target.path().join(FORMAT_FILE);
     let copy = || {
         let format = fs::read(&format_file)?;
@@ -75,7 +78,9 @@ fn copy_directory(source: &Path, target: &Path) -> io::Result<()> {
 /// Empties the target directory after a failure, so that `stator clone` can be run again. Cleanup errors are ignored in
 /// favour of the original failure.
 pub fn remove_data(target: &DataDirectory) {
-    let _ = fs::remove_file(target.path().join(FORMAT_FILE));
+    for file in [FORMAT_FILE, KEY_FILE] {
+        let _ = fs::remove_file(target.path().join(file));
+    }
     for part in [target.log_path(), target.rows_path(), target.path().join("tls")] {
         let _ = fs::remove_dir_all(part);
     }

@@ -2,11 +2,17 @@
 //!
 //! Frame checksums are CRC32C, seeded with the log's random salt. Foreign bytes, such as an item that contains a copy
 //! of another log, are therefore never mistaken for a frame of this log.
+//!
+//! In an encrypted segment, only the bodies of frames are encrypted. Their checksums cover the ciphertext, so a torn
+//! write is recognized in the same way as in a plain segment.
 
+use stator_encryption::{FileId, KeyId};
 use stator_environment::DiskError;
 
-/// The segment format version that this program writes, and the newest one that it can read.
-pub(crate) const FORMAT_VERSION: u8 = 1;
+/// The newest segment format version that this program can read.
+pub(crate) const FORMAT_VERSION: u8 = 2;
+const PLAIN_FORMAT: u8 = 1;
+const ENCRYPTED_FORMAT: u8 = 2;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 pub(crate) const FRAME_HEADER_BYTES: usize = 32;
 const SEGMENT_MAGIC: &[u8; 8] = b"STATORLG";
@@ -29,13 +35,20 @@ pub(crate) struct SegmentHeader {
     /// with each write. That is the case on a file system without `fallocate`, and for segments written by earlier
     /// releases, which ignore this field.
     pub reserved_bytes: u64,
+    /// Identifies the segment's key. `None` if the segment is not encrypted.
+    pub file_id: Option<FileId>,
 }
 
 impl SegmentHeader {
     pub fn encode(self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut bytes = [0; SEGMENT_HEADER_BYTES];
         bytes[0..8].copy_from_slice(SEGMENT_MAGIC);
-        bytes[8] = FORMAT_VERSION;
+        bytes[8] = PLAIN_FORMAT;
+        if let Some(FileId { key, salt }) = self.file_id {
+            bytes[8] = ENCRYPTED_FORMAT;
+            bytes[20..24].copy_from_slice(&key.0.to_le_bytes());
+            bytes[40..60].copy_from_slice(&salt);
+        }
         bytes[12..16].copy_from_slice(&self.salt.to_le_bytes());
         bytes[16..20].copy_from_slice(&self.number.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.first_batch.to_le_bytes());
@@ -64,6 +77,10 @@ impl SegmentHeader {
             salt: u32_at(header, 12),
             first_batch: u64_at(header, 24),
             reserved_bytes: u64_at(header, 32),
+            file_id: (header[8] == ENCRYPTED_FORMAT).then(|| FileId {
+                key: KeyId(u32_at(header, 20)),
+                salt: header[40..60].try_into().expect("the slice should be as long as a salt"),
+            }),
         })
     }
 }
@@ -105,6 +122,11 @@ impl FrameHeader {
     }
 }
 
+/// Returns the size in bytes that `buffer` will have after [`seal`].
+pub(crate) fn sealed_bytes(buffer: &[u8]) -> usize {
+    buffer.len().next_multiple_of(ALIGNMENT)
+}
+
 /// Turns `buffer` into a frame by filling in the header and adding alignment padding. `buffer` must hold space for the
 /// header, followed by the records.
 pub(crate) fn seal(buffer: &mut Vec<u8>, salt: u32, batch: u64, synced: u64) {
@@ -119,7 +141,8 @@ pub(crate) fn seal(buffer: &mut Vec<u8>, salt: u32, batch: u64, synced: u64) {
     header[24..28].copy_from_slice(&body_checksum.to_le_bytes());
     let checksum = crc32c::crc32c_append(salt, &header[..28]);
     header[28..32].copy_from_slice(&checksum.to_le_bytes());
-    buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
+    let frame_bytes = sealed_bytes(buffer);
+    buffer.resize(frame_bytes, 0);
 }
 
 /// Returns whether `bytes` contains the header of a frame that was written after `batch` became durable. `bytes` must

@@ -9,6 +9,7 @@ use super::{
     replica_index::{Location, ReplicaIndex},
 };
 use bytes::Bytes;
+use stator_encryption::{FileCipher, KeyId};
 use stator_environment::{DiskError, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{
@@ -23,6 +24,8 @@ use std::{
 pub(crate) struct Segment {
     pub file: Arc<File>,
     pub path: PathBuf,
+    /// `None` if the segment is not encrypted.
+    pub cipher: Option<Arc<FileCipher>>,
     /// Number of bytes written to the file.
     pub bytes: u64,
     /// Number of bytes that belong to live entries, which have not been purged, truncated or moved.
@@ -32,10 +35,22 @@ pub(crate) struct Segment {
     pub released_at: u64,
 }
 
+impl Segment {
+    pub fn data_key(&self) -> Option<KeyId> {
+        self.cipher.as_ref().map(|cipher| cipher.id().key)
+    }
+}
+
+/// Reads from a segment, even after it has been deleted.
+pub(crate) struct SegmentReader {
+    pub file: Arc<File>,
+    pub cipher: Option<Arc<FileCipher>>,
+}
+
 /// The source from which an entry can be read: its cached bytes, or its location in a segment file.
 pub(crate) enum EntrySource {
     Memory(Bytes),
-    Disk(Location, Arc<File>),
+    Disk(Location, SegmentReader),
 }
 
 /// Consecutive entries of one replica that are stored in an old segment.
@@ -191,7 +206,9 @@ impl Index {
             let source = match (log.recent(index), log.location(index)) {
                 (Some(entry), _) => EntrySource::Memory(entry),
                 (None, Some(location)) => match self.segments.get(&location.segment) {
-                    Some(segment) => EntrySource::Disk(location, Arc::clone(&segment.file)),
+                    Some(Segment { file, cipher, .. }) => {
+                        EntrySource::Disk(location, SegmentReader { file: Arc::clone(file), cipher: cipher.clone() })
+                    }
                     None => break,
                 },
                 (None, None) => break,

@@ -25,15 +25,15 @@ mod tests;
 
 use crate::{error::file_error, metrics::LogMetrics, settings::Settings};
 use bytes::Bytes;
-use index::{EntrySource, Index};
+use index::{EntrySource, Index, SegmentReader};
 use parking_lot::{Condvar, Mutex};
 use record::{Change, ENTRY_HEADER_BYTES};
 use replica_index::Location;
+use stator_encryption::{Backlog, Encryption};
 use stator_environment::{DiskError, DoneCallback, RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{
     collections::VecDeque,
-    fs::File,
     io,
     os::unix::fs::FileExt,
     path::Path,
@@ -67,6 +67,8 @@ struct State {
     failure: Option<DiskError>,
     failure_hook: Option<FailureHook>,
     stopping: bool,
+    /// Makes the writer thread reclaim segments even if no record is queued.
+    is_reclaim_requested: bool,
 }
 
 /// A record that is queued for the writer thread.
@@ -86,7 +88,7 @@ impl FileLog {
     /// Opens the log in `directory`, or creates a new one. A `Damaged` error means that the node's replicas must be
     /// replaced.
     pub fn open(directory: &Path, settings: &Settings, metrics: LogMetrics) -> Result<FileLog, DiskError> {
-        let recovered = recover::recover(directory)?;
+        let recovered = recover::recover(directory, &settings.encryption)?;
         let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics });
         let writer = Writer::start(Arc::clone(&shared), directory, settings, recovered)?;
         FileLog::run(shared, writer)
@@ -101,6 +103,24 @@ impl FileLog {
     /// Returns the total size in bytes of the records that are not yet written.
     pub fn queued_bytes(&self) -> usize {
         self.shared.state.lock().queued_bytes
+    }
+
+    /// Returns the size of the segments in `directory` that are plain or have an old data key.
+    pub fn backlog(directory: &Path, encryption: &Encryption) -> Result<Backlog, DiskError> {
+        let mut backlog = Backlog::default();
+        for (_, path) in segment::list(directory)? {
+            if let Some((header, bytes)) = segment::header_and_size(&path)? {
+                backlog.add(encryption, header.file_id.map(|id| id.key), bytes);
+            }
+        }
+        Ok(backlog)
+    }
+
+    /// Starts replacing the segments that are plain or have an old data key, and returns at once. The next write would
+    /// start this too.
+    pub fn rewrite_outdated_segments(&self) {
+        self.shared.state.lock().is_reclaim_requested = true;
+        self.shared.wake.notify_one();
     }
 
     /// Sets the callback to run when the log fails. If the log has already failed, the callback runs immediately.
@@ -225,7 +245,7 @@ impl Drop for FileLog {
 fn load_entries(sources: Vec<(u64, EntrySource)>) -> Result<Vec<(u64, Bytes)>, DiskError> {
     let mut entries = Vec::with_capacity(sources.len());
     let mut run: Vec<(u64, Location)> = Vec::new();
-    let mut run_file: Option<Arc<File>> = None;
+    let mut run_file: Option<SegmentReader> = None;
     for (index, source) in sources {
         let follows = match (&source, run.last()) {
             (EntrySource::Disk(location, _), Some((_, last))) => {
@@ -254,11 +274,19 @@ fn end_of(location: &Location) -> u64 {
     u64::from(location.offset) + ENTRY_HEADER_BYTES as u64 + u64::from(location.bytes)
 }
 
-fn read_run(file: &File, run: &[(u64, Location)], entries: &mut Vec<(u64, Bytes)>) -> Result<(), DiskError> {
+fn read_run(
+    segment: &SegmentReader,
+    run: &[(u64, Location)],
+    entries: &mut Vec<(u64, Bytes)>,
+) -> Result<(), DiskError> {
     let (Some((_, first)), Some((_, last))) = (run.first(), run.last()) else { return Ok(()) };
     let start = u64::from(first.offset);
     let mut bytes = vec![0; (end_of(last) - start) as usize];
-    file.read_exact_at(&mut bytes, start).map_err(|error| crate::error::io_error("read the Raft log", &error))?;
+    let read = segment.file.read_exact_at(&mut bytes, start);
+    read.map_err(|error| crate::error::io_error("read the Raft log", &error))?;
+    if let Some(cipher) = &segment.cipher {
+        cipher.apply(start, &mut bytes);
+    }
     let mut bytes = Bytes::from(bytes);
     for (index, location) in run {
         let mut entry = bytes.split_to(ENTRY_HEADER_BYTES + location.bytes as usize);

@@ -18,6 +18,7 @@ use super::{
     segment,
 };
 use crate::error::file_error;
+use stator_encryption::{Encryption, FileCipher};
 use stator_environment::DiskError;
 use stator_item::ReplicaId;
 use std::{collections::VecDeque, fs::File, path::Path, sync::Arc};
@@ -51,7 +52,7 @@ impl RecoveredLog {
     }
 }
 
-pub(crate) fn recover(directory: &Path) -> Result<RecoveredLog, DiskError> {
+pub(crate) fn recover(directory: &Path, encryption: &Encryption) -> Result<RecoveredLog, DiskError> {
     let mut recovered = RecoveredLog { next_batch: 1, ..RecoveredLog::default() };
     let segments = segment::list(directory)?;
     marker::check(directory, &segments)?;
@@ -60,18 +61,24 @@ pub(crate) fn recover(directory: &Path) -> Result<RecoveredLog, DiskError> {
         let (file, segment::Contents { bytes, hole_at }) =
             segment::read(path).map_err(|error| file_error("read a log segment", path, &error))?;
         let header = check_header(&recovered, *number, path, &bytes)?;
+        let cipher = header.file_id.map(|id| encryption.open_cipher(id).map(Arc::new)).transpose();
+        let cipher = cipher.map_err(|error| DiskError::Failed {
+            action: "open the Raft log",
+            reason: format!("{}: {error}", path.display()),
+        })?;
         recovered.last_header = Some(header);
         recovered.next_batch = header.first_batch;
         let file = Arc::new(file);
         let segment = Segment {
             file: Arc::clone(&file),
             path: path.clone(),
+            cipher: cipher.clone(),
             bytes: bytes.len() as u64,
             live_bytes: 0,
             released_at: 0,
         };
         recovered.index.segments.insert(*number, segment);
-        let FrameOffsets { unproven, end } = replay_segment(&mut recovered, header, &bytes, path)?;
+        let FrameOffsets { unproven, end } = replay_segment(&mut recovered, header, cipher.as_deref(), &bytes, path)?;
         if let Some(segment) = recovered.index.segments.get_mut(number) {
             segment.bytes = end as u64;
         }
@@ -120,15 +127,25 @@ struct FrameOffsets {
 fn replay_segment(
     recovered: &mut RecoveredLog,
     header: SegmentHeader,
+    cipher: Option<&FileCipher>,
     bytes: &[u8],
     path: &Path,
 ) -> Result<FrameOffsets, DiskError> {
     let mut at = SEGMENT_HEADER_BYTES;
-    let mut unproven = VecDeque::new();
+    let (mut unproven, mut plain) = (VecDeque::new(), Vec::<u8>::new());
     while let Some(rest) = bytes.get(at..) {
         let Some(frame) = FrameHeader::decode(rest, header.salt) else { break };
         let Some(body) = frame.body(rest, header.salt).filter(|_| frame.batch == recovered.next_batch) else { break };
         let body_at = at + FRAME_HEADER_BYTES;
+        // Decrypt a copy, because the tail of the log is written again from `bytes`.
+        let body = match cipher {
+            None => body,
+            Some(cipher) => {
+                body.clone_into(&mut plain);
+                cipher.apply(body_at as u64, &mut plain);
+                plain.as_slice()
+            }
+        };
         let index = &mut recovered.index;
         record::decode(body, |replica, replayed| replay_record(index, header.number, body_at, replica, replayed))
             .map_err(|error| DiskError::Damaged(format!("{error}, in {} near byte {at}", path.display())))?;

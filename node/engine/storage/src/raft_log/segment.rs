@@ -92,6 +92,16 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     Ok(segments)
 }
 
+/// Returns the header and the size of a segment, or `None` if it has been deleted.
+pub(crate) fn header_and_size(path: &Path) -> Result<Option<(SegmentHeader, u64)>, DiskError> {
+    let mut header = [0; SEGMENT_HEADER_BYTES];
+    match File::open(path).and_then(|file| file.read_exact_at(&mut header, 0).and_then(|()| file.metadata())) {
+        Ok(metadata) => Ok(Some((SegmentHeader::decode(&header, &path.display().to_string())?, metadata.len()))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(file_error("read a log segment", path, &error)),
+    }
+}
+
 /// The contents of a segment file.
 pub(crate) struct Contents {
     pub bytes: Vec<u8>,

@@ -1,5 +1,6 @@
 //! Tests the Raft log against truncated files, flipped bits, full disks and idle replicas.
 
+mod encrypted;
 mod failures;
 
 use super::{
@@ -77,7 +78,7 @@ fn dump(index: &Index) -> LogDump {
 }
 
 fn recovered(directory: &Path) -> Result<LogDump, DiskError> {
-    let recovered = recover::recover(directory)?;
+    let recovered = recover::recover(directory, &Encryption::default())?;
     recovered.make_durable()?;
     Ok(dump(&recovered.index))
 }
@@ -189,7 +190,7 @@ fn segment_with_newer_format_is_rejected_with_its_version_in_the_error() {
     let checksum = crc32c::crc32c(&segment[..60]);
     segment[60..64].copy_from_slice(&checksum.to_le_bytes());
     let error = recovered(directory_with(&segment).path()).expect_err("recovery should fail").to_string();
-    assert!(error.contains("format 2") && error.contains("start a newer stator"), "{error}");
+    assert!(error.contains("format 3") && error.contains("start a newer stator"), "{error}");
 }
 
 #[test]
@@ -377,7 +378,7 @@ fn relaxed_durability_syncs_votes_but_not_appends() {
 /// Opens a log whose writes to the active segment succeed, but whose syncs fail.
 fn open_without_sync(directory: &Path) -> FileLog {
     let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics: LogMetrics::default() });
-    let recovered = recover::recover(directory).expect("recover the log");
+    let recovered = recover::recover(directory, &Encryption::default()).expect("recover the log");
     let mut writer = Writer::start(Arc::clone(&shared), directory, &small(), recovered).expect("start the writer");
     // `/dev/null` accepts all writes, but syncing it fails.
     let device = fs::OpenOptions::new().write(true).open("/dev/null").expect("open /dev/null");
@@ -410,7 +411,7 @@ fn all_log_operations_fail_after_a_failed_sync() {
 fn recovery_rewrites_last_batch_that_may_exist_only_in_page_cache() {
     let (segment, batches) = sample();
     let directory = directory_with(&segment);
-    let found = recover::recover(directory.path()).expect("recover the log");
+    let found = recover::recover(directory.path(), &Encryption::default()).expect("recover the log");
     // Simulate a failed sync of the last batch. Recovery has read the batch from the page cache, but the batch never
     // reached the disk and is now evicted from the cache.
     let lost = [&segment[..batches[6].0], &vec![0; segment.len() - batches[6].0]].concat();

@@ -1,4 +1,8 @@
 //! The Raft log's writer thread. It writes the queued records as one batch, syncs the batch and runs the callbacks.
+//!
+//! **The nonce rule.** A segment has a random key, and a frame's nonce is its offset. An offset must therefore never
+//! get other content, not even after a torn write. That holds because only the process that created a segment appends
+//! to it, and it writes nothing more after a failure. Recovery rewrites frames only with their own ciphertext.
 
 use super::{
     QueuedRecord, Shared,
@@ -15,6 +19,7 @@ use crate::{
     error::io_error,
     settings::{Durability, Settings},
 };
+use stator_encryption::{Encryption, FileCipher};
 use stator_environment::DiskError;
 use stator_item::ReplicaId;
 use std::{
@@ -36,6 +41,7 @@ pub(super) struct Writer {
     directory: PathBuf,
     pub(super) segment_bytes: u64,
     durability: Durability,
+    pub(super) encryption: Encryption,
     pub(super) recent_bytes_max: usize,
     pub(super) active: ActiveSegment,
     salt: u32,
@@ -57,6 +63,7 @@ pub(super) struct Writer {
 pub(super) struct ActiveSegment {
     pub number: u32,
     pub file: Arc<File>,
+    pub cipher: Option<Arc<FileCipher>>,
     offset: u64,
     capacity: u64,
 }
@@ -80,6 +87,7 @@ impl Writer {
             salt,
             first_batch: next_batch,
             reserved_bytes: 0,
+            file_id: None,
         };
         // Update the marker file that names the oldest segment first. Creating a segment, below, then updates the
         // marker file that names the newest. An earlier release may have left both files outdated.
@@ -88,7 +96,7 @@ impl Writer {
             .map_err(|error| crate::error::file_error("start the Raft log's file worker thread", directory, &error))?;
         shared.state.lock().index = index;
         let segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        let active = start_segment(&shared, directory, &mut file_worker, header, segment_bytes)?;
+        let active = start_segment(&shared, directory, &mut file_worker, &settings.encryption, header, segment_bytes)?;
         drop_empty(&shared, &file_worker, active.number);
         Ok(Writer {
             shared,
@@ -96,6 +104,7 @@ impl Writer {
             directory: directory.to_owned(),
             segment_bytes,
             durability: settings.durability,
+            encryption: settings.encryption.clone(),
             recent_bytes_max: settings.recent_entries_bytes(),
             active,
             salt,
@@ -128,12 +137,15 @@ impl Writer {
     }
 
     /// Waits for queued records and dequeues one batch of them. Returns `None` once the log is closed and the queue is
-    /// empty.
+    /// empty. The batch is empty if only reclaiming was requested.
     pub(super) fn next_batch(&self) -> Option<Vec<QueuedRecord>> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
             if state.stopping {
                 return None;
+            }
+            if std::mem::take(&mut state.is_reclaim_requested) {
+                break;
             }
             self.shared.wake.wait(&mut state);
         }
@@ -152,9 +164,19 @@ impl Writer {
         if let Some(failure) = self.shared.state.lock().failure.clone() {
             return Err(failure);
         }
+        if batch.is_empty() {
+            return Ok(());
+        }
         let entries = self.encode(batch);
         if batch.iter().any(|queued| queued.refused.is_none()) {
-            self.roll_over_if_full()?;
+            let frame_bytes = frame::sealed_bytes(&self.buffer) as u64;
+            if self.active.offset + frame_bytes > self.active.capacity {
+                self.roll_over(frame_bytes)?;
+            }
+            if let Some(cipher) = &self.active.cipher {
+                cipher.apply(self.active.offset + FRAME_HEADER_BYTES as u64, &mut self.buffer[FRAME_HEADER_BYTES..]);
+            }
+            frame::seal(&mut self.buffer, self.salt, self.batch, self.synced);
             let wrote = self.active.file.write_all_at(&self.buffer, self.active.offset);
             wrote.map_err(|error| io_error("write the Raft log", &error))?;
             self.batch += 1;
@@ -175,7 +197,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Encodes the batch as a frame in `buffer`. Returns the offset and length of each entry in that frame.
+    /// Encodes the batch as an unsealed frame in `buffer`. Returns the offset and length of each entry in that frame.
     fn encode(&mut self, batch: &[QueuedRecord]) -> Vec<(usize, usize)> {
         self.buffer.clear();
         if batch.iter().all(|queued| queued.refused.is_some()) {
@@ -190,16 +212,11 @@ impl Writer {
                 lengths.extend(entries.iter().map(bytes::Bytes::len));
             }
         }
-        frame::seal(&mut self.buffer, self.salt, self.batch, self.synced);
         positions.into_iter().zip(lengths).collect()
     }
 
-    /// Starts a new segment if the encoded frame does not fit into the active one.
-    fn roll_over_if_full(&mut self) -> Result<(), DiskError> {
-        let frame_bytes = self.buffer.len() as u64;
-        if self.active.offset + frame_bytes <= self.active.capacity {
-            return Ok(());
-        }
+    /// Starts a new segment that has room for a frame of `frame_bytes` bytes.
+    pub(super) fn roll_over(&mut self, frame_bytes: u64) -> Result<(), DiskError> {
         self.sync()?;
         segment::close(&self.active.file, self.active.offset)?;
         let header = SegmentHeader {
@@ -207,9 +224,11 @@ impl Writer {
             salt: self.salt,
             first_batch: self.batch,
             reserved_bytes: 0,
+            file_id: None,
         };
         let capacity = self.segment_bytes.max(frame_bytes + SEGMENT_HEADER_BYTES as u64);
-        self.active = start_segment(&self.shared, &self.directory, &mut self.file_worker, header, capacity)?;
+        self.active =
+            start_segment(&self.shared, &self.directory, &mut self.file_worker, &self.encryption, header, capacity)?;
         Ok(())
     }
 
@@ -298,21 +317,26 @@ const SEGMENT_BYTES_MIN: u64 = 4 << 10;
 /// segment.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
+/// Creates a segment. Fills in the `file_id` and the `reserved_bytes` of `header`.
 fn start_segment(
     shared: &Shared,
     directory: &Path,
     file_worker: &mut FileWorker,
-    header: SegmentHeader,
+    encryption: &Encryption,
+    mut header: SegmentHeader,
     capacity: u64,
 ) -> Result<ActiveSegment, DiskError> {
+    let cipher = encryption.create_cipher().map(Arc::new);
+    header.file_id = cipher.as_ref().map(|cipher| cipher.id());
     let prepared = file_worker.take_prepared(capacity)?;
     let path = segment::activate(directory, &prepared, header, capacity)?;
     let capacity = capacity.max(prepared.capacity);
     let file = Arc::new(prepared.file);
     let offset = SEGMENT_HEADER_BYTES as u64;
-    let segment = Segment { file: Arc::clone(&file), path, bytes: offset, live_bytes: 0, released_at: 0 };
+    let segment =
+        Segment { file: Arc::clone(&file), path, cipher: cipher.clone(), bytes: offset, live_bytes: 0, released_at: 0 };
     shared.state.lock().index.segments.insert(header.number, segment);
-    Ok(ActiveSegment { number: header.number, file, offset, capacity })
+    Ok(ActiveSegment { number: header.number, file, cipher, offset, capacity })
 }
 
 /// Deletes the empty segments left by earlier runs that wrote nothing.

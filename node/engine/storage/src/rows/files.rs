@@ -1,8 +1,8 @@
 //! Writes sorted rows into SST files and ingests them into RocksDB. See `docs/design/ingestion.md`.
 
-use super::{Database, error::rocksdb_error, options};
+use super::{Database, error::rocksdb_error, ffi::SortedFileWriter, options};
 use crate::error::file_error;
-use rocksdb::{IngestExternalFileOptions, SstFileWriter};
+use rocksdb::IngestExternalFileOptions;
 use stator_environment::{DiskError, Family, SortedFiles};
 use std::{
     collections::VecDeque,
@@ -38,7 +38,7 @@ pub(super) struct RocksFiles {
 }
 
 struct OpenFile {
-    writer: SstFileWriter<'static>,
+    writer: SortedFileWriter,
     /// A second descriptor for syncs, because the Rust bindings cannot set the writer's `bytes_per_sync`.
     file: File,
     synced_bytes: u64,
@@ -54,8 +54,9 @@ impl RocksFiles {
         let number = self.database.next_file.fetch_add(1, Ordering::Relaxed);
         let path = self.database.db.path().join(format!("{number}.{EXTENSION}"));
         self.paths.push_back(path.clone());
-        let writer = SstFileWriter::create(options::sorted_file(self.family));
-        writer.open(&path).map_err(|error| rocksdb_error(WRITE, &error))?;
+        let options = self.database.file_options[self.family as usize]
+            .get_or_init(|| Arc::new(options::sorted_file(self.family, self.database.env.as_ref())));
+        let writer = SortedFileWriter::create(options.clone(), &path).map_err(|error| rocksdb_error(WRITE, &error))?;
         let file = File::open(&path).map_err(|error| file_error(WRITE, &path, &error))?;
         Ok(OpenFile { writer, file, synced_bytes: 0 })
     }

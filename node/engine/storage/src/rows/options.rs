@@ -1,9 +1,8 @@
 //! RocksDB configuration.
 
 use crate::settings::Settings;
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
+use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, Options, WriteBufferManager};
 use stator_environment::Family;
-use std::sync::OnceLock;
 
 /// Number of closely spaced tombstones that triggers compaction of an SST file. Until they are compacted away, every
 /// scan for the head of a queue has to skip the tombstones of all earlier items.
@@ -41,8 +40,8 @@ impl Budget {
     }
 }
 
-pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
-    let mut options = Options::default();
+pub(crate) fn database(budget: &Budget, settings: &Settings, env: Option<&Env>) -> Options {
+    let mut options = with_env(env);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
@@ -63,12 +62,21 @@ pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
     options
 }
 
+fn with_env(env: Option<&Env>) -> Options {
+    let mut options = Options::default();
+    if let Some(env) = env {
+        options.set_env(env);
+    }
+    options
+}
+
 const COMPRESSION: DBCompressionType = DBCompressionType::Lz4;
 
 /// Returns the options that determine the format of a column family's SST files.
-fn file_format(family: Family) -> BlockBasedOptions {
+fn file_format(family: Family, is_encrypted: bool) -> BlockBasedOptions {
     let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_size(16 << 10);
+    // A read that misses the cache decrypts a whole block, and 16 KiB would take a tenth of the time of a GetItem.
+    blocks.set_block_size(if is_encrypted { 8 << 10 } else { 16 << 10 });
     // The change log's column family needs no Bloom filter, because it is only scanned and never looked up by key.
     if family != Family::Changes {
         blocks.set_bloom_filter(10.0, false);
@@ -76,19 +84,16 @@ fn file_format(family: Family) -> BlockBasedOptions {
     blocks
 }
 
-/// Returns the options for writing a file that will be ingested. They are static, because a file's writer borrows them.
-pub(crate) fn sorted_file(family: Family) -> &'static Options {
-    static OPTIONS: [OnceLock<Options>; 3] = [const { OnceLock::new() }; 3];
-    OPTIONS[family as usize].get_or_init(|| {
-        let mut options = Options::default();
-        options.set_block_based_table_factory(&file_format(family));
-        options.set_compression_type(COMPRESSION);
-        options
-    })
+/// Returns the options for writing a file that will be ingested. `env` is the encrypting environment, if any.
+pub(crate) fn sorted_file(family: Family, env: Option<&Env>) -> Options {
+    let mut options = with_env(env);
+    options.set_block_based_table_factory(&file_format(family, env.is_some()));
+    options.set_compression_type(COMPRESSION);
+    options
 }
 
 pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Options {
-    let mut blocks = file_format(family);
+    let mut blocks = file_format(family, settings.encryption.is_on());
     blocks.set_block_cache(&budget.cache);
     // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
     blocks.set_cache_index_and_filter_blocks(true);

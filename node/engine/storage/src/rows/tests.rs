@@ -2,6 +2,7 @@
 //! detected.
 
 mod contract;
+mod encrypted;
 mod ingestion;
 
 use super::*;

@@ -5,20 +5,36 @@ use crate::store::{Acknowledge, Outcome, Store, value};
 use bytes::Bytes;
 use fastrand::Rng;
 use prometheus_client::registry::Registry;
+use stator_encryption::{DataKeys, Encryption, Key, KeyFile};
 use stator_environment::{DoneCallback, RaftLog};
 use stator_item::ReplicaId;
-use stator_storage::{DataDirectory, Durability, FileLog, LogMetrics, Settings};
+use stator_storage::{DataDirectory, Durability, FileLog, LogMetrics, Settings, read_key_file, save_key_file};
 use std::{collections::BTreeMap, path::Path, sync::Arc, sync::mpsc::channel};
 
 const SEGMENT_BYTES: usize = 4 << 10;
 const QUIET: ReplicaId = ReplicaId(9);
 
-pub type StrictLog = Log<true>;
-pub type RelaxedLog = Log<false>;
+pub type StrictLog = Log<true, false>;
+pub type RelaxedLog = Log<false, false>;
+pub type EncryptedLog = Log<true, true>;
 
-pub struct Log<const STRICT: bool> {
+pub struct Log<const STRICT: bool, const ENCRYPTED: bool> {
     log: FileLog,
     pub directory: DataDirectory,
+    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
+    pub settings: Settings,
+}
+
+/// Loads or creates the data keys as a node does. Each start rotates the data key, so that power cuts also interrupt
+/// rotations and the rewriting of the log.
+fn unlock(directory: &DataDirectory) -> Outcome<Encryption> {
+    let wrapping_key = Key::from_bytes(&[7; 32]).ok_or("a key has 32 bytes")?;
+    let keys = match read_key_file(directory.path())? {
+        Some(stored) => KeyFile::decode(&stored)?.open(&wrapping_key)?.rotated(),
+        None => DataKeys::generate(),
+    };
+    save_key_file(directory.path(), &KeyFile::new(&keys, &wrapping_key, "local", Vec::new()).encode())?;
+    Ok(Encryption::new(keys))
 }
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -36,16 +52,17 @@ pub enum Call {
     Remove,
 }
 
-impl<const STRICT: bool> Store for Log<STRICT> {
+impl<const STRICT: bool, const ENCRYPTED: bool> Store for Log<STRICT, ENCRYPTED> {
     type State = BTreeMap<ReplicaId, Replica>;
     type Call = (ReplicaId, Call);
 
     fn open(root: &Path) -> Outcome<Self> {
         let directory = DataDirectory::open(&root.join("stator/data"))?;
         let durability = if STRICT { Durability::Strict } else { Durability::Relaxed };
-        let settings = Settings { durability, segment_bytes: SEGMENT_BYTES as u64, ..Settings::default() };
+        let encryption = if ENCRYPTED { unlock(&directory)? } else { Encryption::default() };
+        let settings = Settings { durability, encryption, segment_bytes: SEGMENT_BYTES as u64, ..Settings::default() };
         let log = FileLog::open(&directory.log_path(), &settings, LogMetrics::new(&mut Registry::default()))?;
-        Ok(Log { log, directory })
+        Ok(Log { log, directory, settings })
     }
 
     fn read(&self) -> Outcome<Self::State> {

@@ -17,7 +17,7 @@ mod store;
 mod trace;
 
 use explorer::{Plan, explore};
-use log::{RelaxedLog, StrictLog};
+use log::{EncryptedLog, RelaxedLog, StrictLog};
 
 const BUSY_LOG: Plan = Plan { calls: 200, seeded_cuts: 3, restarts: 5 };
 
@@ -46,5 +46,18 @@ fn power_cut_in_relaxed_mode_keeps_the_log_up_to_the_last_vote_or_replica_remova
 #[test]
 fn power_cut_loses_no_flushed_batch_of_rows_and_leaves_no_partial_batch() {
     let plan = Plan { calls: 11, seeded_cuts: 1, restarts: 1 };
-    explore::<rows::NodeRows>("power_cut_loses_no_flushed_batch_of_rows_and_leaves_no_partial_batch", plan);
+    explore::<rows::NodeRows<false>>("power_cut_loses_no_flushed_batch_of_rows_and_leaves_no_partial_batch", plan);
+}
+
+#[test]
+fn encrypted_log_keeps_all_acknowledged_writes_after_power_cut() {
+    let plan = Plan { calls: 100, seeded_cuts: 2, restarts: 5 };
+    explore::<EncryptedLog>("encrypted_log_keeps_all_acknowledged_writes_after_power_cut", plan);
+}
+
+#[cfg(feature = "rocksdb")]
+#[test]
+fn encrypted_rows_keep_all_flushed_batches_after_power_cut() {
+    let plan = Plan { calls: 11, seeded_cuts: 1, restarts: 1 };
+    explore::<rows::NodeRows<true>>("encrypted_rows_keep_all_flushed_batches_after_power_cut", plan);
 }

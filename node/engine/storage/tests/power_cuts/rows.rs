@@ -2,31 +2,31 @@
 //! that SST files are compacted and deleted.
 
 use crate::{
-    log::StrictLog,
+    log::Log,
     store::{Acknowledge, Outcome, Store, value},
 };
 use bytes::Bytes;
 use fastrand::Rng;
 use stator_environment::{Direction, Family, KeyRange, Rows, WriteBatch, disk::Write};
-use stator_storage::{RocksRows, Settings};
+use stator_storage::RocksRows;
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 
 const FAMILIES: [Family; 3] = [Family::Items, Family::Changes, Family::State];
 const BATCHES_PER_FLUSH: usize = 2;
 
-pub struct NodeRows {
+pub struct NodeRows<const ENCRYPTED: bool> {
     rows: RocksRows,
     /// Opened only because a data directory that has rows but no Raft log is rejected.
-    _log: StrictLog,
+    _log: Log<true, ENCRYPTED>,
 }
 
-impl Store for NodeRows {
+impl<const ENCRYPTED: bool> Store for NodeRows<ENCRYPTED> {
     type State = BTreeMap<(Family, Bytes), Bytes>;
     type Call = WriteBatch;
 
     fn open(root: &Path) -> Outcome<Self> {
-        let log = StrictLog::open(root)?;
-        Ok(NodeRows { rows: RocksRows::open(&log.directory.rows_path(), &Settings::default())?, _log: log })
+        let log = Log::<true, ENCRYPTED>::open(root)?;
+        Ok(NodeRows { rows: RocksRows::open(&log.directory.rows_path(), &log.settings)?, _log: log })
     }
 
     fn read(&self) -> Outcome<Self::State> {

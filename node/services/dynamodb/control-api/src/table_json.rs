@@ -7,6 +7,7 @@ use stator_catalog::{
     Billing, DistanceFunction, GlobalIndex, GlobalTable, IndexProjection, IndexStatus, KeyAttribute, LocalIndex,
     TableClass, TableDescription, TableSpec, TableStatus, Throughput, VectorSchema,
     archive::{Restore, RestoreSource},
+    encryption::EncryptionStatus,
 };
 use stator_commands::items::IndexCount;
 use stator_dynamodb_api::operation::key_json::{key_elements, key_schema};
@@ -39,6 +40,8 @@ pub struct TableView<'a> {
     pub may_disassociate: bool,
     /// The restore that is creating the table, if any.
     pub restore: Option<&'a Restore>,
+    /// The cluster's encryption at rest, or `None` if no node encrypts anything.
+    pub encryption: Option<EncryptionStatus>,
     /// Current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -87,6 +90,7 @@ impl TableView<'_> {
         }
         self.stream(&mut object);
         self.class(&mut object);
+        self.server_side_encryption(&mut object);
         if let Some(restore) = self.restore {
             restore_summary(restore, self.owner, object.member("RestoreSummary"));
         }
@@ -99,6 +103,18 @@ impl TableView<'_> {
         let protected = if table.deletion_protection { "true" } else { "false" };
         object.member("DeletionProtectionEnabled").extend_from_slice(protected.as_bytes());
         object.end();
+    }
+
+    /// Writes `SSEDescription`. As in DynamoDB, only a table that was given an `SSESpecification` has it. The key is
+    /// always `alias/aws/dynamodb`, because the nodes' master keys have no ARN.
+    fn server_side_encryption(&self, object: &mut Object<'_>) {
+        if let Some(status) = self.encryption.filter(|_| self.table.sse) {
+            let mut description = Object::begin(object.member("SSEDescription"));
+            render::string(status.name(), description.member("Status"));
+            render::string("KMS", description.member("SSEType"));
+            render::string(&stator_kms_api::default_key_arn(self.owner), description.member("KMSMasterKeyArn"));
+            description.end();
+        }
     }
 
     /// Writes the global table fields. As in AWS, the UpdateTable response omits replicas that are still being created.

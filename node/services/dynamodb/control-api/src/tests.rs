@@ -384,6 +384,7 @@ fn rendered_global_table(
         owner: &owner,
         global,
         may_disassociate: false,
+        encryption: None,
         restore: None,
         now_ms: 2_000,
     }

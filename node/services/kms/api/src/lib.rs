@@ -64,6 +64,11 @@ pub fn key_arn(key_id: &str, owner: &Owner) -> String {
     if arn == owner.arn(SIGNING_NAME, ALIAS) { key_arn(&default_key_id(owner), owner) } else { arn }
 }
 
+/// Returns the ARN of the key behind `alias/aws/dynamodb`.
+pub fn default_key_arn(owner: &Owner) -> String {
+    key_arn(ALIAS, owner)
+}
+
 /// Returns the id of the key behind `alias/aws/dynamodb`. It must never change, because Terraform states contain it.
 fn default_key_id(owner: &Owner) -> String {
     hashed_uuid(&owner.arn(SIGNING_NAME, ALIAS)).to_string()
@@ -78,7 +83,7 @@ pub fn describe_key(body: &[u8], owner: &Owner) -> Result<DescribeKeyResponse, K
     let Some(parsed) = Arn::parse(&arn).filter(|arn| arn.service == SIGNING_NAME) else {
         return Err(KmsError(errors::INVALID_ARN.response(format!("Invalid arn {arn}"))));
     };
-    if arn != key_arn(ALIAS, owner) {
+    if arn != default_key_arn(owner) {
         let missing = match parsed.resource.starts_with("alias/") {
             true => format!("Alias {arn} is not found."),
             false => format!("Key '{arn}' does not exist."),

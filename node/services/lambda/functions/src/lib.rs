@@ -16,6 +16,7 @@ mod interpreter;
 mod layers;
 mod log;
 mod machine;
+mod memory_folder;
 mod metrics;
 mod monitor;
 mod pool;
@@ -36,6 +37,7 @@ pub use deployment::{
     Invocation, InvocationResult, LogSink, Outcome, RunError, SessionCredentials, WaitOptions,
 };
 pub use interpreter::missing_runtime;
+pub use memory_folder::MemoryFolder;
 pub use provisioned::{ProvisionedCount, ProvisionedTarget};
 pub use runner::Runner;
 pub use settings::{RunnerSettings, SandboxMode};

@@ -25,6 +25,11 @@ use std::{
 /// Maximum number of open files per process (Lambda: 1,024).
 pub(crate) const OPEN_FILES_MAX: u64 = 1024;
 
+/// The name prefix of the folder that the functions' user can enter.
+pub(crate) const USER_FOLDER: &str = "stator-functions";
+/// The name prefix of a [`MemoryFolder`](crate::MemoryFolder).
+pub(crate) const MEMORY_FOLDER: &str = "stator-code";
+
 pub(crate) const PYTHON_BOOTSTRAP: &str = "stator_python.py";
 pub(crate) const NODE_BOOTSTRAP: &str = "stator_node.cjs";
 const BOOTSTRAPS: [(&str, &str); 2] = [
@@ -73,7 +78,7 @@ impl Machine {
             // Functions need a folder outside the data directory only if the sandbox has no Linux namespaces. With
             // namespaces, a function's files are mounted into its private root file system.
             Some(user) if can_run && !layers.namespaces => {
-                let folder = create_folder_for_user(user, &settings.data)
+                let folder = create_folder_for_user(user, settings)
                     .and_then(|folder| prepare_folder(&folder).map(|()| folder))
                     .map_err(|error| RunError::Start(format!("cannot create a folder for functions: {error}")))?;
                 let code = code.with_folder(folder.join("code")).map_err(|error| RunError::Start(error.to_string()))?;
@@ -168,23 +173,36 @@ pub(crate) fn prepare_folder(folder: &Path) -> io::Result<()> {
 /// Creates a folder for functions outside the data directory, because the function's user cannot enter the data
 /// directory. Only that user and root can enter the new folder. Its path is the same after a restart, so leftover files
 /// are cleaned up.
-fn create_folder_for_user(user: u32, data: &Path) -> io::Result<PathBuf> {
-    let name = hex::encode(&Sha256::digest(data.as_os_str().as_bytes())[..8]);
-    let folder = std::env::temp_dir().join(format!("stator-functions-{name}"));
-    match fs::DirBuilder::new().mode(0o700).create(&folder) {
+fn create_folder_for_user(user: u32, settings: &RunnerSettings) -> io::Result<PathBuf> {
+    let name = folder_name(USER_FOLDER, &settings.data);
+    // Code that is kept in memory must stay on the same tmpfs.
+    let is_in_memory = settings.folder.ends_with(folder_name(MEMORY_FOLDER, &settings.data));
+    let folder = if is_in_memory { settings.folder.with_file_name(name) } else { std::env::temp_dir().join(name) };
+    create_private_folder(&folder)?;
+    chown(&folder, None, Some(user))?;
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o710))?;
+    Ok(folder)
+}
+
+/// Returns the name of a folder that is outside the data directory, and that belongs to the node with the canonical
+/// data directory `data`.
+pub(crate) fn folder_name(prefix: &str, data: &Path) -> String {
+    format!("{prefix}-{}", hex::encode(&Sha256::digest(data.as_os_str().as_bytes())[..8]))
+}
+
+/// Creates a folder in a directory to which anyone can write, or checks that the existing one is the server's.
+pub(crate) fn create_private_folder(folder: &Path) -> io::Result<()> {
+    match fs::DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    // Anyone can write to the temporary directory. A symlink or another user's folder could make functions run foreign
-    // code.
-    let found = fs::symlink_metadata(&folder)?;
+    // A symlink or another user's folder could make functions run foreign code.
+    let found = fs::symlink_metadata(folder)?;
     if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::other(format!(
             "{} is not a folder owned by the server's user; remove it",
             folder.display()
         )));
     }
-    chown(&folder, None, Some(user))?;
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o710))?;
-    Ok(folder)
+    Ok(())
 }

@@ -10,6 +10,7 @@ use crate::{
 use bytes::Bytes;
 use fastrand::Rng;
 use parking_lot::{Condvar, Mutex};
+use stator_encryption::Encryption;
 use stator_environment::{RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{collections::VecDeque, fs, os::unix::fs::FileExt, path::Path, sync::Arc};
@@ -53,7 +54,7 @@ fn without_thread(state: State) -> FileLog {
 fn start(directory: &Path) -> (FileLog, Writer) {
     let (log, settings) =
         (without_thread(State::default()), Settings { segment_bytes: SEGMENT_BYTES, ..Settings::default() });
-    let recovered = recover(directory).expect("recover the log");
+    let recovered = recover(directory, &Encryption::default()).expect("recover the log");
     let mut writer = Writer::start(Arc::clone(&log.shared), directory, &settings, recovered).expect("start the writer");
     writer.recent_bytes_max = 1500;
     (log, writer)
@@ -165,7 +166,7 @@ impl Harness {
             fs::hard_link(&segment.path, left.path().join(segment.path.file_name().expect("get the file name")))
                 .expect("linked");
         }
-        let index = recover(left.path()).expect("recover the log").index;
+        let index = recover(left.path(), &Encryption::default()).expect("recover the log").index;
         assert_eq!((index.bytes(), index.live_bytes()), (self.log.size(), live_bytes(&self.written)));
         assert!(
             dump(&without_thread(State { index, ..State::default() })) == self.written,

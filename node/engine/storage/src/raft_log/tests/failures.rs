@@ -101,7 +101,7 @@ fn opening_without_the_oldest_or_newest_segment_fails_until_it_is_put_back() {
 fn deleting_the_oldest_segment_records_the_next_one_as_oldest() {
     let directory = three_segments();
     segment::remove(directory.path(), &directory.path().join(FIRST)).expect("removed");
-    assert!(recover::recover(directory.path()).is_ok());
+    assert!(recover::recover(directory.path(), &Encryption::default()).is_ok());
     fs::remove_file(directory.path().join("00000002.log")).expect("removed");
     assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
 }
@@ -161,7 +161,7 @@ fn log_recovery_rewrites_every_batch_that_was_written_without_fsync() {
     let synced = log.size();
     (1..=3).for_each(|index| append(&log, QUIET, index, 1, 10).expect("written"));
     drop(log);
-    let found = recover::recover(directory.path()).expect("recover the log");
+    let found = recover::recover(directory.path(), &Encryption::default()).expect("recover the log");
     let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
     file.write_all_at(&[0; 1000], synced).expect("written");
     found.make_durable().expect("rewrite the tail");
@@ -183,7 +183,7 @@ fn log_write_queued_behind_a_failed_batch_also_fails() {
     let directory = directory();
     let settings = Settings { durability: Durability::Relaxed, ..Settings::default() };
     let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics: LogMetrics::default() });
-    let recovered = recover::recover(directory.path()).expect("recover the log");
+    let recovered = recover::recover(directory.path(), &Encryption::default()).expect("recover the log");
     let mut writer =
         Writer::start(Arc::clone(&shared), directory.path(), &settings, recovered).expect("start the writer");
     // The first batch fails when its vote is synced. The second batch needs no sync, but must fail too.

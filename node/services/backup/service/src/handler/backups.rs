@@ -177,6 +177,7 @@ fn render_restore(
         global: None,
         may_disassociate: false,
         restore: Some(&restore),
+        encryption: stator_catalog::encryption::EncryptionStatus::of_cluster(&handler.gateway.tables.catalog()),
         now_ms: handler.gateway.environment.clock.wall_ms(),
     };
     view.render(Reply::TableDescription, &mut handler.out);

@@ -9,7 +9,7 @@ fn describe_table_renders_all_response_fields() {
     changes["OnDemandThroughput"] = json!({"MaxReadRequestUnits": 9});
     changes["TableClass"] = json!("STANDARD_INFREQUENT_ACCESS");
     changes["DeletionProtectionEnabled"] = json!(true);
-    // Stator encrypts nothing for `SSESpecification`, so the table description does not mention it.
+    // No node encrypts its data, so the table description does not mention `SSESpecification`.
     changes["SSESpecification"] = json!({"Enabled": true, "KMSMasterKeyId": "alias/mine"});
     let catalog = catalog(&[with(plain(), changes)]);
     let table = catalog.table("music").expect("the table should exist");
@@ -132,6 +132,7 @@ fn recreated_table_has_a_new_table_id() {
             owner: &owner,
             global: None,
             may_disassociate: false,
+            encryption: None,
             restore: None,
             now_ms: 0,
         }

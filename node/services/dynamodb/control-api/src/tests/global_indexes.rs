@@ -138,6 +138,7 @@ fn describe_table_reports_global_index_with_its_size() {
         owner: &owner,
         global: None,
         may_disassociate: false,
+        encryption: None,
         restore: None,
         now_ms: 2_000,
     }

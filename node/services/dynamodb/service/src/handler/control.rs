@@ -233,6 +233,7 @@ fn render_table(
         global,
         may_disassociate,
         restore,
+        encryption: stator_catalog::encryption::EncryptionStatus::of_cluster(&catalog),
         now_ms,
     };
     view.render(reply, &mut handler.out);
