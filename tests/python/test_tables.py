@@ -159,7 +159,7 @@ def test_arn_of_other_region_is_accepted_only_by_dev_node(one_node, three_nodes,
         cluster.client().delete_table(TableName=table_name)
 
 
-def test_sse_specification_is_accepted_but_not_reported(client, table_name):
+def test_sse_specification_is_accepted_but_not_reported_without_encryption(client, table_name):
     """A configuration that enables encryption still works, and can disable it again."""
     description = create_table(
         client, table_name, SSESpecification={"Enabled": True, "SSEType": "KMS", "KMSMasterKeyId": "alias/a"}
