@@ -112,6 +112,7 @@ pub fn entry(input: &[u8]) {
     stator_lambda_state::register();
     stator_dax_state::register();
     stator_backup_state::register();
+    stator_cluster_backup_state::register();
     stator_iam::register();
     stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
     if let Ok(entry) = decode_entry(input) {
@@ -185,5 +186,23 @@ pub fn archive(bytes: &[u8]) {
     if let Ok(changes) = decode_changes(records) {
         encode_changes(&changes, &mut as_changes);
         assert_eq!(as_changes, bytes);
+    }
+}
+
+/// Fuzzes the names, the files and the JSON of the archive's metadata snapshots.
+pub fn metadata(input: &[u8]) {
+    use stator_cluster_backup_state::{Snapshot, file, layout::SnapshotName, replay};
+    if let Some(name) = SnapshotName::parse(&String::from_utf8_lossy(input)) {
+        assert_eq!(name.key().as_bytes(), input);
+    }
+    let stored = bytes::Bytes::copy_from_slice(input);
+    if let Ok((header, _)) = file::open("name", &stored, &stator_archive::Keyring::default()) {
+        assert_eq!(file::verify(&stored), Ok(header));
+    }
+    if let Ok(snapshot) = Snapshot::decode(input) {
+        for table in &snapshot.tables {
+            assert_eq!(replay::table_spec(table).resource_policy, table.policy);
+        }
+        assert!(Snapshot::decode(&snapshot.without_secrets().encode()).is_ok());
     }
 }

@@ -18,7 +18,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 29] = [
+pub const TARGETS: [Target; 30] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -47,6 +47,7 @@ pub const TARGETS: [Target; 29] = [
     Target { name: "segment", run: disk::segment },
     Target { name: "archive", run: disk::archive },
     Target { name: "encryption", run: stator_encryption::fuzz::parse_any },
+    Target { name: "metadata", run: disk::metadata },
     Target { name: "frame", run: peer::frame },
 ];
 

@@ -111,6 +111,8 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             })
         }),
         "RestoreTable" => of(body, restore),
+        "RestoreCluster" => of(body, restore_cluster),
+        "ScheduleCopy" => of(body, schedule_copy),
         "CancelRestore" => of(body, |call: backups::CancelRestoreRequest| json!({ "targetTableName": call.target })),
         "StartTestRestore" => of(body, |call: backups::StartTestRestoreRequest| json!({ "tableName": call.table })),
         "EndTestRestore" => of(body, |call: backups::EndTestRestoreRequest| json!({ "tableName": call.table })),
@@ -181,6 +183,14 @@ fn restore(call: backups::RestoreTableRequest) -> Value {
         "tableName": call.table, "targetTableName": call.target, "backupId": backup, "atMs": at_ms,
         "archive": call.archive, "chain": call.chain,
     })
+}
+
+fn restore_cluster(call: backups::RestoreClusterRequest) -> Value {
+    json!({ "archive": call.archive, "atMs": call.at_ms, "allowMissing": call.allow_missing })
+}
+
+fn schedule_copy(call: backups::ScheduleCopyRequest) -> Value {
+    json!({ "location": call.location, "intervalMs": call.interval_ms })
 }
 
 /// Records an audit event when dropped, so that a call is logged even if the caller disconnects before it finishes.

@@ -9,6 +9,7 @@ use http::{Request, Response};
 use stator_audit::Audit;
 use stator_backup_service::admin::Backups;
 use stator_cluster::Node;
+use stator_cluster_backup_service::ClusterBackups;
 use stator_environment::BoxFuture;
 use stator_global_tables_service::admin::anti_entropy::AntiEntropy;
 use stator_proto::{
@@ -18,7 +19,10 @@ use stator_proto::{
         disaster_recovery_server::{self, DisasterRecoveryServer},
         key_rotation_server::{self, KeyRotationServer},
     },
-    backups::backups_server::{self, BackupsServer},
+    backups::{
+        backups_server::{self, BackupsServer},
+        cluster_backups_server::{self, ClusterBackupsServer},
+    },
 };
 use std::{
     fs::{self, Permissions},
@@ -96,6 +100,9 @@ impl Socket {
         let stopping = administration.stopping.clone();
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(backups(administration.clone()));
+        let archive = administration.archive.clone();
+        let cluster =
+            ClusterBackupsServer::new(ClusterBackups { node: node.clone(), archive, stopping: stopping.clone() });
         let anti_entropy = AntiEntropyServer::new(AntiEntropy(node.clone()));
         let rotation = KeyRotationServer::new(KeyRotationService(administration.encryption.clone()));
         let (admin, recovery) =
@@ -106,6 +113,9 @@ impl Socket {
             }
             checked if is_for(backups_server::SERVICE_NAME, &call) => {
                 Box::pin(audit::serve_audited((node.clone(), audit.clone()), backups.clone(), checked, call))
+            }
+            checked if is_for(cluster_backups_server::SERVICE_NAME, &call) => {
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), cluster.clone(), checked, call))
             }
             checked if is_for(anti_entropy_server::SERVICE_NAME, &call) => {
                 Box::pin(audit::serve_audited((node.clone(), audit.clone()), anti_entropy.clone(), checked, call))

@@ -11,6 +11,7 @@ use stator_catalog::{
     resize::Resizes,
 };
 use stator_cluster::{Impairments, ReplicaReport, Report};
+use stator_cluster_backup_service::status as cluster_backup;
 use stator_dax_service::AcceleratorStats;
 use stator_global_tables_service::admin::anti_entropy;
 use stator_item::{NodeId, PartitionId, TableId};
@@ -37,9 +38,10 @@ fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms 
     CacheStats { hits, misses, entries, bytes, age_ms }
 }
 
-fn notices(catalog: &Catalog, policies_are_enforced: bool) -> Vec<String> {
-    let unrestricted = unrestricted_notice(catalog).filter(|_| policies_are_enforced);
-    unrestricted.into_iter().chain(plain_backups_notice(catalog)).collect()
+fn notices(admin: &Administration, catalog: &Catalog) -> Vec<String> {
+    let unrestricted = unrestricted_notice(catalog).filter(|_| admin.policies_are_enforced);
+    let backups = cluster_backup::notices(catalog, &admin.archive, admin.environment.clock.wall_ms());
+    unrestricted.into_iter().chain(plain_backups_notice(catalog)).chain(backups).collect()
 }
 
 impl Administration {
@@ -98,7 +100,7 @@ impl Administration {
                 work::warnings(&unfinished),
             ]
             .concat(),
-            notices: notices(&catalog, self.policies_are_enforced),
+            notices: notices(self, &catalog),
             encryption: node_health.encryption().collect(),
             streams: Some(streams.all),
             work: work::encode(&unfinished),
@@ -142,6 +144,7 @@ impl Administration {
         }
         warnings.extend(self.links.warnings(catalog));
         warnings.extend(failed_replicas(catalog));
+        warnings.extend(cluster_backup::warnings(catalog, self.environment.clock.wall_ms()));
         warnings
     }
 

@@ -56,6 +56,7 @@ pub fn register_catalog_sections() {
     stator_lambda_state::register();
     stator_dax_state::register();
     stator_backup_state::register();
+    stator_cluster_backup_state::register();
     stator_iam::register();
     stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
 }

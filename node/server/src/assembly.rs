@@ -262,6 +262,7 @@ fn start_services(
     stator_cluster::balance::set_probe(node, crate::resources::probe(data.clone()));
     let settings = node_settings.all_settings();
     stator_assembly::start(node, network.clone(), &settings, functions.for_jobs(), &archive, &mut opened.registry);
+    stator_cluster_backup_service::start_jobs(node, &archive, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     // Start this after the functions, which delete their plain code, because it reports the node as encrypted.
     let rewriter = RewriterDeps {

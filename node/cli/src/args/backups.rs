@@ -130,6 +130,22 @@ pub enum ArchiveCommand {
         #[command(flatten)]
         restore: RestoreSettings,
     },
+    /// Restore everything onto an empty cluster
+    RestoreCluster(RestoreClusterSettings),
+    /// Copy the archive to a second one periodically
+    Copy {
+        /// Location of the copy: a directory that all nodes share, or `s3://BUCKET/PREFIX`
+        #[arg(required_unless_present = "off")]
+        location: Option<ArchiveLocation>,
+        /// Interval between updates of the copy, such as 10m or 1h
+        #[arg(long, value_name = "TIME", value_parser = period, default_value = "1h")]
+        every: Duration,
+        /// Stop copying; the copy is kept
+        #[arg(long, conflicts_with_all = ["location", "every"])]
+        off: bool,
+        #[command(flatten)]
+        target: Target,
+    },
     #[doc = "Run a test restore: restore a table as TABLE.stator-drill,"] // vocabulary: allow
     /// compare it with the original, then delete the copy
     TestRestore {
@@ -141,6 +157,24 @@ pub enum ArchiveCommand {
         #[command(flatten)]
         target: Target,
     },
+}
+
+#[derive(Args, Debug)]
+pub struct RestoreClusterSettings {
+    /// The old cluster's archive or its copy: a directory or `s3://BUCKET/PREFIX`
+    pub location: ArchiveLocation,
+    /// Point in time to restore: a timestamp such as 2026-03-01T14:05:00Z, or a time ago such as 10m [default: the
+    /// latest]
+    #[arg(long, value_name = "TIME", value_parser = timestamp_ms)]
+    pub time: Option<u64>,
+    /// Restore the rest if the archive lacks tables, access keys or functions; the exit status is still 1
+    #[arg(long)]
+    pub allow_missing: bool,
+    /// End an unfinished restore, and keep everything that it has restored
+    #[arg(long)]
+    pub cancel: bool,
+    #[command(flatten)]
+    pub target: Target,
 }
 
 /// Selects an archive that the command reads directly, without a cluster.

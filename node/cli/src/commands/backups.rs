@@ -1,5 +1,6 @@
 //! The `stator backup` command, and the entry point of `stator restore` and `stator archive`.
 
+mod cluster;
 mod files;
 mod restore;
 
@@ -21,7 +22,7 @@ use stator_proto::backups::{
     Backup, BackupRequest, CreateBackupRequest, ListBackupsReply, ListBackupsRequest, Schedule, ScheduleBackupsRequest,
     Window, backup::Status, backups_client::BackupsClient,
 };
-use stator_server::error::ServerError;
+use stator_server::{error::ServerError, settings::archive::ArchiveLocation};
 use std::time::Duration;
 
 /// Timeout of an admin call about backups. It is long because the node may have to read thousands of backup manifests.
@@ -39,6 +40,10 @@ pub async fn run(command: BackupsCommand) -> Result<(), ServerError> {
             ArchiveCommand::Verify { files, archive_key_file } => files::verify(&files, archive_key_file).await,
             ArchiveCommand::Restore { location, table, chain, restore } => {
                 restore::run(Some(location), table, chain, restore).await
+            }
+            ArchiveCommand::RestoreCluster(settings) => cluster::restore(settings).await,
+            ArchiveCommand::Copy { location, every, off, target } => {
+                cluster::copy(location.filter(|_| !off), every, &target).await
             }
             ArchiveCommand::TestRestore { table, backup, target } => {
                 restore::test_restore(table, backup, &target).await
@@ -100,6 +105,9 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
             Status::Available => {
                 let (items, at) = (text::counted(backup.items, "items"), text::timestamp(backup.at_ms()));
                 meter.line(&format!("the backup is available: {items} of {}, as of {at}", backup.table));
+                if backup.key_id.is_empty() {
+                    meter.line("the archive has no key, so it leaves out secret access keys and functions");
+                }
                 return Ok(());
             }
         }
@@ -110,6 +118,14 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
 /// command.
 fn poll_failed(status: &tonic::Status, advice: &str) -> ServerError {
     ServerError::Administration(format!("{}. The operation continues in the background: {advice}", status.message()))
+}
+
+/// Returns a location in the form in which it is sent to a node.
+fn location_text(location: ArchiveLocation) -> String {
+    match location {
+        ArchiveLocation::Folder(folder) => text::path(&folder),
+        ArchiveLocation::S3(location) => location.to_string(),
+    }
 }
 
 fn key_label(key_id: &str) -> String {

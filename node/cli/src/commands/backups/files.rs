@@ -9,6 +9,7 @@ use stator_backup_service::{
     ArchiveError, Restorable, Store,
     admin::{ambiguous_history_message, kind_name},
 };
+use stator_cluster_backup_service::verify_metadata;
 use stator_environment::{Environment, ObjectError};
 use stator_proto::backups::Progress;
 use stator_server::{
@@ -161,8 +162,11 @@ pub async fn verify(files: &Files, key_file: Option<PathBuf>) -> Result<(), Serv
             Ok(()) | Err(_) => {}
         }
     }
-    let ArchiveVerifier { progress, not_decrypted, meter, .. } = verifier;
+    let ArchiveVerifier { store, progress, not_decrypted, meter, .. } = verifier;
     drop(meter);
+    if files.table.is_none() {
+        faults.extend(verify_metadata(&store, &Environment::system()).await.map_err(failed)?);
+    }
     fail_on_faults(&faults)?;
     let complete = match manifests.len() as u64 {
         1 => "1 backup or point-in-time recovery period is complete".to_owned(),

@@ -1,6 +1,6 @@
 //! `stator restore`, `stator archive restore` and `stator archive test-restore`.
 
-use super::{Client, connect, poll_failed};
+use super::{Client, connect, location_text, poll_failed};
 use crate::{
     args::{Target, backups::RestoreSettings},
     commands::{
@@ -37,10 +37,7 @@ pub async fn run(
         table: table.clone(),
         target,
         restore_point: backup.map(RestorePoint::Backup).or(time.map(RestorePoint::AtMs)),
-        archive: location.map(|location| match location {
-            ArchiveLocation::Folder(folder) => text::path(&folder),
-            ArchiveLocation::S3(location) => location.to_string(),
-        }),
+        archive: location.map(location_text),
         ignore_clock_skew,
         chain,
     };

@@ -122,7 +122,8 @@ pub fn restored_spec(source: &TableDescription, name: &str) -> TableSpec {
 }
 
 impl RestoreChange {
-    pub(super) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    /// Applies the change. Outside this crate only [`Section::apply`](crate::section::Section::apply) may call it.
+    pub fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             RestoreChange::Start { table, restore } => {
                 check(catalog, &restore.source, restore.at_ms, &table.spec.name)?;

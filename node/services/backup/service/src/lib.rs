@@ -43,6 +43,7 @@ pub use jobs::start_jobs;
 pub use lease::Lease;
 pub use loader::Loader;
 pub use reader::{ChangedItemReader, ItemReader, RestorePoint};
+pub use requests::restored_partitions_of;
 pub use settings::Settings;
 pub use skew::ClockSkews;
 pub use store::{ChainKey, Store};

@@ -5,7 +5,7 @@ use crate::{
     Archive, ArchiveError,
     resizes::{ask_retired, ask_routed, partition_count},
 };
-use stator_archive::Folder;
+use stator_archive::{Folder, Manifest};
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
     archive::{
@@ -27,6 +27,12 @@ const PARTITION_BYTES: u64 = 512 << 20;
 /// Returns the least number of partitions for a restore of a table of `bytes` bytes that had `partitions` partitions.
 pub(crate) fn restored_partitions(partitions: usize, bytes: u64) -> usize {
     partitions.max(bytes.div_ceil(PARTITION_BYTES) as usize)
+}
+
+/// Returns the least number of partitions for a restore from `manifest`.
+pub fn restored_partitions_of(manifest: &Manifest) -> usize {
+    let bytes = manifest.parts.iter().flat_map(|part| &part.base_files).map(|file| file.bytes);
+    restored_partitions(partition_count(manifest), bytes.fold(0, u64::saturating_add))
 }
 
 /// The new table, in status CREATING, and its restore, which may already have ended.

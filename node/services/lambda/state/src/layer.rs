@@ -117,6 +117,11 @@ impl Layers {
         self.0.get(name).into_iter().flat_map(|layer| layer.versions.values().rev())
     }
 
+    /// Returns the highest version number that a layer has used, or 0 if it does not exist.
+    pub fn last_version(&self, name: &str) -> u64 {
+        self.0.get(name).map_or(0, |layer| layer.last_version)
+    }
+
     /// Returns the versions of all layers.
     pub fn all_versions(&self) -> impl Iterator<Item = &Arc<LayerVersion>> {
         self.0.values().flat_map(|layer| layer.versions.values())
@@ -156,6 +161,26 @@ pub fn resolve_layers(layers: &mut [FunctionLayer], catalog: &Catalog) -> Result
         (layer.code, layer.unpacked_bytes) = (found.code, found.unpacked_bytes);
     }
     Ok(())
+}
+
+/// Adds a layer from a backup, and one of its versions with the time at which the upload of its code started. Only
+/// [`Section::apply`] may call this.
+pub fn restore_layer(
+    catalog: &mut Catalog,
+    name: String,
+    last_version: u64,
+    version: Option<(Arc<LayerVersion>, u64)>,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    if let Some((version, uploaded_ms)) = &version {
+        check_upload(&UploadedCode { code: version.code, uploaded_ms: *uploaded_ms }, at.now_ms)?;
+    }
+    let layer = catalog.section_mut::<Layers>().0.entry(name).or_default();
+    layer.last_version = layer.last_version.max(last_version);
+    if let Some((version, _)) = version {
+        layer.versions.entry(version.number).or_insert(version);
+    }
+    Ok(Outcome::Done)
 }
 
 stator_format::first_version!(1, Layers => "catalog's layers");

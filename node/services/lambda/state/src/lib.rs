@@ -24,6 +24,7 @@ pub use layer::*;
 pub use mapping::*;
 pub use provisioned::*;
 pub use refusal::*;
+pub use sections::restore_function;
 
 use stator_catalog::{Catalog, section};
 

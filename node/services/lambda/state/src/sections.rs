@@ -2,7 +2,9 @@
 
 use crate::{
     Function, FunctionChange, FunctionChangeKind, FunctionId, FunctionRefusal, Functions, LAYERS_FORMAT, LambdaCatalog,
-    Mapping, MappingChange, Mappings, ProvisionedConcurrency, function_changes::ChangeContext, resolve_layers,
+    Mapping, MappingChange, Mappings, ProvisionedConcurrency, UploadedCode,
+    function_changes::{ChangeContext, check_upload},
+    resolve_layers,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
@@ -104,6 +106,24 @@ impl Section for Functions {
             _ => 0,
         }
     }
+}
+
+/// Adds a function from a backup under a new id. `uploaded_ms` is the time at which the first upload of its code
+/// started. Only [`Section::apply`] may call this.
+pub fn restore_function(
+    catalog: &mut Catalog,
+    function: Function,
+    uploaded_ms: u64,
+    at: &Stamp,
+) -> Result<Outcome, CatalogRefusal> {
+    check_upload(&UploadedCode { code: function.latest.code, uploaded_ms }, at.now_ms)?;
+    if catalog.functions().get(&function.name).is_some() {
+        return Err(CatalogRefusal::Invalid(format!("Function already exist: {}", function.name)));
+    }
+    *catalog.last_function_id() += 1;
+    let function = Function { id: FunctionId(*catalog.last_function_id()), ..function };
+    catalog.section_mut::<Functions>().0.insert(function.name.clone(), Arc::new(function));
+    Ok(Outcome::Done)
 }
 
 fn last_version_description(function: &Function) -> Option<&String> {

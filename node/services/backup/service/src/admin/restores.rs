@@ -1,7 +1,7 @@
 //! Server side of restores and test restores.
 
 use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
-use crate::{ClockSkews, RestoreTarget, requests::restored_partitions, resizes::partition_count};
+use crate::{ClockSkews, RestoreTarget, restored_partitions_of};
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog, text};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
@@ -91,9 +91,7 @@ impl Backups {
         if matches!(restore_point, RestoreTarget::At(_)) && !request.ignore_clock_skew {
             store.check_time(&found.manifest.folder(), at_ms).await.map_err(archive_error_status)?;
         }
-        let bytes = found.manifest.parts.iter().flat_map(|part| &part.base_files).map(|file| file.bytes);
-        let partitions = restored_partitions(partition_count(&found.manifest), bytes.fold(0, u64::saturating_add));
-        let new = (restored_spec(&found.manifest.table, target), partitions);
+        let new = (restored_spec(&found.manifest.table, target), restored_partitions_of(&found.manifest));
         let source = RestoreSource::Manifest { location: Some(location), key: found.key };
         let (created, restore) =
             self.archive.restore((source, table), at_ms, new).await.map_err(archive_error_status)?;

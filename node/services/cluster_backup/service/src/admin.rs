@@ -1,0 +1,81 @@
+//! The admin calls behind `stator archive restore-cluster` and `stator archive copy`.
+
+use crate::{
+    copy,
+    restore::{self, Output},
+};
+use futures::{
+    StreamExt, future,
+    stream::{self, BoxStream},
+};
+use stator_admin_common::{RpcResult, change_catalog, newest_catalog};
+use stator_backup_service::{Archive, ArchiveError};
+use stator_cluster::Node;
+use stator_cluster_backup_state::{ClusterBackup, ClusterBackupChange};
+use stator_proto::backups::{
+    Empty, RestoreClusterEvent, RestoreClusterRequest, ScheduleCopyRequest, cluster_backups_server,
+};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+const QUEUED_EVENTS_MAX: usize = 64;
+const COPY_INTERVAL_MS_MIN: u64 = 1_000;
+
+type Event = Result<RestoreClusterEvent, Status>;
+
+/// The `ClusterBackups` gRPC service of a node.
+pub struct ClusterBackups {
+    pub node: Arc<Node>,
+    pub archive: Arc<Archive>,
+    /// Ends a running restore call at shutdown, because the node waits for all calls before it stops.
+    pub stopping: CancellationToken,
+}
+
+fn to_status(error: ArchiveError) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+#[tonic::async_trait]
+impl cluster_backups_server::ClusterBackups for ClusterBackups {
+    type RestoreClusterStream = BoxStream<'static, Event>;
+
+    async fn restore_cluster(&self, request: Request<RestoreClusterRequest>) -> RpcResult<BoxStream<'static, Event>> {
+        let (node, archive, request) = (self.node.clone(), self.archive.clone(), request.into_inner());
+        let (sender, mut receiver) = mpsc::channel::<Event>(QUEUED_EVENTS_MAX);
+        let work = async move {
+            let output = Output(sender);
+            let result = restore::run(&node, &archive, request, &output).await;
+            let complete = RestoreClusterEvent { is_complete: true, ..Default::default() };
+            output.send(result.map(|()| complete).map_err(to_status)).await;
+        };
+        // The reply's stream drives the work, so the work stops when the command does.
+        let work = stream::once(work).filter_map(|()| future::ready(None::<Event>)).boxed();
+        let events = stream::poll_fn(move |context| receiver.poll_recv(context));
+        Ok(Response::new(stream::select(events, work).take_until(self.stopping.clone().cancelled_owned()).boxed()))
+    }
+
+    async fn cancel_cluster_restore(&self, _request: Request<Empty>) -> RpcResult<Empty> {
+        if newest_catalog(&self.node).await.section::<ClusterBackup>().restore.is_none() {
+            return Err(Status::not_found("this cluster has no unfinished restore"));
+        }
+        change_catalog(&self.node, ClusterBackupChange::EndRestore.into()).await?;
+        Ok(Response::new(Empty {}))
+    }
+
+    async fn schedule_copy(&self, request: Request<ScheduleCopyRequest>) -> RpcResult<Empty> {
+        let ScheduleCopyRequest { location, interval_ms } = request.into_inner();
+        if let Some(location) = &location {
+            if interval_ms < COPY_INTERVAL_MS_MIN {
+                return Err(Status::invalid_argument("the interval must be at least 1s"));
+            }
+            self.archive.check().await.map_err(to_status)?;
+            let target = self.archive.store_at(Some(location.as_str())).map_err(to_status)?;
+            copy::prepare(&self.archive.store, &target).await.map_err(to_status)?;
+        }
+        let schedule = location.map(|location| (location, interval_ms));
+        change_catalog(&self.node, ClusterBackupChange::ScheduleCopy(schedule).into()).await?;
+        Ok(Response::new(Empty {}))
+    }
+}

@@ -1,0 +1,345 @@
+//! Copies the archive to a second one on a schedule. A pass needs no key, and can be interrupted at any point.
+
+use crate::{
+    files::{self, UnusedCode, get_optional, unreadable},
+    metrics::Metrics,
+};
+use bytes::Bytes;
+use prometheus_client::metrics::counter::Counter;
+use serde::{Deserialize, Serialize};
+use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
+use stator_archive::{
+    File, FileError, Folder, Manifest,
+    layout::{CLAIM, LEASE, MANIFESTS},
+};
+use stator_backup_service::{Archive, ArchiveError, DIVERGED_MARKERS, Store};
+use stator_catalog::{Catalog, JobId};
+use stator_cluster::Node;
+use stator_cluster_backup_state::{
+    ClusterBackup, ClusterBackupChange, CopySchedule,
+    file::{self, damaged},
+    layout::{CODE, SNAPSHOTS},
+};
+use stator_environment::{Environment, Priority};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+/// The key of the object that marks an archive as a copy.
+const MARKER: &str = "stator-copy.json";
+const DATA: &str = "data/";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Maximum length of the error that is stored in the catalog, in characters.
+const FAILURE_CHARS_MAX: usize = 500;
+/// Maximum number of listings of the data files in one pass.
+const LISTINGS_MAX: usize = 5;
+
+/// The sizes of objects by key.
+type Listing = BTreeMap<String, u64>;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    /// The start of the last successful pass in milliseconds since 1970, or 0.
+    copied_ms: u64,
+}
+
+async fn write_marker(store: &Store, copied_ms: u64) -> Result<(), ArchiveError> {
+    let text = serde_json::to_vec(&Marker { copied_ms }).expect("a number always serializes to JSON");
+    store.objects.put(MARKER, text.into()).await?;
+    Ok(())
+}
+
+/// Returns the time up to which a copy is complete, or `None` if `store` is not a copy. A copy that a cluster has since
+/// used as its own archive has a lease file.
+pub(crate) async fn copied_ms(store: &Store) -> Result<Option<u64>, ArchiveError> {
+    let Some(stored) = get_optional(store, MARKER).await? else { return Ok(None) };
+    if get_optional(store, LEASE).await?.is_some() {
+        return Ok(None);
+    }
+    let marker: Marker = serde_json::from_slice(&stored).map_err(|error| unreadable(MARKER, damaged(error)))?;
+    Ok(Some(marker.copied_ms))
+}
+
+/// Makes an empty `target` the copy of `source`. Fails if it has other contents than such a copy.
+pub(crate) async fn prepare(source: &Store, target: &Store) -> Result<(), ArchiveError> {
+    let claim = get_optional(source, CLAIM).await?.ok_or_else(|| unreadable(CLAIM, damaged("the file is missing")))?;
+    let listed = target.objects.list("", None).await?;
+    if listed.iter().all(|object| object.key == MARKER) {
+        write_marker(target, 0).await?;
+        target.objects.put(CLAIM, claim).await?;
+    }
+    check_target(source, target).await
+}
+
+/// Checks that `target` is the copy of `source`. So an unmounted folder is not filled, and an archive that was lost and
+/// started again does not empty its copy.
+async fn check_target(source: &Store, target: &Store) -> Result<(), ArchiveError> {
+    let (own, copied) = (get_optional(source, CLAIM).await?, get_optional(target, CLAIM).await?);
+    if own.is_some() && own == copied && copied_ms(target).await?.is_some() {
+        return Ok(());
+    }
+    Err(ArchiveError::Lost(format!(
+        "{} is not a copy of this cluster's archive: give `stator archive copy` an empty location that all nodes can \
+         reach",
+        target.objects.location()
+    )))
+}
+
+pub(crate) async fn run(node: Arc<Node>, archive: Arc<Archive>, metrics: Metrics) {
+    let environment = node.environment();
+    let schedule = || node.catalog().section::<ClusterBackup>().copy.clone().filter(|_| node.leads_catalog());
+    loop {
+        environment.sleep(POLL_INTERVAL).await;
+        let started_ms = environment.clock.wall_ms();
+        let due = schedule().filter(|copy| copy.is_due(started_ms));
+        let Some(CopySchedule { location, interval_ms, .. }) = due else { continue };
+        let obsolete = async {
+            while schedule().is_some_and(|copy| copy.location == location) {
+                environment.sleep(POLL_INTERVAL).await;
+            }
+        };
+        let mut obsolete = pin!(obsolete);
+        let result = tokio::select! {
+            biased;
+            () = &mut obsolete => continue,
+            result = copy_once(&node, &archive, &location, started_ms, &metrics) => result,
+        };
+        match &result {
+            Ok(()) => tracing::debug!(copy = %location, "updated the archive's copy"),
+            Err(error @ ArchiveError::NotYet(_)) => {
+                tracing::debug!(copy = %location, %error, "the archive's copy has to wait");
+                continue;
+            }
+            Err(error) => {
+                tracing::warn!(copy = %location, %error, "cannot update the archive's copy; will retry");
+                metrics.copy_failures.inc();
+            }
+        }
+        let result: Result<u64, String> =
+            result.map(|()| started_ms).map_err(|error| error.to_string().chars().take(FAILURE_CHARS_MAX).collect());
+        let has_failed = result.is_err();
+        let report = ClusterBackupChange::Copied { location: location.clone(), result };
+        if change_catalog(&node, report.into()).await.is_err() || has_failed {
+            environment.timeout(RETRY_DELAY_MAX.min(Duration::from_millis(interval_ms)), obsolete).await;
+        }
+    }
+}
+
+async fn copy_once(
+    node: &Node,
+    archive: &Archive,
+    location: &str,
+    started_ms: u64,
+    metrics: &Metrics,
+) -> Result<(), ArchiveError> {
+    // The lease keeps a cluster that runs on a copy of the data directories away from the archive's copy too.
+    let has_files = !node.catalog().archive.chains.is_empty();
+    if has_files {
+        archive.check_writable().await?
+    } else {
+        archive.check().await?
+    }
+    let target = archive.store_at(Some(location))?;
+    let (source, environment, copied_bytes) = (&archive.store, node.environment(), &metrics.copied_bytes);
+    let pass = Pass { source, target: &target, environment, copied_bytes };
+    pass.copy(started_ms).await?;
+    // Without chains the cluster holds no lease. Its catalog may then be an old one, and must not decide on deletions.
+    if !has_files {
+        return Ok(());
+    }
+    archive.check_writable().await?;
+    let catalog = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await;
+    let catalog = catalog.ok_or(ArchiveError::NotYet("the catalog has no leader"))?;
+    pass.expire(&catalog).await
+}
+
+/// One update of the copy.
+pub(crate) struct Pass<'a> {
+    pub source: &'a Store,
+    pub target: &'a Store,
+    pub environment: &'a Environment,
+    pub copied_bytes: &'a Counter,
+}
+
+async fn list(store: &Store, prefixes: &[&str]) -> Result<Listing, ArchiveError> {
+    let mut listing = Listing::new();
+    for prefix in prefixes {
+        let objects = store.list(prefix).await?;
+        listing.extend(objects.into_iter().map(|object| (object.key, object.bytes)));
+    }
+    Ok(listing)
+}
+
+impl Pass<'_> {
+    /// Copies the files that the target lacks. A damaged file is skipped, and fails the pass at its end.
+    pub async fn copy(&self, started_ms: u64) -> Result<(), ArchiveError> {
+        check_target(self.source, self.target).await?;
+        // List each kind of file before the kinds that it refers to, because they were written before it.
+        let mut listed = list(self.source, &[MANIFESTS]).await?;
+        listed.extend(self.list_data().await?);
+        listed.extend(list(self.source, &[DIVERGED_MARKERS, SNAPSHOTS, CODE]).await?);
+        let mut copied = list(self.target, &[MANIFESTS, DATA, DIVERGED_MARKERS, SNAPSHOTS, CODE]).await?;
+        // A chain's manifest is the only file that is rewritten.
+        listed.retain(|key, bytes| copied.get(key) != Some(&*bytes) || key.ends_with("/chain.json"));
+        let mut keys: Vec<String> = listed.into_keys().collect();
+        keys.sort_by_cached_key(|key| copy_order(key));
+        let mut damage = None;
+        for key in keys {
+            match self.copy_file(&key, &mut copied).await {
+                Err(error) if error.is_permanent() => damage = damage.or(Some(error)),
+                other => other?,
+            }
+        }
+        match damage {
+            Some(error) => Err(error),
+            None => write_marker(self.target, started_ms).await,
+        }
+    }
+
+    /// Lists the data files. A listing is not atomic, and may have the end marker of a partition's log without its last
+    /// segment. So it is repeated until all its markers existed before it began.
+    async fn list_data(&self) -> Result<Listing, ArchiveError> {
+        let mut previous = Listing::new();
+        for _ in 0..LISTINGS_MAX {
+            let listed = list(self.source, &[DATA]).await?;
+            if listed.keys().all(|key| !key.contains("/retired-") || previous.contains_key(key)) {
+                return Ok(listed);
+            }
+            previous = listed;
+        }
+        Err(ArchiveError::NotYet("partitions are being split or merged"))
+    }
+
+    /// Verifies one file, copies it if the target has all files that it refers to, and reads it back.
+    async fn copy_file(&self, key: &str, copied: &mut Listing) -> Result<(), ArchiveError> {
+        // The file may have expired since the listing.
+        let Some(stored) = get_optional(self.source, key).await? else { return Ok(()) };
+        let (name, bytes) = (key.to_owned(), stored.clone());
+        let needed = files::blocking(self.environment, key, move || verify(&name, &bytes)).await?;
+        let lacking = needed.into_iter().find(|needed| !copied.contains_key(needed));
+        if let Some(lacking) = lacking {
+            return match get_optional(self.source, key).await? {
+                Some(_) => Err(unreadable(key, damaged(format!("it needs {lacking}, which is missing or damaged")))),
+                None => Ok(()),
+            };
+        }
+        if copied.contains_key(key) && get_optional(self.target, key).await?.as_ref() == Some(&stored) {
+            return Ok(());
+        }
+        self.environment.throttle(stored.len(), Priority::Normal).await;
+        self.target.objects.put(key, stored.clone()).await?;
+        if get_optional(self.target, key).await?.as_ref() != Some(&stored) {
+            copied.remove(key);
+            self.target.objects.delete(key).await?;
+            return Err(unreadable(key, damaged("its copy differs from the bytes that were written")));
+        }
+        self.copied_bytes.inc_by(stored.len() as u64);
+        copied.insert(key.to_owned(), stored.len() as u64);
+        Ok(())
+    }
+
+    /// Deletes the files that the source no longer has and that `catalog` does not need. A file that the source has
+    /// lost therefore stays in the copy.
+    pub async fn expire(&self, catalog: &Catalog) -> Result<(), ArchiveError> {
+        let in_source = list(self.source, &[MANIFESTS, DATA, SNAPSHOTS, CODE]).await?;
+        for prefix in [MANIFESTS, DATA] {
+            let copied = list(self.target, &[prefix]).await?;
+            for key in expired_keys(&copied, &in_source, catalog) {
+                self.target.objects.delete(&key).await?;
+            }
+        }
+        let names = files::snapshot_names(self.target).await?;
+        let mut expired = files::expired_snapshots(&names, catalog, self.environment.clock.wall_ms());
+        expired.retain(|name| !in_source.contains_key(&name.key()));
+        if expired.is_empty() {
+            return Ok(());
+        }
+        for name in expired {
+            self.target.objects.delete(&name.key()).await?;
+        }
+        for key in UnusedCode::find(self.target).await?.keys {
+            if !in_source.contains_key(&key) {
+                self.target.objects.delete(&key).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Splits the key of a manifest or data file into its chain's folder, `TABLE/CHAIN`, and the rest.
+fn split_chain(key: &str) -> Option<(&str, &str)> {
+    let path = key.strip_prefix(MANIFESTS).or(key.strip_prefix(DATA))?;
+    let (end, _) = path.match_indices('/').nth(1)?;
+    Some((&path[..end], &path[end + 1..]))
+}
+
+/// Returns the sort key by which files are copied, so that an interrupted pass leaves a state that the archive could
+/// have had. Markers that restrict restores come first, and then the metadata, so that no item arrives before its
+/// table's policy. A partition's log and its end marker precede its successors, which have higher ids.
+fn copy_order(key: &str) -> (u8, u64, bool) {
+    let name = split_chain(key).map_or("", |(_, name)| name);
+    let end_marker = name.strip_prefix("retired-");
+    let partition = end_marker.unwrap_or(name).split(['/', '-']).next().and_then(|id| id.parse::<u64>().ok());
+    match partition {
+        _ if key.starts_with(CODE) => (1, 0, false),
+        _ if key.starts_with(SNAPSHOTS) => (2, 0, false),
+        _ if key.starts_with(MANIFESTS) => (4, 0, false),
+        Some(partition) => (3, partition, end_marker.is_some()),
+        None => (0, 0, false),
+    }
+}
+
+/// Verifies a file's checksum, and returns the keys of the files that it refers to. Markers have no content.
+fn verify(key: &str, stored: &Bytes) -> Result<Vec<String>, FileError> {
+    if key.starts_with(MANIFESTS) {
+        let manifest = Manifest::decode(stored)?;
+        let keys: Vec<String> = manifest.files().map(|(key, _)| key).collect();
+        return Ok(keys);
+    }
+    if key.starts_with(SNAPSHOTS) || key.starts_with(CODE) {
+        return Ok(file::verify(stored)?.code.into_iter().collect());
+    }
+    if let Some((_, sha256)) = key.rsplit_once('-').filter(|(_, hash)| hash.len() == 64 && key.starts_with(DATA)) {
+        File { sha256: sha256.to_owned(), bytes: stored.len() as u64 }.check(stored)?;
+    }
+    Ok(Vec::new())
+}
+
+/// Returns the copied files of the chains and backups that neither the source nor the catalog has any more.
+fn expired_keys(copied: &Listing, in_source: &Listing, catalog: &Catalog) -> Vec<String> {
+    let inventory = &catalog.archive;
+    let known: Vec<String> = inventory.chains.values().map(|chain| Folder::from(&**chain).data()).collect();
+    let chains: BTreeSet<&str> =
+        known.iter().chain(in_source.keys()).filter_map(|key| Some(split_chain(key)?.0)).collect();
+    let is_deleted_backup = |key: &str, name: &str| {
+        let id = name.strip_prefix("backup-").and_then(|name| name.strip_suffix(".json")?.parse::<JobId>().ok());
+        id.is_some_and(|id| !inventory.backups.contains_key(&id)) && !in_source.contains_key(key)
+    };
+    let is_expired = |key: &str| {
+        split_chain(key).is_some_and(|(chain, name)| !chains.contains(chain) || is_deleted_backup(key, name))
+    };
+    copied.keys().filter(|key| is_expired(key)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_copied_after_the_files_that_they_depend_on() {
+        let ordered = [
+            "data/t/1/forked-5",
+            "metadata/code/a-b",
+            "metadata/snapshots/1",
+            "data/t/1/9/log-1",
+            "data/t/1/retired-9-1",
+            "data/t/1/10/log-1",
+            "manifests/t/1/chain.json",
+        ];
+        assert!(ordered.is_sorted_by(|a, b| copy_order(a) < copy_order(b)));
+    }
+}

@@ -1,0 +1,40 @@
+//! Cluster backups (`docs/design/cluster-backup.md`): writes snapshots of the metadata to the archive, restores a whole
+//! cluster, and copies the archive to a second one.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod admin;
+mod copy;
+mod files;
+mod metrics;
+mod plan;
+mod restore;
+pub mod status;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use admin::ClusterBackups;
+pub use files::verify_metadata;
+
+use metrics::Metrics;
+use prometheus_client::registry::Registry;
+use stator_backup_service::Archive;
+use stator_cluster::Node;
+use stator_lambda_service::StoredCode;
+use std::{sync::Arc, time::Duration};
+
+/// Timeout for reading or writing one zip file in the cluster.
+const CODE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Starts the tasks that write the metadata and copy the archive. They work only on the catalog's leader.
+pub fn start_jobs(node: &Arc<Node>, archive: &Arc<Archive>, registry: &mut Registry) {
+    let metrics = Metrics::new(registry);
+    metrics::register_copy_lag(node, registry);
+    node.run("metadata snapshots", writer::run(node.clone(), archive.clone(), metrics.clone()));
+    node.run("archive copy", copy::run(node.clone(), archive.clone(), metrics));
+}
+
+fn stored_code(node: &Arc<Node>) -> StoredCode {
+    StoredCode::new(node.partition_client(), node.clone(), node.environment().clone())
+}

@@ -1,0 +1,42 @@
+//! Metrics of the metadata snapshots and of the archive's copy.
+
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, counter::Counter, gauge::ConstGauge},
+    registry::Registry,
+};
+use stator_cluster::Node;
+use stator_cluster_backup_state::ClusterBackup;
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+};
+
+stator_environment::metrics! {
+    #[derive(Clone)]
+    pub(crate) struct Metrics in "stator_archive" {
+        pub metadata_snapshots: Counter => "Snapshots of the cluster's metadata that this node wrote to the archive",
+        pub copied_bytes: Counter => "Bytes that this node wrote to the archive's copy",
+        pub copy_failures: Counter => "Passes of this node that failed to update the archive's copy",
+    }
+}
+
+pub(crate) fn register_copy_lag(node: &Arc<Node>, registry: &mut Registry) {
+    registry.sub_registry_with_prefix("stator_archive").register_collector(Box::new(CopyLag(Arc::downgrade(node))));
+}
+
+/// Reads the catalog on each scrape, so that every node reports the lag even if no node is copying.
+#[derive(Debug)]
+struct CopyLag(Weak<Node>);
+
+impl Collector for CopyLag {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let Some(node) = self.0.upgrade() else { return Ok(()) };
+        let (catalog, now_ms) = (node.catalog(), node.environment().clock.wall_ms());
+        let lag_ms = catalog.section::<ClusterBackup>().copy.as_ref().map_or(0, |copy| copy.lag_ms(now_ms));
+        let help = "How far the archive's copy is behind the archive at most; 0 if there is no copy";
+        let gauge = ConstGauge::new(lag_ms as f64 / 1_000.0);
+        gauge.encode(encoder.encode_descriptor("copy_lag_seconds", help, None, MetricType::Gauge)?)
+    }
+}

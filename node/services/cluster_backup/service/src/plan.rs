@@ -1,0 +1,159 @@
+//! Finds, in an archive's files, everything that the restore of a cluster needs, and lists the parts that are missing.
+
+use crate::{copy::copied_ms, files};
+use stator_admin_common::text;
+use stator_backup_service::{ArchiveError, Restorable, Store, restored_partitions_of};
+use stator_catalog::{Catalog, TableDescription};
+use stator_cluster_backup_state::{
+    ClusterBackup, Snapshot,
+    layout::{self, CODE, NoSnapshot, code_key},
+};
+use stator_environment::Environment;
+use std::collections::BTreeMap;
+
+/// The files from which one table is restored.
+pub(crate) struct TableSource {
+    pub manifest: String,
+    /// The table's point in time. It is before the cluster's if the archive has no later state of the table.
+    pub at_ms: u64,
+    pub partitions: u64,
+    pub is_backup: bool,
+}
+
+pub(crate) struct Plan {
+    /// The point in time, in milliseconds since 1970.
+    pub at_ms: u64,
+    pub snapshot: Snapshot,
+    /// The fingerprint of the snapshot's key. Without one, the archive has no secrets and no code.
+    pub key_id: Option<String>,
+    pub tables: BTreeMap<String, TableSource>,
+    /// A line for each part of the cluster that cannot be restored.
+    pub missing: Vec<String>,
+}
+
+impl Plan {
+    /// Plans the restore to `requested_ms`, or to the latest time in the archive.
+    pub async fn new(
+        store: &Store,
+        environment: &Environment,
+        requested_ms: Option<u64>,
+    ) -> Result<Plan, ArchiveError> {
+        let location = store.objects.location();
+        let until_ms = match (copied_ms(store).await?, requested_ms) {
+            (Some(0), _) => return Err(ArchiveError::Lost(format!("the copy {location} was never completed"))),
+            (Some(copied_ms), Some(requested_ms)) if requested_ms > copied_ms => {
+                let copied = text::timestamp(copied_ms);
+                return Err(ArchiveError::Lost(format!("the copy {location} ends at {copied}: omit --time")));
+            }
+            (copied_ms, requested_ms) => requested_ms.or(copied_ms).unwrap_or(u64::MAX),
+        };
+        let names = files::snapshot_names(store).await?;
+        let name = layout::select(&names, until_ms).map_err(|reason| no_snapshot(&location, reason))?;
+        let (snapshot, key_id) = files::read_snapshot(store, environment, name).await?;
+        let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
+        for settings in &snapshot.tables {
+            let table = &settings.description;
+            match find_table(store, table, until_ms).await {
+                Ok(source) => drop(tables.insert(table.name.clone(), source)),
+                Err(error) if error.is_permanent() || matches!(error, ArchiveError::ClockSkew { .. }) => {
+                    missing.push(format!("table {}: {error}", table.name));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let latest_ms = tables.values().map(|source| source.at_ms).fold(name.at_ms, u64::max);
+        let mut plan = Plan { at_ms: requested_ms.unwrap_or(latest_ms), snapshot, key_id, tables, missing };
+        plan.add_missing_secrets(store).await?;
+        Ok(plan)
+    }
+
+    /// Counts the tables whose items an earlier attempt has failed to restore as missing.
+    pub fn skip_failed_tables(&mut self, catalog: &Catalog) {
+        for restore in catalog.archive.restores.values() {
+            if let Some(reason) = &restore.failure
+                && catalog.section::<ClusterBackup>().restore.is_some()
+                && self.tables.remove(&restore.table_name).is_some()
+            {
+                self.missing.push(format!("table {}: {reason}", restore.table_name));
+            }
+        }
+    }
+
+    async fn add_missing_secrets(&mut self, store: &Store) -> Result<(), ArchiveError> {
+        let snapshot = &self.snapshot;
+        let Some(key_id) = &self.key_id else {
+            let keys = snapshot.entities.iter().flat_map(|entity| entity.keys());
+            let keys = keys.map(|key| format!("access key {}", key.id));
+            let functions = snapshot.functions.iter().map(|settings| format!("function {}", settings.function.name));
+            let layers = snapshot.layers.names().map(|name| format!("layer {name}"));
+            let parts = keys.chain(functions).chain(layers);
+            self.missing.extend(parts.map(|part| format!("{part}: it was left out, because the archive has no key")));
+            return Ok(());
+        };
+        let stored = files::keys(store, CODE).await?;
+        let mut lost: Vec<String> = snapshot.code().iter().map(|code| code_key(code, key_id)).collect();
+        lost.retain(|key| !stored.contains(key));
+        lost.sort();
+        lost.dedup();
+        self.missing.extend(lost.iter().map(|key| format!("the code of a function or layer: {key} is missing")));
+        Ok(())
+    }
+}
+
+fn no_snapshot(location: &str, reason: NoSnapshot) -> ArchiveError {
+    ArchiveError::Lost(match reason {
+        NoSnapshot::Empty => format!(
+            "{location} has no metadata of a cluster. `stator archive list` shows the tables that `stator archive \
+             restore` can restore"
+        ),
+        NoSnapshot::Gap { next_ms } => format!(
+            "{location} does not have the cluster's metadata as of that time. The next time for which it does is {}",
+            text::timestamp(next_ms)
+        ),
+    })
+}
+
+/// Finds the latest state of `table` at or before `until_ms`. Never falls back to an older state because files are
+/// damaged, and never to an earlier table of the same name.
+async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> Result<TableSource, ArchiveError> {
+    let name = table.name.as_str();
+    let mut histories = store.histories(Some(name)).await?.remove(name).unwrap_or_default();
+    let (mut best, mut damage) = (None::<Restorable>, None::<ArchiveError>);
+    for key in store.manifests(Some(name)).await? {
+        let found = match store.restorable(&key).await {
+            Err(error) if error.is_permanent() => {
+                damage = Some(error);
+                continue;
+            }
+            found => found?,
+        };
+        let Some(found) = found.filter(|found| found.manifest.table.id == table.id) else { continue };
+        histories.add(&found);
+        if found.from_ms > until_ms {
+            continue;
+        }
+        damage = found.gap.clone().or(damage);
+        if found.from_ms <= found.until_ms && best.as_ref().is_none_or(|best| best.until_ms <= found.until_ms) {
+            best = Some(found);
+        }
+    }
+    if histories.is_ambiguous() {
+        let advice = "the archive has more than one history of it. See docs/backups.md#choose-a-history";
+        return Err(ArchiveError::Lost(advice.to_owned()));
+    }
+    let found = match (best, damage) {
+        (Some(found), damage) if damage.is_none() || found.until_ms >= until_ms => found,
+        (_, Some(damage)) => return Err(damage),
+        (_, None) => return Err(ArchiveError::Lost("it had no backup at that time".to_owned())),
+    };
+    store.chain_key(found.manifest.key.as_ref(), &found.key)?;
+    if until_ms < found.until_ms {
+        store.check_time(&found.manifest.folder(), until_ms).await?;
+    }
+    Ok(TableSource {
+        at_ms: found.until_ms.min(until_ms),
+        partitions: restored_partitions_of(&found.manifest) as u64,
+        is_backup: found.manifest.backup.is_some(),
+        manifest: found.key,
+    })
+}

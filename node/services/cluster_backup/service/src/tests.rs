@@ -1,0 +1,141 @@
+use crate::{
+    copy::{self, Pass},
+    files,
+    plan::Plan,
+};
+use bytes::Bytes;
+use prometheus_client::metrics::counter::Counter;
+use stator_archive::{File, Folder, Keyring, Manifest, PartitionFiles, SealedFile, layout::CLAIM};
+use stator_backup_service::{ArchiveError, Store};
+use stator_catalog::{
+    Catalog,
+    archive::{ArchiveChange, ChainId},
+    testing,
+};
+use stator_cluster_backup_state::{Snapshot, file, layout::SnapshotName};
+use stator_environment::Environment;
+use stator_objects::MemoryObjects;
+use std::{collections::BTreeSet, sync::Arc};
+
+fn store(name: &str) -> Store {
+    Store::new(Arc::new(MemoryObjects::new(name)), Arc::default(), Environment::system())
+}
+
+async fn put(store: &Store, key: &str, bytes: impl Into<Bytes>) {
+    store.objects.put(key, bytes.into()).await.expect("the write succeeds");
+}
+
+async fn keys(store: &Store, prefix: &str) -> BTreeSet<String> {
+    files::keys(store, prefix).await.expect("the listing succeeds")
+}
+
+/// An archive with one chain of the table `t` and one snapshot, and its prepared, empty copy.
+struct Fixture {
+    catalog: Catalog,
+    source: Store,
+    target: Store,
+    data_key: String,
+    manifest_key: String,
+}
+
+impl Fixture {
+    async fn new() -> Fixture {
+        let mut catalog = testing::cluster(1);
+        testing::active(&mut catalog, testing::spec("t"));
+        testing::done(&mut catalog, ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
+        let chain: ChainId = catalog.archive.last_chain;
+        let (source, target, folder) = (store("source"), store("target"), Folder::new("t", chain));
+        let label = folder.base_snapshot_prefix(1);
+        let sealed = SealedFile::new(|_| {}, &label, None);
+        let base_file = File::from(&sealed.file);
+        let (data_key, manifest_key) = (format!("{label}{}", base_file.sha256), folder.manifest(None));
+        let part = PartitionFiles {
+            partition: 1,
+            token: 0,
+            after: Default::default(),
+            copied_at: Default::default(),
+            base_files: vec![base_file],
+            segments: Vec::new(),
+        };
+        let manifest = Manifest {
+            table: testing::description_of_t(&catalog),
+            chain,
+            is_continuous: false,
+            key: None,
+            from_ms: 1,
+            backup: None,
+            parts: vec![part],
+            successors: Vec::new(),
+        };
+        let name = SnapshotName { at_ms: 5, since_ms: 5, previous_ms: 0 }.key();
+        let content = Snapshot::capture(&catalog).encode();
+        let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
+        put(&source, CLAIM, "claim").await;
+        put(&source, &name, snapshot.expect("no key is needed")).await;
+        put(&source, &data_key, sealed.bytes).await;
+        put(&source, &manifest_key, manifest.encode()).await;
+        copy::prepare(&source, &target).await.expect("the target is empty");
+        Fixture { catalog, source, target, data_key, manifest_key }
+    }
+
+    /// Runs one pass, and returns the number of bytes that it has copied.
+    async fn pass(&self, catalog: &Catalog) -> Result<u64, ArchiveError> {
+        let (environment, copied_bytes): (Environment, Counter) = (Environment::system(), Counter::default());
+        let pass =
+            Pass { source: &self.source, target: &self.target, environment: &environment, copied_bytes: &copied_bytes };
+        pass.copy(10).await?;
+        pass.expire(catalog).await?;
+        Ok(copied_bytes.get())
+    }
+}
+
+#[tokio::test]
+async fn second_pass_copies_nothing_if_the_archive_is_unchanged() {
+    let fixture = Fixture::new().await;
+    assert!(fixture.pass(&fixture.catalog).await.is_ok_and(|bytes| bytes > 0));
+    assert!(keys(&fixture.target, "").await.is_superset(&keys(&fixture.source, "").await));
+    assert!(fixture.pass(&fixture.catalog).await.is_ok_and(|bytes| bytes == 0));
+}
+
+#[tokio::test]
+async fn damaged_file_and_its_manifest_are_not_copied_and_the_copy_stays_incomplete() {
+    let fixture = Fixture::new().await;
+    put(&fixture.source, &fixture.data_key, "other").await;
+    assert!(fixture.pass(&fixture.catalog).await.is_err_and(|error| error.is_damage()));
+    let copied = keys(&fixture.target, "").await;
+    assert!(!copied.contains(&fixture.data_key) && !copied.contains(&fixture.manifest_key));
+    assert!(Plan::new(&fixture.target, &Environment::system(), None).await.is_err());
+}
+
+#[tokio::test]
+async fn copy_keeps_a_chain_until_neither_the_archive_nor_the_catalog_has_it() {
+    let (fixture, without_chain) = (Fixture::new().await, testing::cluster(1));
+    fixture.pass(&without_chain).await.expect("the pass succeeds");
+    for prefix in ["manifests/", "data/"] {
+        fixture.source.delete_all(prefix).await.expect("the deletion succeeds");
+    }
+    fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
+    let copied = keys(&fixture.target, "").await;
+    assert!(copied.contains(&fixture.data_key) && copied.contains(&fixture.manifest_key));
+    fixture.pass(&without_chain).await.expect("the pass succeeds");
+    assert!(keys(&fixture.target, "data/").await.is_empty() && keys(&fixture.target, "manifests/").await.is_empty());
+}
+
+#[tokio::test]
+async fn copy_refuses_the_archive_itself_a_used_location_and_a_replaced_archive() {
+    let (fixture, used) = (Fixture::new().await, store("used"));
+    put(&used, "photo", "x").await;
+    assert!(copy::prepare(&fixture.source, &fixture.source).await.is_err());
+    assert!(copy::prepare(&fixture.source, &used).await.is_err());
+    put(&fixture.source, CLAIM, "new claim").await;
+    assert!(fixture.pass(&fixture.catalog).await.is_err());
+}
+
+#[tokio::test]
+async fn plan_names_a_table_without_backup_and_refuses_a_time_after_the_copy() {
+    let (fixture, environment) = (Fixture::new().await, Environment::system());
+    fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
+    let plan = Plan::new(&fixture.target, &environment, None).await.expect("the copy has a snapshot");
+    assert_eq!((plan.at_ms, plan.missing), (5, vec!["table t: it had no backup at that time".to_owned()]));
+    assert!(Plan::new(&fixture.target, &environment, Some(11)).await.is_err());
+}

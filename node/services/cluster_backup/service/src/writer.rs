@@ -1,0 +1,212 @@
+//! Writes a snapshot to the archive whenever the cluster's metadata has changed, and deletes expired snapshots.
+
+use crate::{
+    CODE_TIMEOUT,
+    files::{self, UnusedCode},
+    metrics::Metrics,
+    stored_code,
+};
+use bytes::Bytes;
+use stator_backup_service::{Archive, ArchiveError};
+use stator_catalog::Catalog;
+use stator_cluster::Node;
+use stator_cluster_backup_state::{
+    ClusterBackup, FORMAT, Snapshot, file,
+    layout::{CODE, SnapshotName, code_key},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::sync::Mutex;
+
+/// The pause after a comparison of the metadata. It bounds the work while the catalog changes often.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a write grows by a millisecond for each this many bytes, which limits snapshots to about 1 MB/s.
+const BYTES_PER_MS: u64 = 1_000;
+/// How often a node checks whether it has become the catalog's leader, and how soon it retries after an error.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// Returns whether the cluster's metadata is backed up. That starts with the first backup of a table, like the
+/// archive's lease. A partly restored cluster is not backed up, because its snapshot would look complete.
+pub(crate) fn is_backed_up(catalog: &Catalog) -> bool {
+    let uses_archive = !catalog.archive.chains.is_empty() || !catalog.archive.schedules.is_empty();
+    uses_archive && catalog.format() >= FORMAT && catalog.section::<ClusterBackup>().restore.is_none()
+}
+
+struct Writer {
+    node: Arc<Node>,
+    archive: Arc<Archive>,
+    metrics: Metrics,
+    /// Held while files are written or code is deleted, so that no new snapshot refers to code that is being deleted.
+    lock: Mutex<()>,
+}
+
+/// The latest snapshot in the archive.
+#[derive(Default)]
+struct Latest {
+    at_ms: u64,
+    /// `None` if there is no snapshot, or if it is unreadable or has another key, so that a new one is needed.
+    snapshot: Option<Arc<Snapshot>>,
+}
+
+pub(crate) async fn run(node: Arc<Node>, archive: Arc<Archive>, metrics: Metrics) {
+    let writer = Writer { node, archive, metrics, lock: Mutex::new(()) };
+    futures::future::join(writer.write_changes(), writer.expire_periodically()).await;
+}
+
+impl Writer {
+    fn is_active(&self) -> bool {
+        self.node.leads_catalog() && is_backed_up(&self.node.catalog())
+    }
+
+    async fn write_changes(&self) {
+        let environment = self.node.environment();
+        // `failing_since_ms` is the time of the first change that could not be written.
+        let (mut latest, mut compared, mut failing_since_ms) = (None::<Latest>, None::<u64>, None::<u64>);
+        loop {
+            let (catalog, now_ms) = (self.node.catalog(), environment.clock.wall_ms());
+            let revision = catalog.revision();
+            if !self.is_active() {
+                (latest, compared, failing_since_ms) = (None, None, None);
+            } else if compared != Some(revision) {
+                let since_ms = *failing_since_ms.get_or_insert(now_ms);
+                match self.write_if_changed(&mut latest, catalog, (since_ms, now_ms)).await {
+                    Ok(bytes) => {
+                        (compared, failing_since_ms) = (Some(revision), None);
+                        environment.sleep(PAUSE + Duration::from_millis(bytes / BYTES_PER_MS)).await;
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot write the cluster's metadata to the archive; will retry");
+                        self.archive.record_failure(&error);
+                        // The failed write may have taken effect, so list the snapshots again.
+                        latest = None;
+                        environment.sleep(POLL_INTERVAL).await;
+                        continue;
+                    }
+                }
+            }
+            let has_changed = |catalog: &Catalog| catalog.revision() != revision;
+            self.node.wait_for_catalog(has_changed, self.node.deadline(POLL_INTERVAL)).await;
+        }
+    }
+
+    /// Writes a snapshot of `catalog` unless it equals the latest one. Returns the size of the new snapshot, or 0.
+    async fn write_if_changed(
+        &self,
+        latest: &mut Option<Latest>,
+        catalog: Arc<Catalog>,
+        (since_ms, now_ms): (u64, u64),
+    ) -> Result<u64, ArchiveError> {
+        let (environment, key_id) = (self.node.environment(), self.archive.store.keys.key_id());
+        let previous = match latest.take() {
+            Some(previous) => previous,
+            None => self.read_latest().await?,
+        };
+        let (has_key, stored) = (key_id.is_some(), previous.snapshot.clone());
+        let capture = move || {
+            let snapshot = Snapshot::capture(&catalog);
+            let snapshot = if has_key { snapshot } else { snapshot.without_secrets() };
+            Ok((stored.as_deref() != Some(&snapshot)).then(|| (Bytes::from(snapshot.encode()), snapshot)))
+        };
+        let Some((content, snapshot)) = files::blocking(environment, "the metadata", capture).await? else {
+            *latest = Some(previous);
+            return Ok(0);
+        };
+        self.archive.check_encryption()?;
+        self.archive.check_writable().await?;
+        let _writing = self.lock.lock().await;
+        let code = match key_id {
+            Some(key_id) => self.write_code(&snapshot, key_id).await?,
+            None => BTreeSet::new(),
+        };
+        let (at_ms, bytes) = (now_ms.max(previous.at_ms.saturating_add(1)), content.len() as u64);
+        self.put(&SnapshotName { at_ms, since_ms, previous_ms: previous.at_ms }.key(), content, code).await?;
+        self.metrics.metadata_snapshots.inc();
+        tracing::debug!(at_ms, bytes, "wrote the cluster's metadata to the archive");
+        *latest = Some(Latest { at_ms, snapshot: Some(Arc::new(snapshot)) });
+        Ok(bytes)
+    }
+
+    async fn read_latest(&self) -> Result<Latest, ArchiveError> {
+        let store = &self.archive.store;
+        self.archive.check().await?;
+        let Some(name) = files::snapshot_names(store).await?.pop() else { return Ok(Latest::default()) };
+        let snapshot = match files::read_snapshot(store, self.node.environment(), name).await {
+            Ok((snapshot, key_id)) => (key_id.as_deref() == store.keys.key_id()).then(|| Arc::new(snapshot)),
+            Err(error) if error.is_permanent() => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Latest { at_ms: name.at_ms, snapshot })
+    }
+
+    /// Writes the snapshot's zip files that the archive lacks. Returns the object keys of all its zip files.
+    async fn write_code(&self, snapshot: &Snapshot, key_id: &str) -> Result<BTreeSet<String>, ArchiveError> {
+        let needed: BTreeMap<String, [u8; 32]> =
+            snapshot.code().iter().map(|code| (code_key(code, key_id), code.sha256)).collect();
+        let (stored, source) = (files::keys(&self.archive.store, CODE).await?, stored_code(&self.node));
+        for (key, sha256) in &needed {
+            if stored.contains(key) {
+                continue;
+            }
+            // If the cluster has lost the code, the snapshot is still written, and `verify` and a restore report it.
+            match source.read(*sha256, self.node.deadline(CODE_TIMEOUT)).await? {
+                Some(zip) => self.put(key, zip, BTreeSet::new()).await?,
+                None => tracing::warn!(file = %key, "cannot back up the code of a function, because it is not stored"),
+            }
+        }
+        Ok(needed.into_keys().collect())
+    }
+
+    async fn put(&self, key: &str, content: Bytes, code: BTreeSet<String>) -> Result<(), ArchiveError> {
+        let environment = self.node.environment();
+        let (name, keys, random) = (key.to_owned(), self.archive.store.keys.clone(), environment.random.clone());
+        let seal = move || file::seal(&name, &content, code, &keys, |bytes| random.fill(bytes));
+        let sealed = files::blocking(environment, key, seal).await?;
+        self.archive.check_writable().await?;
+        self.archive.store.objects.put(key, sealed).await?;
+        Ok(())
+    }
+
+    async fn expire_periodically(&self) {
+        loop {
+            self.node.environment().sleep(EXPIRY_INTERVAL).await;
+            if self.is_active()
+                && let Err(error) = self.expire().await
+            {
+                self.archive.record_failure(&error);
+            }
+        }
+    }
+
+    async fn expire(&self) -> Result<(), ArchiveError> {
+        let store = &self.archive.store;
+        let names = files::snapshot_names(store).await?;
+        let expired = files::expired_snapshots(&names, &self.node.catalog(), self.node.environment().clock.wall_ms());
+        if expired.is_empty() {
+            return Ok(());
+        }
+        for name in &expired {
+            self.delete(&name.key()).await?;
+        }
+        // Search without the lock first, because that may read thousands of headers.
+        let mut unused = UnusedCode::find(store).await?;
+        let _deleting = self.lock.lock().await;
+        unused.update(store).await?;
+        for key in &unused.keys {
+            self.delete(key).await?;
+        }
+        tracing::info!(snapshots = expired.len(), code_files = unused.keys.len(), "deleted expired metadata files");
+        Ok(())
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ArchiveError> {
+        self.archive.check_writable().await?;
+        if !self.is_active() {
+            return Err(ArchiveError::NotYet("this node no longer leads the catalog"));
+        }
+        Ok(self.archive.store.objects.delete(key).await?)
+    }
+}

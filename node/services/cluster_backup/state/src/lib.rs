@@ -1,0 +1,24 @@
+//! The pure part of cluster backups: the [`Snapshot`] of a cluster's metadata, its files in the archive, the catalog
+//! changes that restore it, and the catalog section. See `docs/design/cluster-backup.md`.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
+
+pub mod file;
+pub mod layout;
+pub mod replay;
+mod section;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+pub use section::{ClusterBackup, ClusterBackupChange, ClusterRestore, CopySchedule, RestoreOrigin, check_empty};
+pub use snapshot::{FunctionSettings, Snapshot, StreamMapping, TableSettings, code_of};
+
+/// The first cluster format with cluster backups.
+pub const FORMAT: u32 = 9;
+
+/// Enables this process to decode the catalog section of cluster backups. Idempotent.
+pub fn register() {
+    stator_catalog::section::register::<ClusterBackup>();
+}
