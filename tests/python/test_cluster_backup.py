@@ -1,0 +1,267 @@
+"""`stator archive restore-cluster` and `stator archive copy`: docs/backups.md."""
+
+import base64
+import json
+import shutil
+import time
+from types import SimpleNamespace
+
+import boto3
+import pytest
+
+from cluster import ROOT_KEY, ROOT_SECRET, wait_until
+from conftest import create_table
+from iam import allow, create_role, create_user, denied, deny, iam_client, policy
+from test_backup_commands import KEY, back_up, numbered, point_in_time, started, stator, warnings
+from test_backups import BY_G, TYPES, fill, items, recover
+from test_functions import invoke, zipped
+
+VARIABLE, CODE_MARKER = "variable-marker-7f3a", "code-marker-91bc"
+CODE = f"import os\n# {CODE_MARKER}\ndef handle(event, context):\n    return os.environ['TOKEN']\n"
+STREAM_READS = ["dynamodb:DescribeStream", "dynamodb:GetRecords", "dynamodb:GetShardIterator"]
+SCALED = {
+    "ServiceNamespace": "dynamodb",
+    "ResourceId": "table/ledger",
+    "ScalableDimension": "dynamodb:table:ReadCapacityUnits",
+}
+
+
+def lambda_of(cluster):
+    return boto3.client("lambda", **cluster._settings(0, 1, 60, {}))
+
+
+def create_tables(cluster, user):
+    client = cluster.client()
+    orders = create_table(
+        client,
+        "orders",
+        AttributeDefinitions=TYPES,
+        GlobalSecondaryIndexes=[BY_G],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+        Tags=[{"Key": "team", "Value": "shop"}],
+        DeletionProtectionEnabled=True,
+    )
+    client.update_time_to_live(TableName="orders", TimeToLiveSpecification={"Enabled": True, "AttributeName": "ttl"})
+    recover(client, "orders", RecoveryPeriodInDays=7)
+    stator(cluster.nodes[0], "tables", "accelerate", "orders")
+    capacity = {"ReadCapacityUnits": 500, "WriteCapacityUnits": 500}
+    ledger = create_table(client, "ledger", BillingMode="PROVISIONED", ProvisionedThroughput=capacity)
+    statement = deny("dynamodb:Scan", ledger["TableArn"]) | {"Principal": {"AWS": user.arn}}
+    client.put_resource_policy(ResourceArn=ledger["TableArn"], Policy=policy(statement))
+    cluster.auto_scaling().register_scalable_target(**SCALED, MinCapacity=500, MaxCapacity=900)
+    fill(client, "orders", range(30))
+    return orders["LatestStreamArn"]
+
+
+def create_function(cluster, stream):
+    functions = lambda_of(cluster)
+    role = create_role(cluster, allow(STREAM_READS, stream), allow("dynamodb:ListStreams"), name="worker")
+    layer = functions.publish_layer_version(LayerName="shared", Content={"ZipFile": zipped(shared="")})
+    functions.create_function(
+        FunctionName="worker",
+        Role=role,
+        Runtime="python3.12",
+        Handler="app.handle",
+        Code={"ZipFile": zipped(app=CODE)},
+        Environment={"Variables": {"TOKEN": VARIABLE}},
+        Layers=[layer["LayerVersionArn"]],
+        Timeout=30,
+        Publish=True,
+    )
+    functions.create_alias(FunctionName="worker", Name="live", FunctionVersion="1")
+    functions.put_function_event_invoke_config(FunctionName="worker", MaximumRetryAttempts=1)
+    functions.add_permission(
+        FunctionName="worker", StatementId="s", Action="lambda:InvokeFunction", Principal="sns.amazonaws.com"
+    )
+    mapping = functions.create_event_source_mapping(
+        FunctionName="worker", EventSourceArn=stream, StartingPosition="LATEST", BatchSize=7
+    )
+    return mapping["UUID"]
+
+
+def settings(cluster):
+    """Returns all settings as JSON values, without those that a restore changes."""
+    client, functions = cluster.client(), lambda_of(cluster)
+    orders, ledger = (client.describe_table(TableName=name)["Table"] for name in ("orders", "ledger"))
+    kept = ("KeySchema", "StreamSpecification", "DeletionProtectionEnabled", "TableArn")
+    recovery = client.describe_continuous_backups(TableName="orders")["ContinuousBackupsDescription"]
+    (target,) = cluster.auto_scaling().describe_scalable_targets(ServiceNamespace="dynamodb")["ScalableTargets"]
+    (mapping,) = functions.list_event_source_mappings()["EventSourceMappings"]
+    iam = iam_client(cluster).get_account_authorization_details(Filter=["User", "Group", "Role"])
+    found = {
+        "tables": [[table.get(name) for name in kept] for table in (orders, ledger)],
+        "capacity": ledger["ProvisionedThroughput"]["WriteCapacityUnits"],
+        "tags": client.list_tags_of_resource(ResourceArn=orders["TableArn"])["Tags"],
+        "ttl": client.describe_time_to_live(TableName="orders")["TimeToLiveDescription"]["AttributeName"],
+        "policy": client.get_resource_policy(ResourceArn=ledger["TableArn"])["Policy"],
+        "recovery": recovery["PointInTimeRecoveryDescription"].get("RecoveryPeriodInDays"),
+        "cache": stator(cluster.nodes[0], "tables", "list"),
+        "scaling": [target[name] for name in ("ResourceId", "MinCapacity", "MaxCapacity")],
+        "iam": [iam[name] for name in ("UserDetailList", "GroupDetailList", "RoleDetailList")],
+        "versions": functions.list_versions_by_function(FunctionName="worker")["Versions"],
+        "aliases": functions.list_aliases(FunctionName="worker")["Aliases"],
+        "permissions": functions.get_policy(FunctionName="worker")["Policy"],
+        "retries": functions.get_function_event_invoke_config(FunctionName="worker")["MaximumRetryAttempts"],
+        "layers": functions.list_layer_versions(LayerName="shared")["LayerVersions"],
+        "mapping": [mapping[name] for name in ("UUID", "BatchSize", "FunctionArn")],
+    }
+    return json.loads(json.dumps(found, default=str).replace(orders["LatestStreamArn"], "STREAM"))
+
+
+def wait_for_snapshot(cluster, archive):
+    """Waits until the archive has a snapshot with all changes so far."""
+    changed_ms = point_in_time().timestamp() * 1000
+
+    def is_written():
+        iam_client(cluster).tag_role(RoleName="worker", Tags=[{"Key": "step", "Value": str(time.time())}])
+        names = [path.name for path in archive.glob("metadata/snapshots/0*")]
+        return any(int(name.split("-")[0]) > changed_ms for name in names)
+
+    wait_until(is_written, description="a snapshot of the metadata")
+
+
+def populated(folder, keys):
+    cluster = started(folder, "--archive", folder / "archive", keys=keys)
+    try:
+        user = create_user(cluster, allow("dynamodb:*"), name="ada")
+        mapping = create_function(cluster, create_tables(cluster, user))
+    except BaseException:
+        cluster.kill()
+        raise
+    return cluster, user, mapping
+
+
+def without_step_tag(found):
+    """Removes the tag that `wait_for_snapshot` changes."""
+    for role in found["iam"][2]:
+        role.pop("Tags", None)
+    return found
+
+
+@pytest.fixture(scope="module")
+def lost(tmp_path_factory):
+    """The remains of a cluster with a key: only the copy of its archive, and the times and settings to compare with."""
+    folder = tmp_path_factory.mktemp("lost")
+    archive, copy = folder / "archive", folder / "copy"
+    copy.mkdir()
+    cluster, user, mapping = populated(folder, KEY)
+    try:
+        node, client = cluster.nodes[0], cluster.client()
+        wait_for_snapshot(cluster, archive)
+        before_ledger_backup = point_in_time()
+        back_up(node, "ledger")
+        assert "is not a copy" in stator(node, "archive", "copy", archive, exits=1)
+        stator(node, "archive", "copy", copy, "--every", "1s")
+        expected, moment = without_step_tag(settings(cluster)), point_in_time()
+        fill(client, "orders", range(30, 40))
+        iam_client(cluster).delete_access_key(UserName=user.name, AccessKeyId=user.access_key)
+        back_up(node, "orders")
+        wait_for_snapshot(cluster, archive)
+        written_ms = point_in_time().timestamp() * 1000
+        marker = copy / "stator-copy.json"
+        wait_until(lambda: json.loads(marker.read_text())["copied_ms"] > written_ms, description="the copy")
+        wait_until(lambda: "behind" in "".join(node.status()["notices"]), description="the lag in the status")
+        assert cluster.metric("stator_archive_copy_lag_seconds") > 0
+        assert cluster.metric("stator_archive_copied_bytes_total") > 0
+    finally:
+        cluster.kill()
+    shutil.rmtree(archive)
+    times = {"moment": moment.isoformat(), "before_ledger_backup": before_ledger_backup.isoformat()}
+    return SimpleNamespace(copy=copy, user=user, mapping=mapping, settings=expected, **times)
+
+
+@pytest.fixture
+def new_cluster(tmp_path):
+    clusters = []
+
+    def new_cluster(*more, keys=KEY):
+        clusters.append(started(tmp_path / f"new-{len(clusters)}", *more, keys=keys))
+        return clusters[-1]
+
+    yield new_cluster
+    for cluster in clusters:
+        cluster.kill()
+
+
+def restore(cluster, archive, *more, exits=0):
+    return stator(cluster.nodes[0], "archive", "restore-cluster", archive, *more, exits=exits)
+
+
+def contents(archive):
+    return b"".join(path.read_bytes() for path in archive.rglob("*") if path.is_file())
+
+
+def test_restore_from_the_copy_alone_brings_back_everything_as_of_one_time(lost, new_cluster):
+    cluster = new_cluster()
+    stator(cluster.nodes[0], "archive", "verify", lost.copy, STATOR_ARCHIVE_KEY=KEY)
+    assert not [
+        secret for secret in (lost.user.secret_key, VARIABLE, ROOT_SECRET) if secret.encode() in contents(lost.copy)
+    ]
+
+    refusal = restore(cluster, lost.copy, "--time", lost.before_ledger_backup, exits=1)
+    assert "table ledger: it had no backup at that time" in refusal
+    assert cluster.client().list_tables()["TableNames"] == []
+
+    output = restore(cluster, lost.copy, "--time", lost.moment)
+    assert lost.user.access_key in output and "revoke them again" in output and lost.mapping in output
+    assert ROOT_KEY not in output and "the cluster is restored" in output
+    assert items(cluster.client(), "orders") == items(cluster.client(), "orders", IndexName="by-g") == numbered(30)
+    wait_until(lambda: without_step_tag(settings(cluster))["recovery"], description="point-in-time recovery")
+    assert without_step_tag(settings(cluster)) == lost.settings
+
+    as_user = cluster.client(access_key=lost.user.access_key, secret_key=lost.user.secret_key)
+    assert as_user.scan(TableName="orders")["Count"] == 30
+    with denied():
+        as_user.scan(TableName="ledger")
+    functions = lambda_of(cluster)
+    assert invoke(functions, "worker:live")[1] == VARIABLE
+    wait_until(lambda: functions.get_event_source_mapping(UUID=lost.mapping)["State"] == "Disabled")
+    functions.update_event_source_mapping(UUID=lost.mapping, Enabled=True)
+    assert "not empty" in restore(cluster, lost.copy, exits=1)
+
+
+def test_failed_restore_gives_out_no_keys_and_continues_after_a_restart(lost, new_cluster, tmp_path):
+    archive = shutil.copytree(lost.copy, tmp_path / "damaged")
+    path = max((archive / "data" / "orders").rglob("log-*"), key=lambda path: path.stat().st_size)
+    intact = path.read_bytes()
+    path.write_bytes(bytes(len(intact)))
+    cluster = new_cluster()
+    node = cluster.nodes[0]
+    assert "failed: table orders" in restore(cluster, archive, exits=1)
+    assert iam_client(cluster).list_users()["Users"] == []
+
+    node.kill()
+    node.start().wait_ready()
+    assert "restore of this cluster is unfinished" in warnings(node)
+    path.write_bytes(intact)
+    assert lost.user.access_key not in restore(cluster, archive), "the key was deleted before the latest time"
+    assert items(cluster.client(), "orders") == numbered(40)
+    assert "restore of this cluster is unfinished" not in warnings(node)
+
+
+def test_restore_refuses_another_account(lost, new_cluster):
+    cluster = new_cluster("--account-id", "111111111111")
+    assert "--account-id 000000000000" in restore(cluster, lost.copy, exits=1)
+
+
+def test_archive_without_key_has_no_secrets_and_the_commands_report_that(new_cluster, tmp_path):
+    folder = tmp_path / "old"
+    old, user, _ = populated(folder, None)
+    try:
+        assert "leaves out secret access keys" in stator(old.nodes[0], "backup", "create", "ledger")
+        back_up(old.nodes[0], "orders")
+        assert "leave out secret access keys" in "".join(old.nodes[0].status()["notices"])
+        wait_for_snapshot(old, folder / "archive")
+    finally:
+        old.kill()
+    stored = contents(folder / "archive")
+    assert user.access_key.encode() in stored and not (folder / "archive" / "metadata" / "code").exists()
+    for secret in (user.secret_key.encode(), VARIABLE.encode(), CODE_MARKER.encode(), ROOT_SECRET.encode()):
+        assert secret not in stored and base64.b64encode(secret) not in stored
+
+    cluster = new_cluster(keys=None)
+    assert "nothing was changed" in restore(cluster, folder / "archive", exits=1)
+    output = restore(cluster, folder / "archive", "--allow-missing", exits=1)
+    assert f"missing: access key {user.access_key}" in output and "missing: function worker" in output
+    assert "is incomplete" in output and items(cluster.client(), "orders") == numbered(30)
+    assert iam_client(cluster).list_access_keys(UserName=user.name)["AccessKeyMetadata"] == []
