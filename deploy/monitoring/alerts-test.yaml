@@ -169,6 +169,21 @@ tests:
           - {labels: '{alertname="StatorBackupsLate", severity="ticket", table="orders"}', value: 1}
           - {labels: '{alertname="StatorBackupsLate", severity="ticket"}', value: 1}
 
+  - name: a daily copy of the archive fails once, and later falls more than an hour behind its schedule
+    interval: 1m
+    input_series:
+      - {series: 'stator_archive_copy_lag_seconds{job="stator", cluster="c", instance="1"}', values: 86400+60x90}
+      - {series: 'stator_archive_copy_interval_seconds{job="stator", cluster="c", instance="1"}', values: 86400x90}
+      - {series: 'stator_archive_copy_failures_total{job="stator", cluster="c", instance="1"}', values: 0x20 1x70}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 32m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="StatorArchiveCopyLate", severity="ticket"}', value: 1}
+
   - name: a stream grows towards its quota
     interval: 1m
     input_series:

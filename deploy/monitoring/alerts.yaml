@@ -79,6 +79,18 @@ groups:
             backups{{ with $labels.table }} of {{ . }}{{ end }}; run stator status for the cause"
           runbook: docs/operations.md#statorbackupslate
 
+      # Every node reports the lag. Failed passes are retried at least once a minute; a single one does not fire.
+      - alert: StatorArchiveCopyLate
+        expr: |
+          max by (cluster) (stator_archive_copy_lag_seconds - stator_archive_copy_interval_seconds) > 3600
+          or sum by (cluster) (rate(stator_archive_copy_failures_total[5m])) > 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The copy of the archive of cluster {{ $labels.cluster }} is late or failing; run stator status"
+          runbook: docs/operations.md#statorarchivecopylate
+
       # Records are retained for a day, so a partition at its quota rejects writes for hours.
       - alert: StatorStreamNearQuota
         expr: |

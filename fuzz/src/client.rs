@@ -208,7 +208,7 @@ pub fn policy(input: &[u8]) {
         } else {
             explain(&request, &Permissions::default(), Some(&policy))
         };
-        assert!(explanation.decision.is_err() || !policy.denies(&request), "a denied request was allowed");
+        assert!(explanation.decision.is_err() || !policy.denies(&request, false), "a denied request was allowed");
         assert_eq!(Policy::parse(text.trim_end(), kind), Ok(policy), "trimming whitespace changed the parsed policy");
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
     let key = |id: String| json!({ "accessKeyId": stator_iam::credential(catalog, &id).map(|_| &id) });
     let secret = |id: String| json!({ "id": join_secrets::find(catalog, &id).as_ref().map(join_secrets::id) });
     let mut fields = match name {
-        "CreateKey" => of(body, |call: calls::CreateKeyRequest| json!({ "description": call.description })),
+        "CreateKey" => of(body, create_key),
         "DisableKey" => of(body, |call: calls::DisableKeyRequest| key(call.access_key_id)),
         "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
         "RemoveNode" => of(body, |call: calls::RemoveNodeRequest| json!({ "node": call.id })),
@@ -141,6 +141,10 @@ fn console_parameters(name: &str, body: &[u8]) -> Value {
         "ListMappingLags" => of(body, |call: console::ListMappingLagsRequest| json!({ "functionName": call.function })),
         _ => Value::Null,
     }
+}
+
+fn create_key(calls::CreateKeyRequest { description, root }: calls::CreateKeyRequest) -> Value {
+    json!({ "description": description, "root": root })
 }
 
 /// Leaves out the value of a key, because it is part of an item.

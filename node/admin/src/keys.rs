@@ -6,8 +6,11 @@ use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status};
 use stator_catalog::{AccessKey, Catalog, Change, Secret};
 use stator_cluster::{ChangeError, Node};
 use stator_environment::Random;
-use stator_iam::{EntityKind, Iam, IamChange, Update};
-use stator_proto::admin::{CreateKeyReply, Key, key};
+use stator_iam::{
+    EntityKind, Iam, IamChange, Update,
+    replication::{OPERATOR_TOMBSTONE_BYTES_MAX, check_tombstones},
+};
+use stator_proto::admin::{CreateKeyReply, CreateKeyRequest, Key, key};
 use std::sync::Arc;
 use tonic::{Response, Status};
 
@@ -46,14 +49,17 @@ impl KeyPair {
     }
 }
 
-pub(crate) async fn create(node: &Node, description: String) -> RpcResult<CreateKeyReply> {
+pub(crate) async fn create(node: &Node, request: CreateKeyRequest) -> RpcResult<CreateKeyReply> {
+    let CreateKeyRequest { description, root } = request;
     let pair = KeyPair::generate(&*node.environment().random);
     if description.chars().count() > KEY_DESCRIPTION_MAX {
         return Err(Status::invalid_argument(format!(
             "the description must not exceed {KEY_DESCRIPTION_MAX} characters"
         )));
     }
-    pair.register(node, description, false).await.map_err(|error| change_error_status(&error))?;
+    check_tombstones(&node.catalog(), OPERATOR_TOMBSTONE_BYTES_MAX)
+        .map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
+    pair.register(node, description, root).await.map_err(|error| change_error_status(&error))?;
     // The key may have been adopted already.
     let key = list(&node.catalog()).into_iter().find(|key| key.access_key_id == pair.id);
     let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });

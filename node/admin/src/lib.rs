@@ -151,7 +151,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn create_key(&self, request: Request<CreateKeyRequest>) -> RpcResult<CreateKeyReply> {
-        keys::create(&self.node, request.into_inner().description).await
+        keys::create(&self.node, request.into_inner()).await
     }
 
     async fn disable_key(&self, request: Request<DisableKeyRequest>) -> RpcResult<DisableKeyReply> {

@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_iam::{Iam, Identity, session::Session};
-use stator_policy::{Action, Caller, Context, Denial, Keys, Kind, Layer, Permissions, Policy, Request, decide};
+use stator_policy::{
+    Action, Caller, Context, Denial, EVERY_VALUE, Keys, Kind, Layer, Permissions, Policy, Request, decide,
+};
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -101,10 +103,12 @@ impl Resource for String {
 /// The resource of actions that apply to no particular one, such as ListTables.
 pub const ANY_RESOURCE: &str = "*";
 
-/// Looks up a tag for [`Resource::tag`]. Condition keys ignore case, but a key with the same spelling is preferred.
+/// Looks up a tag for [`Resource::tag`], ignoring the case of its key as conditions do. Returns [`EVERY_VALUE`] if
+/// several spellings of the key have different values, because a new tag could otherwise hide a protected one.
 pub fn find_tag<'t>(tags: &'t BTreeMap<String, String>, key: &str) -> Option<&'t str> {
-    let ignoring_case = || tags.iter().find(|(other, _)| other.eq_ignore_ascii_case(key)).map(|(_, value)| value);
-    tags.get(key).or_else(ignoring_case).map(String::as_str)
+    let mut values = tags.iter().filter(|(other, _)| other.eq_ignore_ascii_case(key)).map(|(_, value)| value.as_str());
+    let first = values.next()?;
+    Some(if values.all(|value| value == first) { first } else { EVERY_VALUE })
 }
 
 /// An IAM role, given by its ARN. It need not exist.
@@ -272,7 +276,7 @@ impl Call<'_> {
         let request = self.policy_request(&signer.identity.caller, action, &denied.arn, &signer.owner, &context);
         let Permissions { identity, boundary, session } = &signer.identity.permissions;
         let own = identity.iter().chain(boundary).chain(session.iter().flatten()).map(|named| &named.policy);
-        let is_explicit = own.chain(&stored).any(|policy| policy.denies(&request));
+        let is_explicit = own.chain(&stored).any(|policy| policy.denies(&request, boundary.is_some()));
         self.record(action, is_explicit.then_some(denied), || None)
     }
 

@@ -58,7 +58,7 @@ pub use request_memory::RequestMemory;
 pub use serve::Port;
 pub use service::{ErrorReply, Handler, Service, Services, is_form, is_json, is_query, signed_service, target};
 pub use settings::{Authentication, Settings};
-pub use stator_policy::{Action, Context, Keys};
+pub use stator_policy::{Action, Context, EVERY_VALUE, Keys};
 pub use tls::{Tls, TlsSettings, provider};
 
 /// The parts of the pipeline that a server for a protocol other than HTTP needs.

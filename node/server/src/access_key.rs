@@ -8,13 +8,18 @@ use stator_cluster::Node;
 use stator_encryption::Encryption;
 use stator_environment::Random;
 use stator_iam::{EntityKind, Iam};
+use stator_storage::replace_file;
 use std::{
+    fs,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
 };
 
 /// Name of the file in the data directory that receives the root access key.
 pub const ROOT_FILE: &str = "root-access-key";
+/// An empty file that `stator dev` leaves in a data directory without a root key. It tells such a directory from one
+/// whose root key an operator has deleted.
+const ROOT_PENDING_FILE: &str = "root-key-pending";
 const ROOT_DESCRIPTION: &str = "created at first start";
 /// Identifies a root key of `stator dev`. It is stored in data directories, so it must not change.
 const DEVELOPMENT_DESCRIPTION: &str = "created by stator dev";
@@ -33,7 +38,8 @@ pub enum RootKey {
     Encrypted,
 }
 
-/// Creates the root access key if the cluster has no access keys, or if its only root keys are those of `stator dev`.
+/// Creates the root access key if the cluster has no access keys, or if it comes from `stator dev` and has no root key
+/// of `stator start`.
 ///
 /// A generated key is returned for printing only if the output is a terminal and logs are not JSON. Otherwise the
 /// output may end up in logs that others can read, so the key is written to a file in `data`, formatted by `shell`.
@@ -48,8 +54,9 @@ pub async fn ensure_root(
     // Count the users' keys too. Otherwise a root key that an operator has deleted would return with the next start.
     let users_have_keys = catalog.section::<Iam>().list(EntityKind::User).any(|user| !user.keys().is_empty());
     let roots = || catalog.access_keys().iter().filter(|key| key.is_root);
-    let replaces_development_root = roots().next().is_some() && roots().all(is_development_root);
-    if !replaces_development_root && (catalog.access_keys().iter().len() > 0 || users_have_keys) {
+    let is_from_development =
+        roots().all(is_development_root) && (roots().next().is_some() || data.join(ROOT_PENDING_FILE).exists());
+    if !is_from_development && (catalog.access_keys().iter().len() > 0 || users_have_keys) {
         if let Some(given) = given.filter(|given| catalog.access_keys().get(&given.id).is_none()) {
             tracing::warn!(
                 id = given.id,
@@ -59,9 +66,9 @@ pub async fn ensure_root(
         }
         if roots().next().is_none() {
             tracing::warn!(
-                "the cluster has access keys but no root key, so only users with IAM permissions can manage access; if \
-                 this data directory comes from `stator dev`, stop the node, run `stator dev --enforce-policies` on \
-                 the directory once, and the next `stator start` creates a root key"
+                "the cluster has access keys but no root key, so only users with IAM permissions can manage access; to \
+                 create one, run {}",
+                text::command("keys create --root", data)
             );
         }
         return Ok(RootKey::NotNeeded);
@@ -85,6 +92,24 @@ pub async fn ensure_root(
     };
     pair.register(node, ROOT_DESCRIPTION.to_owned(), true).await?;
     Ok(root)
+}
+
+/// Makes the next `stator start` create a root key if there is none, even if other access keys exist by then.
+pub(crate) fn mark_root_pending(node: &Node, data: &Path) -> Result<(), ServerError> {
+    if node.catalog().access_keys().iter().any(|key| key.is_root) {
+        return Ok(());
+    }
+    let path = data.join(ROOT_PENDING_FILE);
+    replace_file(&path, &[]).map_err(ServerError::io(format!("cannot write {}", path.display())))
+}
+
+/// Undoes [`mark_root_pending`]. Call this after [`ensure_root`].
+pub(crate) fn clear_root_pending(data: &Path) -> Result<(), ServerError> {
+    let path = data.join(ROOT_PENDING_FILE);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(ServerError::io(format!("cannot delete {}", path.display()))),
+    }
 }
 
 fn is_development_root(key: &AccessKey) -> bool {

@@ -309,6 +309,7 @@ async fn root_key(
     region: &str,
 ) -> Result<RootKey, ServerError> {
     if node_settings.clients.authentication == Authentication::Anyone {
+        access_key::mark_root_pending(node, &node_settings.data)?;
         return Ok(RootKey::NotNeeded);
     }
     let shell = |key: &KeyPair| aws_env_commands(endpoint_url, region, &key.id, &key.secret.0);
@@ -324,6 +325,7 @@ async fn root_key(
         let root_key = access_key::ensure_root(node, random, given, storage, shell).await?;
         // Delete these keys last, so that a crash cannot leave the cluster without a root key.
         access_key::delete_development_roots(node).await?;
+        access_key::clear_root_pending(&node_settings.data)?;
         root_key
     };
     let after = root_ids();

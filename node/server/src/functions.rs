@@ -51,8 +51,7 @@ pub fn open(
     runner_settings.secrets.extend(encryption.secret_files());
     let tmpfs = &encryption.functions_tmpfs;
     let memory_folder = encryption.master.is_some().then(|| MemoryFolder::create(tmpfs, &mut runner_settings));
-    let action = format!("cannot keep the code of functions in {} (--functions-tmpfs)", tmpfs.display());
-    let memory_folder = memory_folder.transpose().map_err(ServerError::io(action))?;
+    let memory_folder = memory_folder.transpose().map_err(|error| encryption.tmpfs_error(error))?;
     if let Some(identity) = node.catalog().identity() {
         runner_settings.region = identity.region.clone();
     }

@@ -13,8 +13,9 @@ use stator_archive::Keyring;
 use stator_backup_service::{Archive, ArchiveDeps};
 use stator_catalog::AcceleratorView;
 use stator_cluster::Node;
+use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects};
-use stator_objects::{FolderBuckets, FolderObjects, S3, S3Buckets, real_path};
+use stator_objects::{FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
@@ -38,6 +39,7 @@ pub struct ObjectStores {
     /// Files and folders that functions must not see.
     pub secrets: Vec<PathBuf>,
     buckets: Option<Arc<dyn Buckets>>,
+    buckets_location: BucketsLocation,
     buckets_are_default: bool,
     folders: Vec<PathBuf>,
 }
@@ -52,16 +54,16 @@ impl ObjectStores {
             ArchiveLocation::S3(location) => (None, Some(location.clone())),
         };
         let mut folders = Vec::from_iter(archive_folder.clone());
-        let buckets: Option<Arc<dyn Buckets>> =
-            match settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data))) {
-                BucketsLocation::None => None,
-                BucketsLocation::S3 => Some(Arc::new(S3Buckets::new(server(access)?, archive_in_s3))),
-                BucketsLocation::Folder(folder) => {
-                    check_outside_buckets(&folder, [&data].into_iter().chain(&access.archive_key_file))?;
-                    folders.push(folder.clone());
-                    Some(Arc::new(FolderBuckets::new(folder, archive_folder)))
-                }
-            };
+        let buckets_location = settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data)));
+        let buckets: Option<Arc<dyn Buckets>> = match buckets_location.clone() {
+            BucketsLocation::None => None,
+            BucketsLocation::S3 => Some(Arc::new(S3Buckets::new(server(access)?, archive_in_s3))),
+            BucketsLocation::Folder(folder) => {
+                check_outside_buckets(&folder, [&data].into_iter().chain(&access.archive_key_file))?;
+                folders.push(folder.clone());
+                Some(Arc::new(FolderBuckets::new(folder, archive_folder)))
+            }
+        };
         let tokens = ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"];
         let tokens = tokens.into_iter().filter_map(variable).map(PathBuf::from);
         let outside = folders.iter().filter(|folder| !folder.starts_with(&data)).cloned();
@@ -73,6 +75,7 @@ impl ObjectStores {
             access: access.clone(),
             secrets: access.archive_key_file.iter().cloned().chain(tokens).chain(outside).collect(),
             buckets,
+            buckets_location,
             buckets_are_default: settings.buckets.is_none(),
             folders,
         })
@@ -111,8 +114,12 @@ impl ObjectStores {
 
     /// Returns the buckets that clients may use.
     pub fn buckets(&self, node: &Arc<Node>) -> Arc<dyn Buckets> {
-        let single_node_only = self.buckets_are_default.then(|| Arc::downgrade(node));
-        Arc::new(AllowedBuckets { buckets: self.buckets.clone(), single_node_only })
+        Arc::new(AllowedBuckets {
+            buckets: self.buckets.clone(),
+            location: self.buckets_location.clone(),
+            is_default: self.buckets_are_default,
+            node: Arc::downgrade(node),
+        })
     }
 }
 
@@ -163,19 +170,69 @@ fn check_outside_buckets<'a>(
 
 struct AllowedBuckets {
     buckets: Option<Arc<dyn Buckets>>,
-    /// Set if the buckets are in the default local directory. Other nodes cannot see it, so it is allowed only with a
+    location: BucketsLocation,
+    /// Whether the buckets are in the default local directory. Other nodes cannot see it, so it is allowed only with a
     /// single storage node.
-    single_node_only: Option<Weak<Node>>,
+    is_default: bool,
+    node: Weak<Node>,
 }
 
 impl Buckets for AllowedBuckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
-        let node = self.single_node_only.as_ref().and_then(Weak::upgrade);
-        match &self.buckets {
-            Some(buckets) if node.is_none_or(|node| AcceleratorView(&node.catalog()).storage_nodes().count() <= 1) => {
-                buckets.open(bucket)
+        let node = self.node.upgrade().ok_or_else(|| ObjectError::Denied("the node has stopped".to_owned()))?;
+        let catalog = node.catalog();
+        let objects = match &self.buckets {
+            Some(buckets) if !self.is_default || AcceleratorView(&catalog).storage_nodes().count() <= 1 => {
+                buckets.open(bucket)?
             }
-            _ => Err(ObjectError::NoSuchBucket(format!("this cluster has no buckets: {NO_BUCKETS}"))),
+            _ => return Err(ObjectError::NoSuchBucket(format!("this cluster has no buckets: {NO_BUCKETS}"))),
+        };
+        // The archive's copy is set while the node runs, so `self.buckets` hides only the archive itself.
+        let Some(copy) = &catalog.section::<ClusterBackup>().copy else { return Ok(objects) };
+        let copy = copy.location.parse().map_err(ObjectError::Denied)?;
+        Ok(match prefix_in_bucket(copy, &self.location, &bucket.name) {
+            Some(prefix) => Arc::new(PrefixFilter::new(objects, &prefix)),
+            None => objects,
+        })
+    }
+}
+
+/// Returns the key prefix of `archive` in `bucket`. It is empty if the whole bucket is inside the archive, and `None`
+/// if the two do not overlap.
+fn prefix_in_bucket(archive: ArchiveLocation, buckets: &BucketsLocation, bucket: &str) -> Option<String> {
+    match (archive, buckets) {
+        (ArchiveLocation::S3(archive), BucketsLocation::S3) => {
+            archive.bucket().eq_ignore_ascii_case(bucket).then(|| archive.split().1)
+        }
+        (ArchiveLocation::Folder(archive), BucketsLocation::Folder(buckets)) => {
+            let (archive, bucket) = (real_path(&archive), real_path(&buckets.join(bucket)));
+            if bucket.starts_with(&archive) {
+                return Some(String::new());
+            }
+            Some(archive.strip_prefix(bucket).ok()?.to_string_lossy().into_owned())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_copy_is_found_only_in_the_buckets_that_overlap_it() {
+        for (copy, buckets, prefix) in [
+            ("s3://shop/a/copy", "s3://", Some("a/copy")),
+            ("s3://shop", "s3://", Some("")),
+            ("s3://other/copy", "s3://", None),
+            ("s3://shop/copy", "/missing/buckets", None),
+            ("/missing/buckets/shop/a/copy", "/missing/buckets", Some("a/copy")),
+            ("/missing/buckets/shop", "/missing/buckets", Some("")),
+            ("/missing", "/missing/buckets", Some("")),
+            ("/missing/buckets/shop-2", "/missing/buckets", None),
+        ] {
+            let found = prefix_in_bucket(copy.parse().unwrap(), &buckets.parse().unwrap(), "shop");
+            assert_eq!(found.as_deref(), prefix, "{copy} in {buckets}");
         }
     }
 }

@@ -118,7 +118,7 @@ async function readResource(action: string, arn: string, progress: Progress) {
 async function resolvePrincipal(arn: string, progress: Progress): Promise<{ kind: Kind; arn: string }> {
   const [, partition, account, role] = /^arn:([^:]+):sts::(\d+):assumed-role\/([^/]+)\//.exec(arn) ?? [];
   if (role) {
-    progress.notes.push("The decision is that for the role. It leaves out the session's policies and tags.");
+    progress.notes.push("The decision is that for the role. It leaves out the session's name, policies and tags.");
     // A session's ARN lacks the role's path.
     const entity = await optional(
       getEntity("Role", role, progress.signal),

@@ -92,13 +92,12 @@ pub(super) async fn find_logs(
     request: FindLogsRequest,
     call: &Call<'_>,
 ) -> Result<FindLogsReply, ApiError> {
-    let check = || {
-        let group = stator_lambda_service::admin::current_log_group(&admin.node.catalog(), &request.function);
-        authorize_search(call, &group).map_err(ApiError::from)
-    };
-    checked(check, stator_lambda_service::admin::find_logs(&admin.node, &admin.logs, request.clone()))
-        .await?
-        .map_err(status_to_api_error)
+    let group = || stator_lambda_service::admin::current_log_group(&admin.node.catalog(), &request.function);
+    authorize_search(&admin.logs, call, &group()).await?;
+    let found = stator_lambda_service::admin::find_logs(&admin.node, &admin.logs, request.clone()).await;
+    // Authorize again, because the search refreshes the catalog, in which the function may have another log group.
+    authorize_search(&admin.logs, call, &group()).await?;
+    found.map_err(status_to_api_error)
 }
 
 pub(super) async fn heat_map(

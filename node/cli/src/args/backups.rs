@@ -167,7 +167,7 @@ pub struct RestoreClusterSettings {
     /// latest]
     #[arg(long, value_name = "TIME", value_parser = timestamp_ms)]
     pub time: Option<u64>,
-    /// Restore the rest if the archive lacks tables, access keys or functions; the exit status is still 1
+    /// Restore the rest if the archive lacks tables, recent changes, keys or functions; the exit status is still 1
     #[arg(long)]
     pub allow_missing: bool,
     /// End an unfinished restore, and keep everything that it has restored

@@ -12,6 +12,9 @@ pub enum KeysCommand {
         /// Purpose of the key, shown by `stator keys list`
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
+        /// Create a root key, which may also manage IAM and the cluster; use it to replace a lost or leaked one
+        #[arg(long)]
+        root: bool,
     },
     /// List the access keys, without their secrets
     List,

@@ -12,7 +12,10 @@ use stator_server::{
     error::ServerError,
     settings::{data_directory, encryption::MasterKeyArgs},
 };
-use std::{ops::ControlFlow, path::PathBuf};
+use std::{
+    ops::ControlFlow,
+    path::{Path, PathBuf},
+};
 
 pub fn run(command: AuditCommand) -> Result<(), ServerError> {
     match command {
@@ -21,16 +24,16 @@ pub fn run(command: AuditCommand) -> Result<(), ServerError> {
     }
 }
 
-/// Returns the keys of the data directory. A copy of a plain log (`is_copy`) needs no data directory.
-fn keys(target: &Target, is_copy: bool, key: &MasterKeyArgs) -> Result<Encryption, ServerError> {
-    if is_copy && target.data.is_none() {
-        return Ok(Encryption::default());
+/// Returns the keys of the data directory. Without one, a `copy` of an encrypted log must contain the node's key file.
+fn keys(target: &Target, copy: Option<&Path>, key: &MasterKeyArgs) -> Result<Encryption, ServerError> {
+    match copy.filter(|_| target.data.is_none()) {
+        Some(copy) => unlock(copy, key),
+        None => unlock(&data_directory(target.data.clone())?, key),
     }
-    unlock(&data_directory(target.data.clone())?, key)
 }
 
 fn print_log(target: &Target, folder: Option<PathBuf>, key: &MasterKeyArgs) -> Result<(), ServerError> {
-    let encryption = keys(target, folder.is_some(), key)?;
+    let encryption = keys(target, folder.as_deref(), key)?;
     let folder = folder.map_or_else(|| data_directory(target.data.clone()).map(|data| data.join(FOLDER)), Ok)?;
     let print = |line: &[u8]| {
         output::line(&String::from_utf8_lossy(line.trim_ascii_end()));
@@ -51,7 +54,7 @@ fn verify_log(
             "--folder requires --public-key (printed by `stator audit verify` on the node) or that node's --data";
         return Err(ServerError::Usage(advice.to_owned()));
     }
-    let encryption = keys(target, folder.is_some(), master_key)?;
+    let encryption = keys(target, folder.as_deref(), master_key)?;
     let folder = folder.map_or_else(|| data().map(|data| data.join(FOLDER)), Ok)?;
     let key = public_key.map_or_else(|| read_key(&data()?, &encryption).map(|key| key.public()), Ok)?;
     let VerifiedRange { first, last, sealed } =

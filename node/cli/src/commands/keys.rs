@@ -13,14 +13,25 @@ use stator_server::{access_key::aws_env_commands, error::ServerError};
 pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
     match command {
-        KeysCommand::Create { description } => {
+        KeysCommand::Create { description, root } => {
             // Look up the endpoint before creating the key. The secret is shown only once, so a later failure would
             // lose it.
             let (endpoint_url, region) = endpoint(&mut admin).await?;
-            let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(change_failed)?.into_inner();
-            let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
+            let request = CreateKeyRequest { description, root };
+            let reply = admin.create_key(request).await.map_err(change_failed)?.into_inner();
+            let (id, is_root) = reply.key.map(|key| (key.access_key_id, key.root)).unwrap_or_default();
+            if root && !is_root {
+                return Err(ServerError::Administration(format!(
+                    "the node's release cannot create root keys, and created the ordinary key {id}: delete it with \
+                     `stator keys delete {id}`, and upgrade the node"
+                )));
+            }
             // Print these lines as shell comments, so that `eval "$(stator keys create)"` works.
-            output::line("# This key can read, change and delete all tables, backups and functions, but not IAM.");
+            output::line(if root {
+                "# This is a root key. It can do everything, including IAM and changes of the cluster."
+            } else {
+                "# This key can read, change and delete all tables, backups and functions, but not IAM."
+            });
             output::line("# For a key with fewer permissions, create an IAM user: see docs/iam.md.");
             output::line("# Paste this into a terminal to configure AWS tools. The secret is shown only once.");
             output::line(&aws_env_commands(&endpoint_url, &region, &id, &reply.secret_access_key));

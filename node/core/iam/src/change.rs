@@ -1,7 +1,9 @@
 //! The changes of the IAM section, and the rules that keep its entities consistent.
 
 use crate::{
-    Entity, EntityKind, FORMAT, Iam, IamRefusal, Relation, Update, adoption, managed, quotas, state::references,
+    Entity, EntityKind, FORMAT, Iam, IamRefusal, Relation, Update, adoption, managed, quotas,
+    replication::{TOMBSTONE_BYTES_MAX, check_tombstones},
+    state::references,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, section::Section};
@@ -41,6 +43,9 @@ impl Section for Iam {
     type Refusal = IamRefusal;
 
     fn apply(change: IamChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        if matches!(change, IamChange::Create(_) | IamChange::Update { update: Update::AddKey(_), .. }) {
+            check_tombstones(catalog, TOMBSTONE_BYTES_MAX)?;
+        }
         let outcome = match change {
             IamChange::Create(entity) => store(catalog, None, entity)?,
             IamChange::Update { id, update } => modify(catalog, &id, update)?,
@@ -53,9 +58,7 @@ impl Section for Iam {
             IamChange::Adopt { function_roles, random } => adoption::apply(catalog, &function_roles, random, at),
         };
         if outcome != Outcome::Unchanged {
-            // Include the time, so that revisions do not repeat after `stator recover` has discarded changes.
-            let iam = catalog.section_mut::<Iam>();
-            iam.revision = iam.revision.saturating_add(1).max(at.now_ms);
+            advance_revision(catalog, at);
         }
         Ok(outcome)
     }
@@ -71,6 +74,21 @@ impl Section for Iam {
 
 stator_catalog::section_from!(Iam: IamChange => Change);
 stator_catalog::section_from!(Iam: IamRefusal => CatalogRefusal);
+
+fn advance_revision(catalog: &mut Catalog, at: &Stamp) {
+    // Include the time, so that revisions do not repeat after `stator recover` has discarded changes.
+    let iam = catalog.section_mut::<Iam>();
+    iam.revision = iam.revision.saturating_add(1).max(at.now_ms);
+}
+
+/// Adds an entity from a backup. Fails only if its name, id or an access key exists. Quotas and references are not
+/// checked, because adoption and replication store entities that violate them. Only [`Section::apply`] may call this.
+pub fn restore_entity(catalog: &mut Catalog, entity: Entity, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    check_unique(catalog, None, &entity)?;
+    catalog.section_mut::<Iam>().insert(entity);
+    advance_revision(catalog, at);
+    Ok(Outcome::Done)
+}
 
 fn existing<'a>(iam: &'a Iam, id: &str) -> Result<&'a Entity, IamRefusal> {
     iam.entity_with_id(id).ok_or_else(|| IamRefusal::NoSuchEntity(format!("The entity with id {id} cannot be found.")))
@@ -88,8 +106,8 @@ fn modify(catalog: &mut Catalog, id: &str, update: Update) -> Result<Outcome, Ia
     Ok(version.map_or(outcome, Outcome::of::<Iam>))
 }
 
-/// Checks `entity` and stores it, in place of `old` if there is one.
-fn store(catalog: &mut Catalog, old: Option<&Entity>, entity: Entity) -> Result<Outcome, IamRefusal> {
+/// Checks that no entity other than `old` has the name, the id or an access key of `entity`.
+fn check_unique(catalog: &Catalog, old: Option<&Entity>, entity: &Entity) -> Result<(), IamRefusal> {
     let (iam, meta) = (catalog.section::<Iam>(), entity.meta());
     let is_other = |id: &str| old.is_none_or(|old| old.meta().id != id);
     let conflicts = [iam.entity(entity.kind(), &meta.name), iam.entity_with_id(&meta.id)];
@@ -104,6 +122,13 @@ fn store(catalog: &mut Catalog, old: Option<&Entity>, entity: Entity) -> Result<
             return Err(IamRefusal::EntityAlreadyExists(format!("The Access Key with id {} already exists.", key.id)));
         }
     }
+    Ok(())
+}
+
+/// Checks `entity` and stores it, in place of `old` if there is one.
+fn store(catalog: &mut Catalog, old: Option<&Entity>, entity: Entity) -> Result<Outcome, IamRefusal> {
+    check_unique(catalog, old, &entity)?;
+    let iam = catalog.section::<Iam>();
     for reference in references(&entity) {
         if !old.is_some_and(|old| references(old).any(|known| known == reference)) {
             check_target(iam, reference.0, reference.1)?;

@@ -22,7 +22,7 @@ mod tests;
 mod update;
 
 pub use adoption::{ADOPTED_TAG, LAMBDA_SERVICE, adoption};
-pub use change::IamChange;
+pub use change::{IamChange, restore_entity};
 pub use document::Document;
 pub use entity::{
     Entity, EntityKind, Group, ManagedPolicy, Metadata, Policies, PolicyVersion, Provider, Role, User, UserKey,

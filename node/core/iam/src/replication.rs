@@ -11,11 +11,13 @@ mod local;
 mod register;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod view;
 
 pub use difference::differences;
 pub use local::{ORIGIN_MARKER, conflicting_key_ids, warnings};
 pub use register::{Register, Subject, VersionVector};
+pub use tombstones::{OPERATOR_TOMBSTONE_BYTES_MAX, TOMBSTONE_BYTES_MAX, check_tombstones, tombstone_warning};
 pub use view::CONFLICT_POLICY;
 
 use crate::{FORMAT, Iam, adoption};
@@ -184,6 +186,8 @@ impl Section for Replication {
         state.transfers.retain(|peer, _| state.peers.contains_key(peer));
         let mut received = None;
         match change.operation {
+            // A cluster that has never had a peer needs no registers, and so no tombstones.
+            Operation::Record if !catalog.section::<Replication>().is_started() => return Ok(Outcome::Unchanged),
             Operation::Record => {}
             Operation::AddPeer(peer) => {
                 let region = catalog.regions().linked().find(|region| region.cluster_id == peer);

@@ -117,9 +117,10 @@ impl Policy {
         Policy { kind: Kind::Resource, statements: vec![Statement::deny_all()] }
     }
 
-    /// Returns whether any `Deny` statement of the policy applies to the request.
-    pub fn denies(&self, request: &Request<'_>) -> bool {
-        let evaluation = Evaluation::new(request, false);
+    /// Returns whether any `Deny` statement of the policy applies to the request. `has_boundary` is whether the
+    /// caller has a permissions boundary, because `NotPrincipal` exempts no such caller.
+    pub fn denies(&self, request: &Request<'_>, has_boundary: bool) -> bool {
+        let evaluation = Evaluation::new(request, has_boundary);
         self.statements.iter().any(|statement| !statement.is_allow && statement.evaluate(&evaluation).is_some())
             || evaluation.budget.is_exhausted()
     }

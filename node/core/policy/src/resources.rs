@@ -9,6 +9,8 @@ use crate::{
     template::{OPENING, Template},
 };
 
+const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
+
 /// The resources that a statement covers. They are case-sensitive.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Resources {
@@ -57,14 +59,25 @@ impl Resources {
     }
 
     pub(crate) fn cover(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
-        let mut patterns = self.templates.iter().filter_map(|template| template.expand(evaluation));
-        let (resource, budget) = (evaluation.request.resource, &evaluation.budget);
-        let is_listed = match resource.strip_suffix('*').filter(|prefix| prefix.starts_with("arn:aws:s3:::")) {
-            None => patterns.any(|pattern| pattern.matches(resource, budget)),
-            Some(prefix) if is_allow == self.is_negated => patterns.any(|pattern| pattern.matches_any_with(prefix)),
-            Some(prefix) => patterns.any(|pattern| pattern.matches_all_with(prefix, budget)),
-        };
+        let (resource, is_forbidden_list) = (evaluation.request.resource, is_allow == self.is_negated);
+        let mut is_listed = self.lists(resource, evaluation, is_forbidden_list);
+        // Some S3 servers treat `a//b` and `/a/b` as `a/b`, so extra slashes must not avoid a forbidden resource.
+        if is_forbidden_list && !is_listed && resource.starts_with(S3_ARN_PREFIX) && resource.contains("//") {
+            let segments: Vec<&str> = resource.split('/').filter(|segment| !segment.is_empty()).collect();
+            is_listed = self.lists(&segments.join("/"), evaluation, is_forbidden_list);
+        }
         is_listed != self.is_negated
+    }
+
+    /// Returns whether a pattern matches `resource`. For an S3 prefix, a list of forbidden resources needs to match
+    /// only one object under it, and any other list must match all.
+    fn lists(&self, resource: &str, evaluation: &Evaluation<'_>, is_forbidden_list: bool) -> bool {
+        let mut patterns = self.templates.iter().filter_map(|template| template.expand(evaluation));
+        match resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX)) {
+            None => patterns.any(|pattern| pattern.matches(resource, &evaluation.budget)),
+            Some(prefix) if is_forbidden_list => patterns.any(|pattern| pattern.matches_any_with(prefix)),
+            Some(prefix) => patterns.any(|pattern| pattern.matches_all_with(prefix, &evaluation.budget)),
+        }
     }
 
     /// Returns whether the element is `NotResource` or lists `*`, so that it covers resources of every service.

@@ -51,7 +51,7 @@ fn permissions(statements: &str) -> Permissions {
 
 /// Returns whether a Deny statement with these members denies an IAM user's GetItem on the test table.
 fn denies(members: &str) -> bool {
-    parsed(&denying(members)).denies(&request(&Caller::user(ACCOUNT, "ada"), "dynamodb:GetItem", TABLE))
+    parsed(&denying(members)).denies(&request(&Caller::user(ACCOUNT, "ada"), "dynamodb:GetItem", TABLE), false)
 }
 
 #[test]
@@ -75,7 +75,8 @@ fn principal_element_matches_wildcard_account_user_and_role() {
         (r#""NotPrincipal": {"AWS": "arn:aws:iam::000000000000:user/ada"}"#, [true, true, true]),
     ] {
         let policy = parsed(&denying(&format!(r#"{principal}, "Action": "*", "Resource": "*""#)));
-        let answers = callers.each_ref().map(|caller| policy.denies(&request(caller, "dynamodb:GetItem", TABLE)));
+        let answers =
+            callers.each_ref().map(|caller| policy.denies(&request(caller, "dynamodb:GetItem", TABLE), false));
         assert_eq!(answers, denied, "{principal}");
     }
 }
@@ -96,8 +97,8 @@ fn actions_and_resources_are_matched_as_wildcard_patterns() {
         (r#""Action": "*", "Resource": "arn:aws:dynamodb:*:*:table/Music""#, false, false),
     ] {
         let policy = parsed(&denying(&format!(r#""Principal": "*", {members}"#)));
-        assert_eq!(policy.denies(&request(&ada, "dynamodb:Query", TABLE)), on_table, "{members}");
-        assert_eq!(policy.denies(&request(&ada, "dynamodb:Query", INDEX)), on_index, "{members}");
+        assert_eq!(policy.denies(&request(&ada, "dynamodb:Query", TABLE), false), on_table, "{members}");
+        assert_eq!(policy.denies(&request(&ada, "dynamodb:Query", INDEX), false), on_index, "{members}");
     }
 }
 
@@ -129,7 +130,7 @@ fn resource_wildcards_match_across_colons() {
     ] {
         for (member, is_opposite) in [("Resource", false), ("NotResource", true)] {
             let policy = parsed(&denying(&format!(r#""Principal": "*", "Action": "*", "{member}": "{resource}""#)));
-            let answers = [TABLE, INDEX, STREAM].map(|of| policy.denies(&request(&ada, "dynamodb:GetItem", of)));
+            let answers = [TABLE, INDEX, STREAM].map(|of| policy.denies(&request(&ada, "dynamodb:GetItem", of), false));
             assert_eq!(answers, [on_table, on_index, on_stream].map(|is| is != is_opposite), "{member}: {resource}");
         }
     }
@@ -199,7 +200,7 @@ fn absent_condition_key_satisfies_only_negated_operators_ifexists_and_null_check
     ] {
         let members = format!(r#""Principal": "*", "Action": "*", "Resource": "*", "Condition": {condition}"#);
         let policy = parsed(&denying(&members));
-        assert_eq!(policy.denies(&request(&root, "dynamodb:GetItem", TABLE)), holds, "{condition}");
+        assert_eq!(policy.denies(&request(&root, "dynamodb:GetItem", TABLE), false), holds, "{condition}");
     }
 }
 
@@ -212,7 +213,7 @@ fn allow_statement_neither_denies_nor_overrides_a_deny() {
     let ada = Caller::user(ACCOUNT, "ada");
     for (statements, denied) in [(allow.to_owned(), false), (format!("[{allow}, {deny}]"), true)] {
         let policy = parsed(&format!(r#"{{"Id": "x", "Statement": {statements}}}"#));
-        assert_eq!(policy.denies(&request(&ada, "dynamodb:GetItem", TABLE)), denied);
+        assert_eq!(policy.denies(&request(&ada, "dynamodb:GetItem", TABLE), false), denied);
     }
 }
 
@@ -343,7 +344,7 @@ proptest! {
         let condition = format!(r#""Condition": {{"{operator}": {{"{key}": "{value}"}}}}"#);
         let text = denying(&format!(r#""Principal": "*", "Action": "*", "Resource": "*", {condition}"#));
         if let Ok(policy) = Policy::parse(&text, Kind::Resource) {
-            policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE));
+            policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE), false);
         }
     }
 

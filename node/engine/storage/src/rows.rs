@@ -46,9 +46,6 @@ pub(crate) const FAMILIES: [Family; 3] = [Family::Items, Family::Changes, Family
 /// sequentially assigned ID or a short name.
 const LAST_KEY: [u8; 32] = [0xff; 32];
 
-/// Default amount of disk space to keep free: enough for the largest flush, two log segments and a compaction.
-const RESERVE_BYTES: u64 = 1 << 30;
-
 /// Size of an ingested file, unless the disk is small. It equals RocksDB's default for the files that it writes itself.
 const FILE_BYTES: u64 = 64 << 20;
 
@@ -174,9 +171,7 @@ impl Database {
 
     /// Returns the free disk space and the reserve, or `None` if the file system does not report its size.
     fn free_and_reserve_bytes(&self) -> Option<(u64, u64)> {
-        let disk = rustix::fs::statvfs(self.db.path()).ok().filter(|disk| disk.f_blocks > 0)?;
-        let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        Some((free, self.reserve_bytes.unwrap_or(RESERVE_BYTES.min(all / 4))))
+        crate::settings::free_and_reserve_bytes(self.db.path(), self.reserve_bytes)
     }
 
     fn level_0_files(&self, family: Family) -> Result<u64, DiskError> {

@@ -38,6 +38,8 @@ pub struct Settings {
 }
 
 const MIB: u64 = 1 << 20;
+/// Default amount of disk space to keep free: enough for the largest flush, two log segments and a compaction.
+pub(crate) const RESERVE_BYTES: u64 = 1 << 30;
 /// Disks below this size get smaller files, because the usual 64 MiB would be too large a share of the disk.
 const SMALL_DISK_BYTES: u64 = 8 << 30;
 /// On a small disk, the file size is the disk size divided by this number. The default free space reserve then holds 16
@@ -93,6 +95,14 @@ impl Settings {
     pub fn recent_entries_bytes(&self) -> usize {
         bytes((self.memory_bytes / 32).clamp(MIB, 64 * MIB))
     }
+}
+
+/// Returns the free space and the reserve of the disk that holds `directory`, in bytes, or `None` if the file system
+/// does not report its size. `reserve_bytes` is [`Settings::reserve_bytes`].
+pub(crate) fn free_and_reserve_bytes(directory: &Path, reserve_bytes: Option<u64>) -> Option<(u64, u64)> {
+    let disk = rustix::fs::statvfs(directory).ok().filter(|disk| disk.f_blocks > 0)?;
+    let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    Some((free, reserve_bytes.unwrap_or(RESERVE_BYTES.min(all / 4))))
 }
 
 fn bytes(count: u64) -> usize {

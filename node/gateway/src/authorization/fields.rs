@@ -3,7 +3,7 @@
 use super::{ANY_RESOURCE, Resource};
 use crate::{audit::for_each_string, pipeline::Call};
 use stator_aws::{Error, arn::Owner};
-use stator_policy::Action;
+use stator_policy::{Action, Context};
 use std::collections::BTreeSet;
 
 /// Maximum number of field values in one request. Only a body that repeats a field has more.
@@ -28,6 +28,17 @@ impl Call<'_> {
         fields: &[&str],
         resource: impl Fn(&Owner, &str) -> R,
     ) -> Result<(), Error> {
+        self.authorize_fields_with(action, fields, resource, &())
+    }
+
+    /// Like [`authorize_fields`](Call::authorize_fields), with the condition keys that the service supplies.
+    pub fn authorize_fields_with<R: Resource>(
+        &self,
+        action: Action<'_>,
+        fields: &[&str],
+        resource: impl Fn(&Owner, &str) -> R,
+        context: &dyn Context,
+    ) -> Result<(), Error> {
         let is_restricted = self.signer()?.is_some_and(|principal| !principal.is_root);
         let (owner, mut decision, mut count) = (self.gateway.owner()?, Ok(()), 0);
         // The fields whose last value is a string. The services keep the last value, and take null as absent.
@@ -45,7 +56,7 @@ impl Call<'_> {
             decision = if count > FIELD_VALUES_MAX {
                 Err(Error::validation(format!("The request repeats {}. Send each member once.", fields.join(" or "))))
             } else if value.len() <= FIELD_VALUE_BYTES_MAX {
-                self.authorize(action, &resource(&owner, value))
+                self.authorize_with(action, &resource(&owner, value), context)
             } else if is_restricted {
                 Err(Error::validation(format!("{field} must have at most {FIELD_VALUE_BYTES_MAX} bytes.")))
             } else {
@@ -54,7 +65,7 @@ impl Call<'_> {
             };
         });
         decision?;
-        if present.is_empty() { self.authorize(action, &ANY_RESOURCE) } else { Ok(()) }
+        if present.is_empty() { self.authorize_with(action, &ANY_RESOURCE, context) } else { Ok(()) }
     }
 
     /// Returns the value that the service will read for a top-level string field of the JSON body, if it is short

@@ -16,12 +16,14 @@ use stator_catalog::{
     encryption::{ENCRYPTION_FORMAT, EncryptedNodes, EncryptionReport, EncryptionStatus},
 };
 use stator_cluster::{Deadline, Node};
+use stator_cluster_backup_service::{Header, SNAPSHOTS};
 use stator_encryption::{Backlog, Encryption, KeyId};
 use stator_environment::{BoxFuture, Priority, Rows};
 use stator_proto::admin::{NodeEncryption, node_encryption::State};
 use stator_storage::{FileLog, RocksRows, save_key_file};
 use std::{
-    fs, io,
+    fs::{self, File},
+    io::{self, Read},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -34,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while only plain exports and backups remain, which can take weeks.
 const OBJECTS_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// More than the header of a plain metadata snapshot takes, because that lists no code files.
+const PLAIN_HEADER_BYTES_MAX: u64 = 4 << 10;
 /// The size of the pieces in which rewritten bytes are charged to the budget for background I/O.
 const THROTTLE_BYTES: usize = 1 << 20;
 
@@ -165,11 +169,13 @@ impl Rewriter {
     /// Returns the size of the exports and the unencrypted backups in the data directory's default folders.
     fn plain_object_bytes(&self) -> io::Result<u64> {
         let (data, catalog) = (&self.deps.data, self.deps.node.catalog());
+        let archive = objects::default_archive_folder(data);
         let mut bytes = folder_bytes(&objects::default_buckets(data))?;
+        bytes += plain_snapshot_bytes(&archive.join(SNAPSHOTS))?;
         // Include dropped chains, because their files may not be deleted yet.
         for chain in catalog.archive.chains.values().filter(|chain| chain.key.is_none()) {
             let folder = Folder::new(&chain.table_name, chain.id);
-            bytes += folder_bytes(&objects::default_archive_folder(data).join(folder.data()))?;
+            bytes += folder_bytes(&archive.join(folder.data()))?;
         }
         Ok(bytes)
     }
@@ -274,6 +280,29 @@ impl EncryptionControl for Rewriter {
             rotated
         })
     }
+}
+
+/// Returns the size of the unencrypted metadata snapshots in `folder`, which need not exist. They contain policies.
+fn plain_snapshot_bytes(folder: &Path) -> io::Result<u64> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        entries => entries?,
+    };
+    let mut bytes = 0;
+    for entry in entries {
+        let file = match File::open(entry?.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        let (metadata, mut start) = (file.metadata()?, Vec::new());
+        if metadata.is_file() {
+            file.take(PLAIN_HEADER_BYTES_MAX).read_to_end(&mut start)?;
+        }
+        if Header::decode(&bytes::Bytes::from(start)).is_ok_and(|(header, _)| header.key.is_none()) {
+            bytes += metadata.len();
+        }
+    }
+    Ok(bytes)
 }
 
 /// Returns the size of all files below `folder`, which need not exist. Does not follow links inside it.

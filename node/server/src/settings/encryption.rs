@@ -7,8 +7,12 @@ use super::{
 use crate::error::ServerError;
 use clap::Args;
 use stator_encryption::master::Source;
+use stator_functions::MemoryFolder;
 use stator_objects::real_path;
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 /// The variable that names a file with the token for Vault.
 pub(crate) const VAULT_TOKEN_FILE: &str = "VAULT_TOKEN_FILE";
@@ -27,7 +31,8 @@ pub struct EncryptionArgs {
     #[command(flatten)]
     pub key: MasterKeyArgs,
     /// Source of the previous master key; the node changes from it to --master-key when it starts
-    #[arg(long, env = "STATOR_OLD_MASTER_KEY", value_name = "SOURCE", help_heading = "Encryption")]
+    #[arg(long, env = "STATOR_OLD_MASTER_KEY", value_name = "SOURCE", hide_env_values = true)]
+    #[arg(help_heading = "Encryption")]
     pub old_master_key: Option<String>,
     /// Declare that the data directory is on an encrypted disk, so that tables report encryption; encrypts nothing
     #[arg(long, env = "STATOR_ENCRYPTED_DISKS", help_heading = "Encryption")]
@@ -98,17 +103,26 @@ impl EncryptionArgs {
             exposed.push(buckets);
         }
         let is_exposed = |file: &PathBuf| exposed.iter().any(|folder| real_path(file).starts_with(folder));
-        if let Some(file) = settings.secret_files().into_iter().find(is_exposed) {
+        let archive_key_file = archive.access.archive_key_file.clone();
+        if let Some(file) = settings.secret_files().into_iter().chain(archive_key_file).find(is_exposed) {
             return Err(ServerError::Usage(format!(
                 "{} unlocks the data, so it must not be in the data directory or in --buckets: move it elsewhere",
                 file.display()
             )));
         }
+        // Check this before the start, which marks the data directory as encrypted for good.
+        MemoryFolder::check(&settings.functions_tmpfs).map_err(|error| settings.tmpfs_error(error))?;
         Ok(settings)
     }
 }
 
 impl EncryptionSettings {
+    /// Returns the error for an unusable `--functions-tmpfs`.
+    pub(crate) fn tmpfs_error(&self, source: io::Error) -> ServerError {
+        let tmpfs = self.functions_tmpfs.display();
+        ServerError::Io { action: format!("cannot keep the code of functions in {tmpfs} (--functions-tmpfs)"), source }
+    }
+
     /// Returns the files that give access to a master key.
     pub fn secret_files(&self) -> Vec<PathBuf> {
         let files = self.master.iter().chain(&self.old_master).filter_map(|source| match source {

@@ -2,20 +2,20 @@
 
 use crate::output;
 use clap::Args;
+use stator_audit::VerifyError;
+use stator_encryption::Encryption;
 use stator_iam_tools::{Activity, Principal, Selection};
 use stator_server::{
     audit::FOLDER,
+    encryption::unlock,
     error::ServerError,
-    settings::{data_directory, time::timestamp_ms, variable},
+    settings::{data_directory, encryption::MasterKeyArgs, time::timestamp_ms, variable},
 };
+use stator_storage::KEY_FILE;
 use std::{
-    fs::{self, File},
-    io::{self, BufRead, BufReader, Read},
+    ops::ControlFlow,
     path::{Path, PathBuf},
 };
-
-/// A longer line is read in parts, which are reported as invalid. No node writes such a line.
-const LINE_BYTES_MAX: u64 = 16 << 20;
 
 const EXAMPLES: &str = "Example:
   stator iam suggest ada --since 7d --folder node-1 --folder node-2 >policy.json
@@ -30,7 +30,7 @@ pub struct SuggestArgs {
     /// Data directory of a node; repeat it for more nodes [default: STATOR_DATA, or the one used by `stator dev`]
     #[arg(long, value_name = "DIR")]
     data: Vec<PathBuf>,
-    /// Directory with a copy of one node's audit files; repeat it for more nodes
+    /// Directory with a copy of one node's audit files, and of its key file if it has one; repeat it for more nodes
     #[arg(long, value_name = "DIR")]
     folder: Vec<PathBuf>,
     /// Ignore requests before this time: a timestamp such as 2026-03-01T14:05:00Z, or a time ago such as 7d
@@ -42,43 +42,45 @@ pub struct SuggestArgs {
     /// Also allow the requests that were denied
     #[arg(long)]
     include_denied: bool,
+    #[command(flatten)]
+    key: MasterKeyArgs,
 }
 
 pub fn run(arguments: SuggestArgs) -> Result<(), ServerError> {
-    let SuggestArgs { principal, mut data, folder, since, until, include_denied } = arguments;
+    let SuggestArgs { principal, mut data, folder, since, until, include_denied, key } = arguments;
     if data.is_empty() && folder.is_empty() {
         data.push(data_directory(variable("STATOR_DATA").map(PathBuf::from))?);
     }
     let (since_ms, until_ms) = (since.unwrap_or(0), until.unwrap_or(u64::MAX));
     let mut activity = Activity::new(Selection { principal, since_ms, until_ms, includes_denied: include_denied });
-    for folder in data.iter().map(|data| data.join(FOLDER)).chain(folder) {
-        let action = format!("cannot read the audit log in {}", folder.display());
-        read_log(&folder, &mut activity).map_err(|source| ServerError::Io { action, source })?;
+    for data in &data {
+        read_log(&data.join(FOLDER), &unlock(data, &key)?, &mut activity)?;
+    }
+    for copy in &folder {
+        read_log(copy, &unlock(copy, &key)?, &mut activity)?;
     }
     activity.warnings().iter().for_each(|text| output::warning(text));
     output::line(&activity.policy().map_err(ServerError::Administration)?);
     Ok(())
 }
 
-fn read_log(folder: &Path, activity: &mut Activity) -> io::Result<()> {
-    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
-    if paths.is_empty() {
-        return Err(io::Error::other("there are no .jsonl files"));
-    }
-    // The names are sequence numbers of equal length.
-    paths.sort();
-    let mut line = Vec::new();
-    for path in paths {
-        let mut reader = BufReader::new(File::open(path)?);
-        while reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
-            // Skip an unterminated last line, because the node is still writing it.
-            if line.ends_with(b"\n") || line.len() as u64 == LINE_BYTES_MAX {
-                activity.add_line(&line);
-            }
-            line.clear();
-        }
-    }
+fn read_log(folder: &Path, encryption: &Encryption, activity: &mut Activity) -> Result<(), ServerError> {
+    let mut is_empty = true;
+    let read = stator_audit::read(folder, encryption, |line| {
+        is_empty = false;
+        activity.add_line(line);
+        ControlFlow::Continue(())
+    });
     activity.end_log();
-    Ok(())
+    let place = folder.display();
+    let problem = match read {
+        Ok(()) if !is_empty => return Ok(()),
+        Ok(()) => format!("there are no audit events in {place}: it needs files such as 1.jsonl, named by a number"),
+        Err(VerifyError::Encrypted { .. }) if !encryption.is_on() => format!(
+            "the audit log in {place} is encrypted: copy its node's file `{KEY_FILE}` into that directory, and pass \
+             --master-key"
+        ),
+        Err(error) => error.to_string(),
+    };
+    Err(ServerError::Administration(problem))
 }

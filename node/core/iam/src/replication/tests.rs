@@ -293,6 +293,37 @@ fn clone_forgets_the_registers() {
 }
 
 #[test]
+fn cluster_that_never_had_a_peer_records_nothing() {
+    let mut catalog = region(1);
+    link(&mut catalog, 2);
+    assert_eq!(run(&mut catalog, Operation::Record), Outcome::Unchanged);
+    assert!(!catalog.section::<Replication>().is_started());
+}
+
+#[test]
+fn tombstones_at_their_limit_stop_creations_but_not_revocations() {
+    let [mut catalog, ..] = regions();
+    create_user(&mut catalog, "ada", "KEY");
+    let id = create_role(&mut catalog, "one", "{}");
+    let role = catalog.section::<Iam>().entity_with_id(&id).unwrap().clone();
+    run(&mut catalog, Operation::Record);
+    assert_eq!(tombstones::tombstone_bytes(&catalog), 0);
+    done(&mut catalog, IamChange::Delete { id }.into());
+    run(&mut catalog, Operation::Record);
+    assert!(tombstones::tombstone_bytes(&catalog) > 0 && tombstone_warning(&catalog).is_none());
+
+    let registers = &mut catalog.section_mut::<Replication>().registers;
+    let tombstone = registers[&Subject::of_entity(&role)].clone();
+    registers.insert(Subject::Id("x".repeat(TOMBSTONE_BYTES_MAX)), tombstone);
+    assert!(tombstone_warning(&catalog).unwrap().contains("100 %"));
+    assert!(refused(&mut catalog, IamChange::Create(role).into()).to_string().contains("DeletedEntityBytes"));
+    let key = catalog.section::<Iam>().access_key("KEY").unwrap().clone();
+    assert!(update(&mut catalog, "ada", Update::DeleteKey("KEY".into())));
+    assert!(!update(&mut catalog, "ada", Update::AddKey(key)));
+    assert_eq!(check_tombstones(&catalog, OPERATOR_TOMBSTONE_BYTES_MAX), Ok(()));
+}
+
+#[test]
 fn white_space_counts_against_the_size_of_an_entity() {
     let mut catalog = region(1);
     let padded = format!("{ALLOW}{}", " ".repeat(crate::quotas::ENTITY_BYTES_MAX / 2));

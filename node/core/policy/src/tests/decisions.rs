@@ -137,6 +137,7 @@ fn deny_with_not_principal_exempts_no_caller_that_has_a_boundary() {
     let request = request(&user, "dynamodb:GetItem", TABLE);
     assert_eq!(decide(&request, &layered([ALLOW, NONE, NONE]), Some(&policy)), Ok(()));
     assert_eq!(decide(&request, &layered([ALLOW, ALLOW, NONE]), Some(&policy)), Err(Explicit(Resource)));
+    assert_eq!([false, true].map(|has_boundary| policy.denies(&request, has_boundary)), [false, true]);
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn empty_session_policy_list_and_deny_all_allow_nothing() {
     let (session, root) = (caller("session"), caller("root"));
     let own = Permissions { session: Some(Vec::new()), ..permissions(ALLOW) };
     assert_eq!(decide(&request(&session, "dynamodb:GetItem", TABLE), &own, None), Err(Implicit(Session)));
-    assert!(Policy::deny_all().denies(&request(&root, "iam:ListUsers", "*")));
+    assert!(Policy::deny_all().denies(&request(&root, "iam:ListUsers", "*"), false));
 }
 
 #[test]

@@ -54,3 +54,14 @@ fn s3_prefix_is_allowed_only_if_every_object_under_it_is() {
         assert_eq!(allowed, expected, "{effect} {members}");
     }
 }
+
+#[test]
+fn extra_slashes_in_an_s3_key_do_not_avoid_a_forbidden_resource() {
+    for (effect, element) in [("Deny", "Resource"), ("Allow", "NotResource")] {
+        let members = format!(r#""{element}": "arn:aws:s3:::lake/in/private/*""#);
+        for (key, expected) in [("/in/private/a", false), ("in//private/a", false), ("in//*", false), ("in//a", true)] {
+            let allowed = is_allowed(effect, &members, &format!("arn:aws:s3:::lake/{key}"), &Keys::default());
+            assert_eq!(allowed, expected, "{effect} {key}");
+        }
+    }
+}

@@ -117,7 +117,7 @@ impl FileLog {
     }
 
     /// Starts replacing the segments that are plain or have an old data key, and returns at once. The next write would
-    /// start this too.
+    /// start this too. Nothing is replaced while the disk is nearly full.
     pub fn rewrite_outdated_segments(&self) {
         self.shared.state.lock().is_reclaim_requested = true;
         self.shared.wake.notify_one();

@@ -4,7 +4,8 @@
 //! truncation record must outlive the entries that it removed. The segment's votes and purge markers are first
 //! rewritten to the newest segment. Its entries are normally left until they are purged. If the log holds more dead
 //! than live bytes, they are rewritten too, a few with each batch, so that an idle replica cannot pin the segments
-//! filled by busy ones. The same happens to a segment that is plain or has an old data key while encryption is on.
+//! filled by busy ones. The same happens to a segment that is plain or has an old data key while encryption is on,
+//! unless the disk is nearly full.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ impl Writer {
     /// Deletes obsolete segments, or queues the live records of the oldest segment for rewriting. Called between
     /// batches.
     pub(super) fn reclaim(&mut self) -> Result<(), DiskError> {
-        if self.encryption.is_outdated(self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
+        if self.should_rewrite(self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
             self.roll_over(0)?;
         }
         while self.written >= self.reclaim_after {
@@ -70,7 +71,7 @@ impl Writer {
         }
         if oldest.live_bytes > 0 {
             let dead = size.saturating_sub(live);
-            if dead <= live.max(2 * self.segment_bytes) && !self.encryption.is_outdated(oldest.data_key()) {
+            if dead <= live.max(2 * self.segment_bytes) && !self.should_rewrite(oldest.data_key()) {
                 return ReclaimStep::Nothing;
             }
             let runs = state.index.live_runs_in(number, self.moved_up_to, MOVE_BYTES_MAX);

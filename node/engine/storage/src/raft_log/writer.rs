@@ -17,9 +17,9 @@ use super::{
 };
 use crate::{
     error::io_error,
-    settings::{Durability, Settings},
+    settings::{Durability, Settings, free_and_reserve_bytes},
 };
-use stator_encryption::{Encryption, FileCipher};
+use stator_encryption::{Encryption, FileCipher, KeyId};
 use stator_environment::DiskError;
 use stator_item::ReplicaId;
 use std::{
@@ -42,6 +42,7 @@ pub(super) struct Writer {
     pub(super) segment_bytes: u64,
     durability: Durability,
     pub(super) encryption: Encryption,
+    pub(super) reserve_bytes: Option<u64>,
     pub(super) recent_bytes_max: usize,
     pub(super) active: ActiveSegment,
     salt: u32,
@@ -105,6 +106,7 @@ impl Writer {
             segment_bytes,
             durability: settings.durability,
             encryption: settings.encryption.clone(),
+            reserve_bytes: settings.reserve_bytes,
             recent_bytes_max: settings.recent_entries_bytes(),
             active,
             salt,
@@ -230,6 +232,13 @@ impl Writer {
         self.active =
             start_segment(&self.shared, &self.directory, &mut self.file_worker, &self.encryption, header, capacity)?;
         Ok(())
+    }
+
+    /// Returns whether to replace a segment with this data key (`None` if it is plain) now. That waits while the disk
+    /// is nearly full, because it needs a new segment before it frees the old one, and a full disk stops the log.
+    pub(super) fn should_rewrite(&self, key: Option<KeyId>) -> bool {
+        self.encryption.is_outdated(key)
+            && free_and_reserve_bytes(&self.directory, self.reserve_bytes).is_none_or(|(free, reserve)| free >= reserve)
     }
 
     /// Makes all written batches durable.

@@ -6,6 +6,7 @@ mod encrypted;
 mod ingestion;
 
 use super::*;
+use crate::settings::RESERVE_BYTES;
 use std::{
     collections::BTreeMap,
     fs,

@@ -16,6 +16,7 @@ mod writer;
 
 pub use admin::ClusterBackups;
 pub use files::verify_metadata;
+pub use stator_cluster_backup_state::{ClusterBackup, file::Header, layout::SNAPSHOTS};
 
 use metrics::Metrics;
 use prometheus_client::registry::Registry;

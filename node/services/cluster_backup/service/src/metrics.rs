@@ -34,9 +34,13 @@ impl Collector for CopyLag {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let Some(node) = self.0.upgrade() else { return Ok(()) };
         let (catalog, now_ms) = (node.catalog(), node.environment().clock.wall_ms());
-        let lag_ms = catalog.section::<ClusterBackup>().copy.as_ref().map_or(0, |copy| copy.lag_ms(now_ms));
+        let copy = catalog.section::<ClusterBackup>().copy.as_ref();
+        let (lag_ms, interval_ms) = copy.map_or((0, 0), |copy| (copy.lag_ms(now_ms), copy.interval_ms));
         let help = "How far the archive's copy is behind the archive at most; 0 if there is no copy";
         let gauge = ConstGauge::new(lag_ms as f64 / 1_000.0);
-        gauge.encode(encoder.encode_descriptor("copy_lag_seconds", help, None, MetricType::Gauge)?)
+        gauge.encode(encoder.encode_descriptor("copy_lag_seconds", help, None, MetricType::Gauge)?)?;
+        let help = "The interval at which the archive is copied; 0 if there is no copy";
+        let gauge = ConstGauge::new(interval_ms as f64 / 1_000.0);
+        gauge.encode(encoder.encode_descriptor("copy_interval_seconds", help, None, MetricType::Gauge)?)
     }
 }

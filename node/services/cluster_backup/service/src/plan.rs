@@ -3,13 +3,14 @@
 use crate::{copy::copied_ms, files};
 use stator_admin_common::text;
 use stator_backup_service::{ArchiveError, Restorable, Store, restored_partitions_of};
-use stator_catalog::{Catalog, TableDescription};
+use stator_catalog::{Catalog, TableDescription, archive::ChainId};
 use stator_cluster_backup_state::{
-    ClusterBackup, Snapshot,
+    ClusterBackup, Snapshot, TableSettings, code_of,
     layout::{self, CODE, NoSnapshot, code_key},
 };
 use stator_environment::Environment;
-use std::collections::BTreeMap;
+use stator_lambda_state::FunctionCode;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The files from which one table is restored.
 pub(crate) struct TableSource {
@@ -18,6 +19,25 @@ pub(crate) struct TableSource {
     pub at_ms: u64,
     pub partitions: u64,
     pub is_backup: bool,
+    pub chain: ChainId,
+    /// Whether a chain of point-in-time recovery starts after the requested time.
+    pub has_later_chain: bool,
+}
+
+impl TableSource {
+    /// Returns why the table may lack changes up to `at_ms`. Returns `None` if its files reach that time, or if its
+    /// changes were being archived and it had none.
+    pub fn outdated_reason(&self, settings: &TableSettings, at_ms: u64) -> Option<&'static str> {
+        if self.at_ms >= at_ms {
+            return None;
+        }
+        if settings.recovery_days.is_none() {
+            return Some("it had no point-in-time recovery");
+        }
+        // A chain that is replaced in the normal way reaches the start of the next one.
+        let has_gap = self.is_backup || self.has_later_chain || settings.stopped_chains.contains(&self.chain);
+        has_gap.then_some("its point-in-time recovery does not cover that time")
+    }
 }
 
 pub(crate) struct Plan {
@@ -27,6 +47,8 @@ pub(crate) struct Plan {
     /// The fingerprint of the snapshot's key. Without one, the archive has no secrets and no code.
     pub key_id: Option<String>,
     pub tables: BTreeMap<String, TableSource>,
+    /// The SHA-256 of each zip file that the snapshot needs and the archive lacks.
+    lost_code: BTreeSet<[u8; 32]>,
     /// A line for each part of the cluster that cannot be restored.
     pub missing: Vec<String>,
 }
@@ -62,9 +84,28 @@ impl Plan {
             }
         }
         let latest_ms = tables.values().map(|source| source.at_ms).fold(name.at_ms, u64::max);
-        let mut plan = Plan { at_ms: requested_ms.unwrap_or(latest_ms), snapshot, key_id, tables, missing };
+        let at_ms = requested_ms.unwrap_or(latest_ms);
+        let mut plan = Plan { at_ms, snapshot, key_id, tables, lost_code: BTreeSet::new(), missing };
+        plan.add_missing_changes();
         plan.add_missing_secrets(store).await?;
         Ok(plan)
+    }
+
+    /// Returns whether the archive lacks this zip file, so that the restore skips its functions and layer versions.
+    pub fn lacks(&self, code: &FunctionCode) -> bool {
+        self.lost_code.contains(&code.sha256)
+    }
+
+    fn add_missing_changes(&mut self) {
+        for settings in &self.snapshot.tables {
+            let name = &settings.description.name;
+            if let Some(source) = self.tables.get(name)
+                && let Some(reason) = source.outdated_reason(settings, self.at_ms)
+            {
+                let time = text::timestamp(source.at_ms);
+                self.missing.push(format!("any changes to table {name} after {time}, because {reason}"));
+            }
+        }
     }
 
     /// Counts the tables whose items an earlier attempt has failed to restore as missing.
@@ -91,11 +132,19 @@ impl Plan {
             return Ok(());
         };
         let stored = files::keys(store, CODE).await?;
-        let mut lost: Vec<String> = snapshot.code().iter().map(|code| code_key(code, key_id)).collect();
-        lost.retain(|key| !stored.contains(key));
-        lost.sort();
-        lost.dedup();
-        self.missing.extend(lost.iter().map(|key| format!("the code of a function or layer: {key} is missing")));
+        let is_lost = |code: &FunctionCode| !stored.contains(&code_key(code, key_id));
+        self.lost_code = snapshot.code().into_iter().filter(is_lost).map(|code| code.sha256).collect();
+        let lost_file = |code: &FunctionCode| format!("{} is missing", code_key(code, key_id));
+        for settings in &snapshot.functions {
+            if let Some(code) = code_of(&settings.function).into_iter().find(is_lost) {
+                self.missing.push(format!("function {}: {}", settings.function.name, lost_file(&code)));
+            }
+        }
+        for name in snapshot.layers.names() {
+            for version in snapshot.layers.versions(name).filter(|version| is_lost(&version.code)) {
+                self.missing.push(format!("layer {name}:{}: {}", version.number, lost_file(&version.code)));
+            }
+        }
         Ok(())
     }
 }
@@ -119,6 +168,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
     let name = table.name.as_str();
     let mut histories = store.histories(Some(name)).await?.remove(name).unwrap_or_default();
     let (mut best, mut damage) = (None::<Restorable>, None::<ArchiveError>);
+    let mut has_later_chain = false;
     for key in store.manifests(Some(name)).await? {
         let found = match store.restorable(&key).await {
             Err(error) if error.is_permanent() => {
@@ -130,6 +180,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
         let Some(found) = found.filter(|found| found.manifest.table.id == table.id) else { continue };
         histories.add(&found);
         if found.from_ms > until_ms {
+            has_later_chain |= found.manifest.backup.is_none();
             continue;
         }
         damage = found.gap.clone().or(damage);
@@ -154,6 +205,8 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
         at_ms: found.until_ms.min(until_ms),
         partitions: restored_partitions_of(&found.manifest) as u64,
         is_backup: found.manifest.backup.is_some(),
+        chain: found.manifest.chain,
+        has_later_chain,
         manifest: found.key,
     })
 }

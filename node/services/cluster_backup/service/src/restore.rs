@@ -16,8 +16,8 @@ use stator_catalog::{
 };
 use stator_cluster::{ChangeError, Node};
 use stator_cluster_backup_state::{
-    ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, TableSettings, check_empty, code_of,
-    layout::code_key, replay,
+    ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, TableSettings, check_empty,
+    check_keys_are_not_shared, code_of, layout::code_key, replay,
 };
 use stator_iam::{Iam, IamChange};
 use stator_lambda_state::{FunctionCode, LambdaCatalog, LayerVersion};
@@ -72,6 +72,11 @@ pub(crate) async fn run(
     }
     check_cluster(&catalog, archive, &plan).await?;
     let (time, missing) = (text::timestamp(plan.at_ms), text::counted(plan.missing.len() as u64, "parts"));
+    if plan.key_id.is_none() && store.keys.key_id().is_some() {
+        let warning = "warning: the metadata of that time is not encrypted. If the old cluster had an archive key, \
+                       somebody else has written it: do not trust the restored roles and policies";
+        output.line(warning.to_owned()).await;
+    }
     for part in &plan.missing {
         output.line(format!("missing: {part}")).await;
     }
@@ -193,6 +198,9 @@ impl Restorer<'_> {
         if let Some(key_id) = &self.plan.key_id {
             failed += self.restore_layers(key_id).await?;
             for settings in &snapshot.functions {
+                if code_of(&settings.function).iter().any(|code| self.plan.lacks(code)) {
+                    continue;
+                }
                 let part = format!("function {}", settings.function.name);
                 self.output.progress(part.clone()).await;
                 failed += self.count_failure(part, self.restore_function(settings, key_id).await).await?;
@@ -201,9 +209,14 @@ impl Restorer<'_> {
         let entities = replay::missing_entities(&self.node.catalog(), snapshot, self.plan.key_id.is_some())
             .map_err(|_| ArchiveError::Lost("cannot put the new stream ARNs into the policies".to_owned()))?;
         for entity in entities {
+            check_keys_are_not_shared(&self.node.catalog()).map_err(ArchiveError::Lost)?;
             let part = entity.meta().arn.clone();
             self.output.progress(part.clone()).await;
-            failed += self.count_failure(part, self.change(IamChange::Create(entity).into()).await.map(drop)).await?;
+            let result = self.change(ClusterBackupChange::RestoreEntity(entity).into()).await.map(drop);
+            // Stop at the first failure, because a user would otherwise escape the Deny statements of a missing group.
+            if self.count_failure(part, result).await? > 0 {
+                return Ok(failed + 1);
+            }
         }
         Ok(failed)
     }
@@ -317,7 +330,7 @@ impl Restorer<'_> {
         self.change(change(None)).await?;
         let versions: Vec<Arc<LayerVersion>> = layers.versions(name).cloned().collect();
         for version in versions {
-            if self.node.catalog().layers().get(name, version.number).is_none() {
+            if self.node.catalog().layers().get(name, version.number).is_none() && !self.plan.lacks(&version.code) {
                 let uploaded_ms = self.upload(version.code, key_id).await?;
                 self.change(change(Some((version, uploaded_ms)))).await?;
             }

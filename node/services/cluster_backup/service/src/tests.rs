@@ -1,7 +1,7 @@
 use crate::{
     copy::{self, Pass},
     files,
-    plan::Plan,
+    plan::{Plan, TableSource},
 };
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
@@ -138,4 +138,25 @@ async fn plan_names_a_table_without_backup_and_refuses_a_time_after_the_copy() {
     let plan = Plan::new(&fixture.target, &environment, None).await.expect("the copy has a snapshot");
     assert_eq!((plan.at_ms, plan.missing), (5, vec!["table t: it had no backup at that time".to_owned()]));
     assert!(Plan::new(&fixture.target, &environment, Some(11)).await.is_err());
+}
+
+#[tokio::test]
+async fn table_whose_files_end_earlier_is_outdated_unless_its_changes_were_being_archived() {
+    let mut settings = Snapshot::capture(&Fixture::new().await.catalog).tables.remove(0);
+    let idle = || TableSource {
+        manifest: String::new(),
+        at_ms: 5,
+        partitions: 1,
+        is_backup: false,
+        chain: ChainId(1),
+        has_later_chain: false,
+    };
+    assert_eq!(idle().outdated_reason(&settings, 9), None);
+    assert!(TableSource { is_backup: true, ..idle() }.outdated_reason(&settings, 9).is_some());
+    assert!(TableSource { has_later_chain: true, ..idle() }.outdated_reason(&settings, 9).is_some());
+    settings.stopped_chains.push(ChainId(1));
+    assert!(idle().outdated_reason(&settings, 9).is_some());
+    settings.recovery_days = None;
+    assert_eq!(idle().outdated_reason(&settings, 9), Some("it had no point-in-time recovery"));
+    assert_eq!(idle().outdated_reason(&settings, 5), None);
 }

@@ -165,7 +165,7 @@ impl Writer {
         let (name, keys, random) = (key.to_owned(), self.archive.store.keys.clone(), environment.random.clone());
         let seal = move || file::seal(&name, &content, code, &keys, |bytes| random.fill(bytes));
         let sealed = files::blocking(environment, key, seal).await?;
-        self.archive.check_writable().await?;
+        self.check_may_write().await?;
         self.archive.store.objects.put(key, sealed).await?;
         Ok(())
     }
@@ -203,10 +203,14 @@ impl Writer {
     }
 
     async fn delete(&self, key: &str) -> Result<(), ArchiveError> {
-        self.archive.check_writable().await?;
-        if !self.is_active() {
-            return Err(ArchiveError::NotYet("this node no longer leads the catalog"));
-        }
+        self.check_may_write().await?;
         Ok(self.archive.store.objects.delete(key).await?)
+    }
+
+    /// Checks the lease and the leadership. A former leader still has the lease, and the next leader would not notice
+    /// that a late snapshot has become the latest.
+    async fn check_may_write(&self) -> Result<(), ArchiveError> {
+        self.archive.check_writable().await?;
+        if self.is_active() { Ok(()) } else { Err(ArchiveError::NotYet("this node no longer leads the catalog")) }
     }
 }

@@ -12,7 +12,10 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use section::{ClusterBackup, ClusterBackupChange, ClusterRestore, CopySchedule, RestoreOrigin, check_empty};
+pub use section::{
+    ClusterBackup, ClusterBackupChange, ClusterRestore, CopySchedule, RestoreOrigin, check_empty,
+    check_keys_are_not_shared,
+};
 pub use snapshot::{FunctionSettings, Snapshot, StreamMapping, TableSettings, code_of};
 
 /// The first cluster format with cluster backups.

@@ -8,7 +8,7 @@ use stator_catalog::{
     loading::NewTable,
     section::{Event, Section, Unused},
 };
-use stator_iam::Iam;
+use stator_iam::{Entity, Iam, replication::Replication, restore_entity};
 use stator_item::TableId;
 use stator_lambda_state::{Function, LambdaCatalog, LayerVersion, restore_function, restore_layer};
 use std::{collections::BTreeSet, sync::Arc};
@@ -90,6 +90,8 @@ pub enum ClusterBackupChange {
         /// The version, and the start of the upload of its code in milliseconds since 1970.
         version: Option<(Arc<LayerVersion>, u64)>,
     },
+    /// Adds an IAM entity, even if it exceeds a quota or refers to a deleted entity.
+    RestoreEntity(Entity),
     /// Ends the restore, so that it cannot be continued.
     EndRestore,
     /// Sets the location of the copy and its interval in milliseconds, or stops copying.
@@ -132,7 +134,9 @@ impl Section for ClusterBackup {
                 }
                 return Ok(outcome);
             }
-            ClusterBackupChange::RestoreFunction { .. } | ClusterBackupChange::RestoreLayer { .. }
+            ClusterBackupChange::RestoreFunction { .. }
+            | ClusterBackupChange::RestoreLayer { .. }
+            | ClusterBackupChange::RestoreEntity(_)
                 if state.restore.is_none() =>
             {
                 return Err(not_restoring());
@@ -143,12 +147,13 @@ impl Section for ClusterBackup {
             ClusterBackupChange::RestoreLayer { name, last_version, version } => {
                 return restore_layer(catalog, name, last_version, version, at);
             }
+            ClusterBackupChange::RestoreEntity(entity) => return restore_entity(catalog, entity, at),
             ClusterBackupChange::EndRestore => state.restore = None,
             ClusterBackupChange::ScheduleCopy(None) => state.copy = None,
             ClusterBackupChange::ScheduleCopy(Some((location, interval_ms))) => {
-                let known = state.copy.take().filter(|copy| copy.location == location);
+                // Forget the last pass even if the location is the same, because it may have been emptied since.
                 let new = CopySchedule { location, interval_ms, since_ms: at.now_ms, copied_ms: None, failure: None };
-                state.copy = Some(CopySchedule { interval_ms, ..known.unwrap_or(new) });
+                state.copy = Some(new);
             }
             ClusterBackupChange::Copied { location, result } => {
                 if let Some(copy) = state.copy.as_mut().filter(|copy| copy.location == location) {
@@ -190,6 +195,17 @@ fn not_restoring() -> CatalogRefusal {
     invalid("the restore of this cluster has ended or was cancelled")
 }
 
+/// Checks that the restore may create an IAM entity. In a cluster that shares keys, a missing entity may have been
+/// deleted by another region, and creating it would undo that deletion in all regions.
+pub fn check_keys_are_not_shared(catalog: &Catalog) -> Result<(), String> {
+    if catalog.section::<Replication>().is_started() {
+        return Err("this cluster was linked with --with-keys during the restore, so restoring IAM could undo the \
+                    other region's revocations, and only --cancel can end the restore"
+            .to_owned());
+    }
+    Ok(())
+}
+
 /// Checks that the cluster has nothing but nodes and root keys. The error is a message for the operator.
 pub fn check_empty(catalog: &Catalog) -> Result<(), String> {
     let contents = [
@@ -199,6 +215,7 @@ pub fn check_empty(catalog: &Catalog) -> Result<(), String> {
         (catalog.functions().iter().next().is_some(), "functions"),
         (catalog.layers().names().next().is_some(), "layers"),
         (catalog.regions().linked().next().is_some(), "linked regions"),
+        (catalog.section::<Replication>().is_started(), "shared its keys with another region"),
     ];
     match contents.into_iter().find(|(exists, _)| *exists) {
         None => Ok(()),

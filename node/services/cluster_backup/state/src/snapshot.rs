@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use stator_archive::FileError;
 use stator_catalog::{
     Acceleration, AcceleratorView, Catalog, InsightsMode, MappingId, ScalingChange, Secret, Stamp, StartingPosition,
-    TableDescription, TableStatus, loading::is_loading,
+    TableDescription, TableStatus,
+    archive::{ChainId, ChainState},
+    loading::is_loading,
 };
 use stator_dax_state::DaxResources;
 use stator_iam::{Entity, Iam};
@@ -50,6 +52,10 @@ pub struct TableSettings {
     pub scaling: Vec<ScalingChange>,
     /// The period of point-in-time recovery in days, if it is enabled.
     pub recovery_days: Option<u8>,
+    /// The chains that record no more changes although point-in-time recovery is enabled, because they broke or are
+    /// from before it was enabled. Their files look like those of an idle table.
+    #[serde(default)]
+    pub stopped_chains: Vec<ChainId>,
     /// The interval and the retention of the backup schedule, in milliseconds.
     pub schedule: Option<(u64, u64)>,
     /// Whether the table has replicas in other regions.
@@ -182,6 +188,11 @@ fn table_settings(catalog: &Catalog, table: &Arc<TableDescription>) -> TableSett
     let indexes = table.global_indexes.iter().filter(|index| index.is_maintained());
     let ids = indexes.map(|index| (index.name.clone(), index.id)).chain([(String::new(), table.id)]);
     let has_replicas = |own| catalog.regions().table(table.id).is_some_and(|of| of.others(own).next().is_some());
+    let recovery_days = catalog.archive.recovery_days.get(&table.id).copied();
+    // Leave out dropped chains and tables without recovery, so that routine backups cause no new snapshot.
+    let chains = catalog.archive.chains_of(table.id).filter(|_| recovery_days.is_some());
+    let kept = chains.filter(|chain| !matches!(chain.state, ChainState::Dropped { .. }));
+    let stopped = kept.filter(|chain| chain.failure.is_some() || !chain.is_continuous);
     TableSettings {
         description: table.clone(),
         policy: policy(None),
@@ -190,7 +201,8 @@ fn table_settings(catalog: &Catalog, table: &Arc<TableDescription>) -> TableSett
         acceleration: AcceleratorView(catalog).table(table.id),
         insights: ids.filter_map(|(name, id)| Some((name, catalog.insights(id)?.mode?))).collect(),
         scaling: scaling(catalog, table),
-        recovery_days: catalog.archive.recovery_days.get(&table.id).copied(),
+        recovery_days,
+        stopped_chains: stopped.map(|chain| chain.id).collect(),
         schedule: catalog.archive.schedules.get(&table.name).map(|one| (one.interval_ms, one.retention_ms)),
         is_global: catalog.regions().own().is_some_and(has_replicas),
     }

@@ -3,13 +3,16 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use stator_archive::{FileError, Keyring};
 use stator_catalog::{
-    Catalog, Change, Secret, Stamp, TableStatus,
-    archive::{Restore, RestoreChange, RestoreProgress, RestoreSource},
+    Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, Secret, Stamp, TableStatus,
+    archive::{ArchiveChange, ChainChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
     testing::{self, done, refused},
 };
-use stator_iam::{Iam, IamChange};
+use stator_iam::{
+    Entity, Iam, IamChange, UserKey,
+    replication::{Operation, ReplicationChange},
+};
 use stator_lambda_state::LambdaCatalog;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Files of version 1. They must stay readable, so never edit them.
 const SNAPSHOT: &[u8] = include_bytes!("../../../../../fuzz/corpus/metadata/snapshot-1");
@@ -56,7 +59,7 @@ fn restored(snapshot: &Snapshot) -> Catalog {
     apply(&mut catalog, ClusterBackupChange::RestoreTable(RestoreChange::Start { table, restore }));
     let id = catalog.table("orders").expect("the table exists").id;
     assert!(catalog.resource_policies().get(id, None).is_some(), "the table must be created with its policy");
-    apply(&mut catalog, stator_catalog::archive::ArchiveChange::Restore(RestoreChange::Finish { table: id }));
+    apply(&mut catalog, ArchiveChange::Restore(RestoreChange::Finish { table: id }));
     for _ in 0..20 {
         let table = catalog.table("orders").expect("the table exists").clone();
         if table.status != TableStatus::Active {
@@ -76,7 +79,7 @@ fn restored(snapshot: &Snapshot) -> Catalog {
         apply(&mut catalog, change);
     }
     for entity in replay::missing_entities(&catalog, snapshot, true).expect("entities are valid JSON") {
-        apply(&mut catalog, IamChange::Create(entity));
+        apply(&mut catalog, ClusterBackupChange::RestoreEntity(entity));
     }
     catalog
 }
@@ -107,6 +110,30 @@ fn restored_catalog_has_the_settings_of_the_snapshot_and_needs_no_further_change
     assert!(replay::next_table_change(&catalog, &new.description, old).is_none());
     assert!(replay::missing_entities(&catalog, &before, true).is_ok_and(|missing| missing.is_empty()));
     assert_eq!(Catalog::decode(&catalog.encode()).as_ref(), Ok(&catalog));
+}
+
+#[test]
+fn restore_accepts_a_user_with_too_many_keys_and_a_deleted_policy() {
+    let mut snapshot = sample();
+    let Entity::User(user) = &mut snapshot.entities[0] else { panic!("the first entity is a user") };
+    let user = Arc::make_mut(user);
+    let keys = ["AKIA2", "AKIA3"].map(|id| UserKey { id: id.into(), ..user.keys[0].clone() });
+    user.keys.extend(keys);
+    user.policies.attached.insert("arn:aws:iam::000000000000:policy/deleted".into());
+    let mut catalog = restored(&snapshot);
+    assert!(catalog.section::<Iam>().access_key("AKIA3").is_some());
+    refused(&mut catalog, ClusterBackupChange::RestoreEntity(snapshot.entities[0].clone()).into());
+}
+
+#[test]
+fn snapshot_lists_a_chain_once_it_has_broken() {
+    let mut catalog = empty_cluster();
+    let table = testing::active(&mut catalog, testing::spec("t"));
+    done(&mut catalog, ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
+    assert!(Snapshot::capture(&catalog).tables[0].stopped_chains.is_empty());
+    let chain = catalog.archive.last_chain;
+    done(&mut catalog, ArchiveChange::Chain(table, chain, ChainChange::Break { reason: "full".into() }).into());
+    assert_eq!(Snapshot::capture(&catalog).tables[0].stopped_chains, [chain]);
 }
 
 #[test]
@@ -143,6 +170,23 @@ fn restore_starts_only_on_an_empty_cluster_and_continues_only_with_the_same_orig
     refused(&mut catalog, start(1));
     let function = sample().functions[0].function.clone();
     refused(&mut catalog, ClusterBackupChange::RestoreFunction { function, uploaded_ms: 1_000 }.into());
+    refused(&mut catalog, ClusterBackupChange::RestoreEntity(sample().entities[1].clone()).into());
+}
+
+#[test]
+fn cluster_that_has_shared_its_keys_restores_no_iam_even_after_the_unlink() {
+    let (mut catalog, cluster_id) = (empty_cluster(), 1_u128 << 100);
+    let id = stator_item::RegionId::of_cluster(cluster_id);
+    let (name, ca_pem, contacts) = ("eu".to_owned(), String::new(), Vec::new());
+    let regions = vec![LinkedRegion { id, cluster_id, name, ca_pem, ca_version: 0, contacts, linked_ms: 0 }];
+    let link = RegionChange::Link { regions, account_id: "000000000000".into(), by: LinkOrigin::Operator };
+    apply(&mut catalog, Change::Region(Box::new(link)));
+    apply(&mut catalog, IamChange::Adopt { function_roles: Vec::new(), random: 0 });
+    assert_eq!(check_keys_are_not_shared(&catalog), Ok(()));
+    apply(&mut catalog, ReplicationChange { writer: 1, operation: Operation::AddPeer(cluster_id) });
+    apply(&mut catalog, Change::Region(Box::new(RegionChange::Unlink { id })));
+    assert!(check_keys_are_not_shared(&catalog).is_err());
+    assert!(refused(&mut catalog, start(1)).to_string().contains("shared its keys"));
 }
 
 #[test]
@@ -155,6 +199,8 @@ fn copy_keeps_its_last_success_after_a_failure_and_ends_in_a_clone() {
     let copy = catalog.section::<ClusterBackup>().copy.clone().expect("the copy is scheduled");
     assert_eq!((copy.lag_ms(2_400), copy.is_due(2_400), copy.is_due(2_500)), (400, false, true));
     assert_eq!(copy.failure.as_deref(), Some("full"));
+    done(&mut catalog, ClusterBackupChange::ScheduleCopy(Some(("/copy".into(), 500))).into());
+    assert!(catalog.section::<ClusterBackup>().copy.as_ref().is_some_and(|copy| copy.is_due(2_400)));
     done(&mut catalog, testing::reset_identity());
     assert_eq!(catalog.section::<ClusterBackup>().copy, None);
 }

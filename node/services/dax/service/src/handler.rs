@@ -8,12 +8,12 @@ use stator_catalog::{Catalog, Change};
 use stator_cluster::Accelerators;
 use stator_dax_api::{
     control::{DaxFault, Operation, PlanOutcome, View},
-    generated::DescribeClustersRequest,
+    generated::{CreateClusterRequest, DescribeClustersRequest, TagResourceRequest, UntagResourceRequest},
 };
 use stator_dax_state::DaxResources;
 use stator_gateway::{
-    ANY_RESOURCE, Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Resource,
-    Service, find_tag, is_json,
+    ANY_RESOURCE, Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, Keys, ReplyBody, RequestMemory,
+    Resource, Service, find_tag, is_json,
     reply::{self, JSON_1_1},
     target,
 };
@@ -38,45 +38,16 @@ impl Handler for DaxControl {
         request.map(|operation| operation.name().into())
     }
 
-    /// Only clusters have ARNs. Operations on parameter groups, subnet groups and events act on `*`.
-    fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        let Some(operation) = *request else { return Ok(()) };
-        let fields: &[&str] = match operation {
-            // `answer` authorizes it, because it has a list of names.
-            Operation::DescribeClusters => return Ok(()),
-            Operation::CreateCluster
-            | Operation::DecreaseReplicationFactor
-            | Operation::DeleteCluster
-            | Operation::IncreaseReplicationFactor
-            | Operation::RebootNode
-            | Operation::UpdateCluster => &["ClusterName"],
-            Operation::ListTags | Operation::TagResource | Operation::UntagResource => {
-                return call.authorize_fields(action(operation), &["ResourceName"], |_, arn| {
-                    Cluster::named(arn.split_once(":cache/").map_or(arn, |(_, name)| name))
-                });
-            }
-            Operation::CreateParameterGroup
-            | Operation::CreateSubnetGroup
-            | Operation::DeleteParameterGroup
-            | Operation::DeleteSubnetGroup
-            | Operation::DescribeDefaultParameters
-            | Operation::DescribeEvents
-            | Operation::DescribeParameterGroups
-            | Operation::DescribeParameters
-            | Operation::DescribeSubnetGroups
-            | Operation::UpdateParameterGroup
-            | Operation::UpdateSubnetGroup => &[],
-        };
-        call.authorize_fields(action(operation), fields, |_, name| Cluster::named(name))
+    /// `answer` authorizes the request, because its body must be parsed first.
+    fn authorize(&self, _: &Self::Request, _: &Call<'_>) -> Result<(), Error> {
+        Ok(())
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, DaxFault> {
         let (gateway, body) = (call.gateway, &call.admitted()?.body.bytes);
         let operation = request.ok_or(Error::UnknownOperation)?;
         let _memory = RequestMemory::new(gateway, memory::of_json(body)).await?;
-        if operation == Operation::DescribeClusters {
-            authorize_describe_clusters(body, call)?;
-        }
+        authorize(operation, body, call)?;
         let deadline = gateway.request_deadline();
         let (owner, serving) = (gateway.owner()?, self.0.advertised(&gateway.tables.catalog()));
         let (is_secure, now_ms) = (gateway.settings.clients_use_tls, gateway.environment.clock.wall_ms());
@@ -112,6 +83,51 @@ impl Service for DaxControl {
 
 fn action(operation: Operation) -> Action<'static> {
     Action { service: DaxControl::NAME, name: operation.name() }
+}
+
+/// Authorizes a request. Only clusters have ARNs. Operations on parameter groups, subnet groups and events act on `*`.
+fn authorize(operation: Operation, body: &[u8], call: &Call<'_>) -> Result<(), DaxFault> {
+    let keys = tag_keys(operation, body).unwrap_or_default();
+    let fields: &[&str] = match operation {
+        Operation::DescribeClusters => return authorize_describe_clusters(body, call),
+        Operation::CreateCluster
+        | Operation::DecreaseReplicationFactor
+        | Operation::DeleteCluster
+        | Operation::IncreaseReplicationFactor
+        | Operation::RebootNode
+        | Operation::UpdateCluster => &["ClusterName"],
+        Operation::ListTags | Operation::TagResource | Operation::UntagResource => {
+            let cluster =
+                |_: &Owner, arn: &str| Cluster::named(arn.split_once(":cache/").map_or(arn, |(_, name)| name));
+            return Ok(call.authorize_fields_with(action(operation), &["ResourceName"], cluster, &keys)?);
+        }
+        Operation::CreateParameterGroup
+        | Operation::CreateSubnetGroup
+        | Operation::DeleteParameterGroup
+        | Operation::DeleteSubnetGroup
+        | Operation::DescribeDefaultParameters
+        | Operation::DescribeEvents
+        | Operation::DescribeParameterGroups
+        | Operation::DescribeParameters
+        | Operation::DescribeSubnetGroups
+        | Operation::UpdateParameterGroup
+        | Operation::UpdateSubnetGroup => &[],
+    };
+    Ok(call.authorize_fields_with(action(operation), fields, |_, name| Cluster::named(name), &keys)?)
+}
+
+/// Returns `aws:RequestTag/<key>` and `aws:TagKeys`. A request that does not parse has none, and fails afterwards.
+fn tag_keys(operation: Operation, body: &[u8]) -> Option<Keys> {
+    let tags = match operation {
+        Operation::CreateCluster => CreateClusterRequest::parse(body).ok()?.tags?,
+        Operation::TagResource => TagResourceRequest::parse(body).ok()?.tags,
+        Operation::UntagResource => {
+            return Some(Keys::default().with("aws:TagKeys", UntagResourceRequest::parse(body).ok()?.tag_keys));
+        }
+        _ => return None,
+    };
+    let pairs = tags.iter().map(|tag| (tag.key.as_str(), tag.value.as_deref().unwrap_or_default()));
+    Some(Keys::default().with_request_tags(pairs))
 }
 
 /// Authorizes DescribeClusters on each cluster that it names, or on `*` if it lists all.

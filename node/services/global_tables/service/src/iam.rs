@@ -208,8 +208,9 @@ impl Links {
                 let error = self.service.iam_writer.record(node, &catalog).await.err();
                 recorded = current.filter(|_| error.is_none());
                 self.iam_progress.lock().record_error = error;
-                let lines: BTreeSet<String> =
+                let mut lines: BTreeSet<String> =
                     replication::warnings(&catalog).into_iter().chain(replication::differences(&catalog)).collect();
+                lines.extend(replication::tombstone_warning(&catalog));
                 for line in lines.difference(&logged) {
                     tracing::warn!("{line}");
                 }

@@ -49,13 +49,15 @@ pub enum Principal {
     RoleSession { role_arn: String, name: String, aliases: Vec<String>, attributes: PrincipalAttributes },
 }
 
-/// The properties of a user or role session that a policy's conditions can test.
+/// The properties of a user or role session that a policy's statements can depend on.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct PrincipalAttributes {
     unique_id: Option<String>,
     tags: BTreeMap<String, String>,
     /// Condition keys such as `aws:SourceIdentity`, with their values.
     keys: Vec<(String, Vec<String>)>,
+    /// Whether the principal has a permissions boundary, with which `NotPrincipal` does not exempt it.
+    has_boundary: bool,
 }
 
 impl PrincipalAttributes {
@@ -71,11 +73,12 @@ impl PrincipalAttributes {
 impl Principal {
     /// Describes `caller`, whose credentials are the long-term key `access_key` or were issued to it. The root and the
     /// callers that predate IAM use the variants that older releases know.
-    pub fn of(caller: &Caller, access_key: &str) -> Principal {
+    pub fn of(caller: &Caller, access_key: &str, has_boundary: bool) -> Principal {
         let attributes = PrincipalAttributes {
             unique_id: caller.unique_id().map(str::to_owned),
             tags: caller.tags().clone(),
             keys: caller.keys().entries().to_vec(),
+            has_boundary,
         };
         if let Some((role_arn, name)) = caller.role_session() {
             let (role_arn, name) = (role_arn.to_owned(), name.to_owned());
@@ -86,12 +89,19 @@ impl Principal {
             let aliases = caller.role_aliases().map(str::to_owned).collect();
             return Principal::RoleSession { role_arn, name, aliases, attributes };
         }
-        let has_attributes = !attributes.tags.is_empty() || !attributes.keys.is_empty();
+        let has_attributes = has_boundary || !attributes.tags.is_empty() || !attributes.keys.is_empty();
         match caller.user_name().zip(caller.user_path()) {
             Some((name, path)) if has_attributes || name != access_key || path != "/" => {
                 Principal::User { name: name.to_owned(), path: path.to_owned(), attributes }
             }
             _ => Principal::AccessKey(access_key.to_owned()),
+        }
+    }
+
+    fn has_boundary(&self) -> bool {
+        match self {
+            Principal::User { attributes, .. } | Principal::RoleSession { attributes, .. } => attributes.has_boundary,
+            Principal::AccessKey(_) | Principal::Session { .. } => false,
         }
     }
 }
@@ -141,7 +151,7 @@ pub(crate) async fn authorize(node: &Node, access: &ReplicaAccess) -> Answer {
         let action = Action { service: "dynamodb", name };
         Request { caller, action, resource, now_ms, is_secure, source, region: &identity.region, context: &tags }
     });
-    match requests.find(|request| policy.denies(request)) {
+    match requests.find(|request| policy.denies(request, access.principal.has_boundary())) {
         None => Answer::Done,
         Some(request) => Answer::Denied(Denial::Explicit(Layer::Resource).message(&request)),
     }
@@ -204,5 +214,22 @@ pub(crate) async fn store_copied_policy(node: &Node, from: RegionId, group: u128
     match node.change(Change::ResourcePolicy(Box::new(change)), node.deadline(CHANGE_TIMEOUT)).await {
         Ok(_) => Answer::Done,
         Err(error) => Answer::Refused(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn principal_for_another_region_keeps_the_boundary_flag() {
+        // Without a boundary, a user that is named after its key is sent as that key.
+        let user = Caller::user("1", "key");
+        let session = Caller::session("1", "arn:aws:iam::1:role/admin", "ada").with_id("AROA1");
+        for caller in [user, session] {
+            for has_boundary in [false, true] {
+                assert_eq!(Principal::of(&caller, "key", has_boundary).has_boundary(), has_boundary);
+            }
+        }
     }
 }

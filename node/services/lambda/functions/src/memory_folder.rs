@@ -5,7 +5,7 @@ use crate::{
     RunnerSettings,
     machine::{MEMORY_FOLDER, USER_FOLDER, create_private_folder, folder_name},
 };
-use rustix::fs::{StatVfsMountFlags, statfs, statvfs};
+use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -20,14 +20,23 @@ const IDLE_BYTES_MAX: u64 = 256 << 20;
 pub struct MemoryFolder([PathBuf; 2]);
 
 impl MemoryFolder {
+    /// Checks a place for [`MemoryFolder::create`], and changes nothing.
+    ///
+    /// # Errors
+    /// Fails unless `tmpfs` is a folder on a tmpfs to which this process may write.
+    pub fn check(tmpfs: &Path) -> io::Result<()> {
+        if statfs(tmpfs)?.f_type != TMPFS_MAGIC || !tmpfs.is_dir() {
+            return Err(io::Error::other("it is not a folder on a tmpfs"));
+        }
+        Ok(access(tmpfs, Access::WRITE_OK | Access::EXEC_OK)?)
+    }
+
     /// Creates a folder in `tmpfs`, makes `settings` use it, and deletes the code that earlier processes left on disk.
     ///
     /// # Errors
     /// Fails if `tmpfs` is not on a tmpfs, or if a folder cannot be created or deleted.
     pub fn create(tmpfs: &Path, settings: &mut RunnerSettings) -> io::Result<MemoryFolder> {
-        if statfs(tmpfs)?.f_type != TMPFS_MAGIC {
-            return Err(io::Error::other("it is not a tmpfs"));
-        }
+        MemoryFolder::check(tmpfs)?;
         let mount = statvfs(tmpfs)?;
         if mount.f_flag.contains(StatVfsMountFlags::NOEXEC) {
             tracing::warn!(

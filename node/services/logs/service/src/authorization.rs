@@ -1,24 +1,63 @@
-//! The IAM actions and resources of the Logs API.
+//! The IAM actions, resources and condition keys of the Logs API.
 //!
 //! AWS authorizes most operations on `log-group:NAME:log-stream:`, which is why policies name a group as
 //! `log-group:NAME:*`. Source: CloudWatch Logs User Guide, "CloudWatch Logs resources and operations".
 
-use stator_aws::{Error, arn::Owner};
-use stator_gateway::{Action, Call};
-use stator_logs_api::{Operation, group_name_of};
+use crate::Logs;
+use stator_aws::{
+    Error,
+    arn::Owner,
+    model::Input,
+    tags::{TagChange, Tags},
+};
+use stator_catalog::Catalog;
+use stator_gateway::{Action, Call, EVERY_VALUE, Keys, Resource, find_tag};
+use stator_logs_api::{
+    Operation,
+    generated::{
+        CreateLogGroupRequest, TagLogGroupRequest, TagResourceRequest, UntagLogGroupRequest, UntagResourceRequest,
+    },
+    group_name_of,
+};
+use std::collections::BTreeMap;
 
 const SERVICE: &str = "logs";
+/// No log group has a longer name.
+const GROUP_NAME_BYTES_MAX: usize = 512;
 
-/// Authorizes a request of the Logs API.
-pub(crate) fn authorize(operation: Operation, call: &Call<'_>) -> Result<(), Error> {
-    let action = Action { service: SERVICE, name: operation.name() };
-    let fields: &[&str] = match operation {
-        Operation::DescribeLogGroups => return call.authorize(action, &stream_arn(&call.gateway.owner()?, "", "")),
-        Operation::ListTagsForResource | Operation::TagResource | Operation::UntagResource => {
-            let arn =
-                |owner: &Owner, group: &str| owner.arn(SERVICE, format_args!("log-group:{}", group_name_of(group)));
-            return call.authorize_fields(action, &["resourceArn"], arn);
+/// A log group, or one of its streams, as an IAM resource.
+struct GroupResource<'a> {
+    name: String,
+    /// The stream in the ARN, which may be empty. `None` selects the ARN of the group itself.
+    stream: Option<&'a str>,
+    /// The group's tags, or `None` if they were not read.
+    tags: Option<&'a Tags>,
+}
+
+impl Resource for GroupResource<'_> {
+    fn arn(&self, owner: &Owner) -> String {
+        match self.stream {
+            Some(stream) => owner.arn(SERVICE, format_args!("log-group:{}:log-stream:{stream}", self.name)),
+            None => owner.arn(SERVICE, format_args!("log-group:{}", self.name)),
         }
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        self.tags.map_or(Some(EVERY_VALUE), |tags| find_tag(tags, key))
+    }
+}
+
+fn action(operation: Operation) -> Action<'static> {
+    Action { service: SERVICE, name: operation.name() }
+}
+
+/// Authorizes a request of the Logs API. Reserve the memory for parsing its body first.
+pub(crate) async fn authorize(logs: &Logs, operation: Operation, call: &Call<'_>) -> Result<(), Error> {
+    let fields: &[&str] = match operation {
+        Operation::DescribeLogGroups => {
+            return call.authorize(action(operation), &call.gateway.owner()?.arn(SERVICE, "log-group::log-stream:"));
+        }
+        Operation::ListTagsForResource | Operation::TagResource | Operation::UntagResource => &["resourceArn"],
         Operation::DescribeLogStreams | Operation::FilterLogEvents | Operation::GetLogEvents => {
             &["logGroupName", "logGroupIdentifier"]
         }
@@ -32,20 +71,72 @@ pub(crate) fn authorize(operation: Operation, call: &Call<'_>) -> Result<(), Err
         | Operation::TagLogGroup
         | Operation::UntagLogGroup => &["logGroupName"],
     };
-    let is_on_stream = matches!(operation, Operation::DeleteLogStream | Operation::GetLogEvents);
-    let stream = if is_on_stream { call.string_field("logStreamName")?.unwrap_or_default() } else { String::new() };
-    call.authorize_fields(action, fields, |owner, group| stream_arn(owner, group_name_of(group), &stream))
+    let stream = match operation {
+        Operation::ListTagsForResource | Operation::TagResource | Operation::UntagResource => None,
+        Operation::DeleteLogStream | Operation::GetLogEvents => {
+            Some(call.string_field("logStreamName")?.unwrap_or_default())
+        }
+        _ => Some(String::new()),
+    };
+    let mut tags_by_group = BTreeMap::new();
+    for field in fields {
+        if let Some(given) = call.string_field(field)?
+            && let Some(tags) = read_tags(logs, call, group_name_of(&given)).await?
+        {
+            tags_by_group.insert(group_name_of(&given).to_owned(), tags);
+        }
+    }
+    let resource = |_: &Owner, given: &str| {
+        let name = group_name_of(given);
+        GroupResource { name: name.to_owned(), stream: stream.as_deref(), tags: tags_by_group.get(name) }
+    };
+    let change = tag_change(operation, &call.admitted()?.body.bytes).unwrap_or_default();
+    let keys = if change.remove.is_empty() {
+        Keys::default().with_request_tags(change.set.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    } else {
+        Keys::default().with("aws:TagKeys", &change.remove)
+    };
+    call.authorize_fields_with(action(operation), fields, resource, &keys)?;
+    if operation == Operation::CreateLogGroup && !change.set.is_empty() {
+        // As at AWS, either of the two actions allows creating a group with tags.
+        let group = resource(&call.gateway.owner()?, &call.string_field("logGroupName")?.unwrap_or_default());
+        if !call.is_allowed(action(Operation::TagLogGroup), &group, &keys) {
+            call.authorize_with(action(Operation::TagResource), &GroupResource { stream: None, ..group }, &keys)?;
+        }
+    }
+    Ok(())
 }
 
 /// Authorizes a search of the log group named `group`, as `logs:FilterLogEvents`.
 ///
 /// # Errors
-/// `AccessDenied`.
-pub fn authorize_search(call: &Call<'_>, group: &str) -> Result<(), Error> {
-    let action = Action { service: SERVICE, name: Operation::FilterLogEvents.name() };
-    call.authorize(action, &stream_arn(&call.gateway.owner()?, group, ""))
+/// `AccessDenied`, or `Unavailable` if the group's tags cannot be read.
+pub async fn authorize_search(logs: &Logs, call: &Call<'_>, group: &str) -> Result<(), Error> {
+    let tags = read_tags(logs, call, group).await?;
+    let resource = GroupResource { name: group.to_owned(), stream: Some(""), tags: tags.as_ref() };
+    call.authorize(action(Operation::FilterLogEvents), &resource)
 }
 
-fn stream_arn(owner: &Owner, group: &str, stream: &str) -> String {
-    owner.arn(SERVICE, format_args!("log-group:{group}:log-stream:{stream}"))
+/// Reads the tags of a log group. A missing group has none. Returns `None` if no policy applies to the caller.
+async fn read_tags(logs: &Logs, call: &Call<'_>, group: &str) -> Result<Option<Tags>, Error> {
+    if call.identity()?.is_none_or(|identity| identity.caller.is_root()) {
+        return Ok(None);
+    }
+    if !(1..=GROUP_NAME_BYTES_MAX).contains(&group.len()) {
+        return Ok(Some(Tags::new()));
+    }
+    let stored = logs.store.stored_group(group, call.gateway.request_deadline()).await;
+    Ok(Some(stored.map_err(|_| Error::unavailable())?.map(|stored| stored.tags).unwrap_or_default()))
+}
+
+/// Returns the tags that a request sets or removes. A request that does not parse has none, and fails afterwards.
+fn tag_change(operation: Operation, body: &[u8]) -> Option<TagChange> {
+    Some(match operation {
+        Operation::CreateLogGroup => TagChange::tag(CreateLogGroupRequest::parse(body).ok()?.tags?),
+        Operation::TagLogGroup => TagChange::tag(TagLogGroupRequest::parse(body).ok()?.tags),
+        Operation::TagResource => TagChange::tag(TagResourceRequest::parse(body).ok()?.tags),
+        Operation::UntagLogGroup => TagChange::untag(UntagLogGroupRequest::parse(body).ok()?.tags),
+        Operation::UntagResource => TagChange::untag(UntagResourceRequest::parse(body).ok()?.tag_keys),
+        _ => return None,
+    })
 }

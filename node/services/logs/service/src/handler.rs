@@ -31,8 +31,9 @@ impl Handler for LogsService {
         request.as_ref().ok().map(|operation| operation.name().into())
     }
 
-    fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
-        request.as_ref().map_or(Ok(()), |operation| authorization::authorize(*operation, call))
+    /// `answer` authorizes the request, because the log group's tags must be read first.
+    fn authorize(&self, _: &Self::Request, _: &Call<'_>) -> Result<(), Error> {
+        Ok(())
     }
 
     async fn answer(&self, request: &mut Self::Request, call: &Call<'_>) -> Result<Self::Reply, LogsError> {
@@ -41,6 +42,7 @@ impl Handler for LogsService {
         let operation = request.clone()?;
         let logs = self.0.as_ref().ok_or(LogsError::UnknownOperation)?;
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
+        authorization::authorize(logs, operation, call).await?;
         Ok(reply::typed(200, logs.answer(operation, body).await?, JSON_1_1))
     }
 

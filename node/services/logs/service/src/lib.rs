@@ -16,6 +16,7 @@ mod shipper;
 mod store;
 mod sweep;
 
+pub use lines::TagCheck;
 pub use operations::{EventPage, FoundEvent};
 
 use lines::{LineQueue, StreamName};
@@ -157,6 +158,12 @@ impl Logs {
 
     /// Appends lines to a log stream, in order. Never blocks: if the buffer is full, lines are dropped and counted.
     pub fn write(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>) {
+        self.write_checked(group, stream, at_ms, lines, None);
+    }
+
+    /// Like [`Logs::write`]. With a `check`, the stream's buffered lines are stored only if it accepts the tags that
+    /// the log group has at that time. This costs one read per batch, in the background.
+    pub fn write_checked(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>, check: Option<TagCheck>) {
         for line in &lines {
             tracing::debug!(target: "stator::functions", group, stream, "{line}");
         }
@@ -165,6 +172,9 @@ impl Logs {
         let (is_first, dropped, bytes) = {
             let mut waiting = self.lines.lock();
             let is_first = waiting.is_empty();
+            if let Some(check) = check {
+                waiting.set_tag_check(name.clone(), check);
+            }
             (is_first, waiting.push(name, at_ms, lines, now), waiting.bytes())
         };
         self.metrics.dropped.inc_by(dropped);

@@ -3,13 +3,18 @@
 //! Guarantees: each stream's lines are taken in order, one batch at a time. If lines are dropped, the next batch
 //! reports how many.
 
+use stator_aws::tags::Tags;
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 /// Memory overhead of a buffered line in bytes, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 64;
+
+/// Returns whether lines may be stored in a log group that has these tags.
+pub type TagCheck = Arc<dyn Fn(&Tags) -> bool + Send + Sync>;
 
 /// Identifies a log stream by its group name and stream name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -52,6 +57,7 @@ struct StreamBuffer {
     since: Duration,
     /// Whether a batch of the stream is being stored.
     has_batch_in_flight: bool,
+    tag_check: Option<TagCheck>,
 }
 
 /// The buffered log lines of all streams.
@@ -78,6 +84,15 @@ impl LineQueue {
     /// Returns whether the stream has lines that are buffered or being stored.
     pub fn has(&self, name: &StreamName) -> bool {
         self.streams.contains_key(name)
+    }
+
+    /// Sets the check for a stream's batches. It is kept until the stream has no more lines.
+    pub fn set_tag_check(&mut self, name: StreamName, check: TagCheck) {
+        self.streams.entry(name).or_default().tag_check = Some(check);
+    }
+
+    pub fn tag_check(&self, name: &StreamName) -> Option<TagCheck> {
+        self.streams.get(name)?.tag_check.clone()
     }
 
     /// Appends lines to a stream. Returns the number of old lines that were dropped to stay within the size limit.
@@ -198,6 +213,17 @@ mod tests {
         assert_eq!(take(&mut queue, 300), None, "a stream may have only one batch in flight");
         queue.mark_stored(&first);
         assert_eq!(texts(&take(&mut queue, 300).expect("a batch must be due")), ["4"]);
+    }
+
+    #[test]
+    fn tag_check_is_kept_until_the_last_line_of_its_stream_is_stored() {
+        let mut queue = LineQueue::new(10_000);
+        queue.set_tag_check(name("a"), Arc::new(Tags::is_empty));
+        push(&mut queue, "a", &["1"], 0);
+        let batch = take(&mut queue, 100).expect("a batch must be due");
+        assert!(queue.tag_check(&name("a")).is_some() && queue.tag_check(&name("b")).is_none());
+        queue.mark_stored(&batch);
+        assert!(queue.tag_check(&name("a")).is_none());
     }
 
     #[test]

@@ -97,11 +97,8 @@ impl Logs {
         let until = self.environment.clock.elapsed() + TOTAL_RETRY_TIMEOUT;
         let mut wait = RETRY_WAITS[0];
         loop {
-            match self.put_batch(&batch, self.deadline(ATTEMPT_TIMEOUT)).await {
-                Ok(()) => {
-                    self.metrics.lines.inc_by(batch.lines.len() as u64);
-                    return self.finish(&batch, true);
-                }
+            match self.put_batch_if_allowed(&batch, self.deadline(ATTEMPT_TIMEOUT)).await {
+                Ok(()) => return self.finish(&batch, true),
                 Err(error) => {
                     let group = &batch.name.group;
                     tracing::debug!(group, %error, "cannot store function log lines");
@@ -132,6 +129,22 @@ impl Logs {
             drop(self.streams.open.lock().remove(&batch.name));
         }
         self.metrics.pending_bytes.set(i64::try_from(lines.bytes()).unwrap_or(i64::MAX));
+    }
+
+    /// Stores a batch. If its stream's tag check fails, discards it without a notice in the log.
+    async fn put_batch_if_allowed(&self, batch: &Batch, deadline: Deadline) -> Result<(), LogsError> {
+        let check = self.lines.lock().tag_check(&batch.name);
+        if let Some(check) = check {
+            // If this node did not know the table yet, every group would seem to have no tags.
+            self.store.ensure_table(deadline).await?;
+            let stored = self.store.stored_group(&batch.name.group, deadline).await?;
+            if !check(&stored.map(|stored| stored.tags).unwrap_or_default()) {
+                return Ok(());
+            }
+        }
+        self.put_batch(batch, deadline).await?;
+        self.metrics.lines.inc_by(batch.lines.len() as u64);
+        Ok(())
     }
 
     async fn put_batch(&self, batch: &Batch, deadline: Deadline) -> Result<(), LogsError> {

@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use fastrand::Rng;
 use parking_lot::{Condvar, Mutex};
-use stator_encryption::Encryption;
+use stator_encryption::{DataKeys, Encryption};
 use stator_environment::{RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{collections::VecDeque, fs, os::unix::fs::FileExt, path::Path, sync::Arc};
@@ -320,6 +320,25 @@ fn reclaiming_a_segment_moves_all_live_entries_even_if_they_need_several_batches
     harness.churn(2 * MOVE_BYTES_MAX as u64 / SEGMENT_BYTES);
     assert!(harness.log.shared.state.lock().index.segments.keys().all(|number| *number > former));
     harness.restart();
+}
+
+#[test]
+fn plain_segment_is_rewritten_only_once_the_disk_is_no_longer_nearly_full() {
+    let mut harness = Harness::new(0);
+    harness.append(QUIET[0], 1, 3, 10);
+    harness.write(usize::MAX, |_| {});
+    harness.writer.roll_over(0).expect("start a segment");
+    harness.writer.encryption = Encryption::new(DataKeys::generate());
+    for (reserve_bytes, expected) in [(u64::MAX, vec![1, 2]), (0, vec![3])] {
+        harness.writer.reserve_bytes = Some(reserve_bytes);
+        for _ in 0..3 {
+            harness.writer.reclaim().expect("reclaiming should succeed");
+            harness.write(usize::MAX, |_| {});
+        }
+        let segments: Vec<u32> = harness.log.shared.state.lock().index.segments.keys().copied().collect();
+        assert_eq!(segments, expected);
+        assert!(dump(&harness.log) == dump(&harness.model));
+    }
 }
 
 #[test]

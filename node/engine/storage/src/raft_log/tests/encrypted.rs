@@ -15,7 +15,8 @@ fn has_plain_entry(directory: &Path) -> bool {
 }
 
 fn open_with(directory: &Path, encryption: &Encryption) -> Result<FileLog, DiskError> {
-    FileLog::open(directory, &Settings { encryption: encryption.clone(), ..small() }, LogMetrics::default())
+    let settings = Settings { encryption: encryption.clone(), reserve_bytes: Some(0), ..small() };
+    FileLog::open(directory, &settings, LogMetrics::default())
 }
 
 fn rewrite_all(log: &FileLog, directory: &Path, encryption: &Encryption) {
@@ -41,13 +42,17 @@ fn encrypted_log_hides_its_entries_and_opens_only_with_its_keys() {
     assert_eq!(log.read(QUIET, 2, 31, usize::MAX).expect("readable"), entries(2, 29, 300));
 }
 
-/// Each start writes the same entry with the same batch number at the same offset, and that write is then torn.
+/// Each start writes the same entry with the same batch number at the same offset, and that write is then torn. A
+/// repeated key and nonce would therefore repeat the ciphertext.
 #[test]
-fn write_after_a_torn_write_never_reuses_a_key_stream() {
-    let (directory, encryption) = (directory(), Encryption::new(DataKeys::generate()));
+fn ten_thousand_torn_writes_never_reuse_a_key_stream() {
+    // Use a tmpfs, because each start syncs several times.
+    let directory = tempfile::tempdir_in("/dev/shm").expect("create a temp directory");
+    let encryption = Encryption::new(DataKeys::generate());
     let body_at = SEGMENT_HEADER_BYTES + frame::FRAME_HEADER_BYTES;
     let mut ciphertexts = BTreeSet::new();
-    for torn_at in body_at..body_at + 20 {
+    // Tear the frame's header or its body, but not its last bytes, whose ciphertext could be zero by chance.
+    for torn_at in (SEGMENT_HEADER_BYTES..body_at + 80).cycle().take(10_000) {
         let log = open_with(directory.path(), &encryption).expect("a torn write should not prevent opening");
         assert_eq!(log.state(QUIET).last, None);
         append(&log, QUIET, 1, 1, 100).expect("durable");

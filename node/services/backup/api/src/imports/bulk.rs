@@ -98,8 +98,10 @@ impl StartBulkPutItems {
     }
 
     /// Returns the IAM action (PutItem) that writing the records requires. The records may have any key and attribute.
+    /// A report of failed conditions contains the existing items, so it counts as `ReturnValues=ALL_OLD`.
     pub fn put_action(&self) -> TableAction<'_> {
-        TableAction::new("PutItem", &self.table, ItemAccess::all())
+        let items = ItemAccess::all().with_old_item_on_failure(self.request.settings.output.has_failed_conditions);
+        TableAction::new("PutItem", &self.table, items)
     }
 
     /// Returns the objects to read, and the place of the output.

@@ -76,6 +76,11 @@ impl<'a> ItemAccess<'a> {
         }
     }
 
+    /// Sets whether a write returns the existing item if its condition fails.
+    pub fn with_old_item_on_failure(self, old_item_on_failure: bool) -> ItemAccess<'a> {
+        ItemAccess { old_item_on_failure, ..self }
+    }
+
     /// Returns the access of a read by primary keys.
     pub(super) fn get(keys: &'a [Item], projection: Option<&'a Projection>, capacity: CapacityDetail) -> Self {
         ItemAccess {

@@ -49,7 +49,8 @@ pub(crate) async fn authorize(
     actions.iter().try_for_each(|name| handler.call.authorize(action(name), &replica))?;
     let (Some(signed), Some(links)) = (handler.call.caller(), &handler.service.links) else { return Ok(()) };
     let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
-    let Some(caller) = handler.call.principal(&catalog)? else { return Ok(()) };
+    let Some(identity) = handler.call.identity()? else { return Ok(()) };
+    let (caller, has_boundary) = (&identity.caller, identity.permissions.boundary.is_some());
     // No check is needed if the replica does not exist, because the catalog rejects the update.
     let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
     let Some((region, replica)) = global.others(own).find(|(_, replica)| replica.region == update.region) else {
@@ -57,7 +58,7 @@ pub(crate) async fn authorize(
     };
     // The other region does not know temporary credentials, so name the key that they were issued to.
     let parent_key = handler.call.session().and_then(|session| session.parent_key.as_ref().map(|key| key.id.clone()));
-    let principal = Principal::of(&caller, &parent_key.unwrap_or_else(|| signed.access_key.to_string()));
+    let principal = Principal::of(caller, &parent_key.unwrap_or_else(|| signed.access_key.to_string()), has_boundary);
     let (actions, peer) = (actions.iter().map(|action| (*action).to_owned()).collect(), handler.call.peer);
     let access =
         ReplicaAccess { group: global.group, actions, principal, address: peer.address, is_secure: peer.is_secure };

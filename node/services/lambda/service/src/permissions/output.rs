@@ -1,12 +1,14 @@
 //! Stores the output of functions whose execution role may write to their log group.
 
-use super::RoleSession;
+use super::{RoleSession, role::resource_tags};
 use parking_lot::Mutex;
+use stator_aws::tags::Tags;
 use stator_cluster::Tables;
 use stator_environment::Environment;
 use stator_functions::{Deployment, LogSink};
-use stator_logs_service::Logs;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use stator_logs_service::{Logs, TagCheck};
+use stator_policy::Context;
+use std::{borrow::Cow, cell::Cell, collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Interval at which the warning about a function's discarded output is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -17,10 +19,8 @@ const WARNINGS_MAX: usize = 1_000;
 pub struct FunctionOutput {
     logs: Arc<Logs>,
     tables: Arc<dyn Tables>,
-    environment: Environment,
     policies_are_enforced: bool,
-    /// The end of the current warning interval on the monotonic clock, and the ids of the functions with a warning.
-    warned: Mutex<(Duration, BTreeSet<u64>)>,
+    warnings: Arc<Warnings>,
 }
 
 impl FunctionOutput {
@@ -31,31 +31,78 @@ impl FunctionOutput {
         environment: Environment,
         policies_are_enforced: bool,
     ) -> FunctionOutput {
-        FunctionOutput { logs, tables, environment, policies_are_enforced, warned: Mutex::default() }
+        let warnings = Arc::new(Warnings { environment, warned: Mutex::default() });
+        FunctionOutput { logs, tables, policies_are_enforced, warnings }
     }
 
-    fn is_warning_due(&self, function_id: u64) -> bool {
-        let (now, mut warned) = (self.environment.clock.elapsed(), self.warned.lock());
-        if now >= warned.0 {
-            *warned = (now + WARNING_INTERVAL, BTreeSet::new());
-        }
-        warned.1.len() < WARNINGS_MAX && warned.1.insert(function_id)
+    /// Returns a check that decides a write once the log service has read the tags of the log group.
+    fn tag_check(&self, deployment: &Deployment, stream: &str, at_ms: u64) -> TagCheck {
+        let (tables, warnings, function_id) = (self.tables.clone(), self.warnings.clone(), deployment.function_id);
+        let (name, role) = (deployment.name.clone(), deployment.role.clone());
+        let (group, stream) = (deployment.log_group.clone(), stream.to_owned());
+        Arc::new(move |tags: &Tags| {
+            let catalog = tables.catalog();
+            let session = RoleSession::new(&catalog, &name, &role, at_ms);
+            let decision = session.authorize_log(&group, &stream, &resource_tags(tags));
+            decision.inspect_err(|reason| warnings.warn(function_id, &name, &role, reason)).is_ok()
+        })
     }
 }
 
 impl LogSink for FunctionOutput {
     fn write(&self, deployment: &Deployment, stream: &str, at_ms: u64, lines: Vec<String>) {
         let Deployment { name, role, log_group, .. } = deployment;
-        if self.policies_are_enforced
-            && let Err(reason) =
-                RoleSession::new(&self.tables.catalog(), name, role, at_ms).authorize_log(log_group, stream)
-        {
-            if self.is_warning_due(deployment.function_id) {
-                tracing::warn!(function = %name, %role, %reason,
-                    "discarding a function's output; attach the policy AWSLambdaBasicExecutionRole to its role");
+        let mut check = None;
+        if self.policies_are_enforced {
+            let (catalog, probe) = (self.tables.catalog(), TagProbe::default());
+            let decision = RoleSession::new(&catalog, name, role, at_ms).authorize_log(log_group, stream, &probe);
+            if probe.is_asked.get() {
+                // The tags are in a table, and a write must not wait for a read.
+                check = Some(self.tag_check(deployment, stream, at_ms));
+            } else if let Err(reason) = decision {
+                self.warnings.warn(deployment.function_id, name, role, &reason);
+                return;
             }
-            return;
         }
-        self.logs.write(log_group, stream, at_ms, lines);
+        self.logs.write_checked(log_group, stream, at_ms, lines, check);
+    }
+}
+
+/// A context without keys, which records whether a decision depends on the resource's tags.
+#[derive(Default)]
+struct TagProbe {
+    is_asked: Cell<bool>,
+}
+
+impl Context for TagProbe {
+    fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
+        if key.starts_with("aws:resourcetag/") {
+            self.is_asked.set(true);
+        }
+        Vec::new()
+    }
+}
+
+/// Logs rate-limited warnings about discarded output.
+struct Warnings {
+    environment: Environment,
+    /// The end of the current warning interval on the monotonic clock, and the ids of the functions with a warning.
+    warned: Mutex<(Duration, BTreeSet<u64>)>,
+}
+
+impl Warnings {
+    fn warn(&self, function_id: u64, name: &str, role: &str, reason: &str) {
+        if self.is_due(function_id) {
+            tracing::warn!(function = %name, %role, %reason,
+                "discarding a function's output; attach the policy AWSLambdaBasicExecutionRole to its role");
+        }
+    }
+
+    fn is_due(&self, function_id: u64) -> bool {
+        let (now, mut warned) = (self.environment.clock.elapsed(), self.warned.lock());
+        if now >= warned.0 {
+            *warned = (now + WARNING_INTERVAL, BTreeSet::new());
+        }
+        warned.1.len() < WARNINGS_MAX && warned.1.insert(function_id)
     }
 }

@@ -123,12 +123,12 @@ impl<'c> RoleSession<'c> {
         self.authorize(action, &format!("arn:aws:s3:::{bucket}/{key}"), None, &Keys::default())
     }
 
-    /// Authorizes creating a log stream and writing to it.
-    pub fn authorize_log(&self, group: &str, stream: &str) -> Result<(), String> {
+    /// Authorizes creating a log stream and writing to it. `tags` supplies the tags of the log group.
+    pub fn authorize_log(&self, group: &str, stream: &str, tags: &dyn Context) -> Result<(), String> {
         let arn = self.owner.arn("logs", format_args!("log-group:{group}:log-stream:{stream}"));
         ["CreateLogStream", "PutLogEvents"]
             .into_iter()
-            .try_for_each(|name| self.authorize(Action { service: "logs", name }, &arn, None, &Keys::default()))
+            .try_for_each(|name| self.authorize(Action { service: "logs", name }, &arn, None, tags))
     }
 
     fn authorize(
@@ -147,6 +147,6 @@ fn parse(stored: &ResourcePolicy) -> Policy {
     Policy::parse(&stored.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all())
 }
 
-fn resource_tags(tags: &BTreeMap<String, String>) -> Keys {
+pub(super) fn resource_tags(tags: &BTreeMap<String, String>) -> Keys {
     tags.iter().fold(Keys::default(), |keys, (key, value)| keys.with(&format!("aws:ResourceTag/{key}"), [value]))
 }
