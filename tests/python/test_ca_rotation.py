@@ -11,6 +11,7 @@ import cluster as clusters
 from cluster import binary, wait_until
 from conftest import create_table
 from region import Region
+from test_backups import backup_of
 from test_functions import lambda_client, zipped
 from test_streams import streams_client
 from test_three_nodes import Writer, items, voters_everywhere
@@ -140,7 +141,7 @@ def handle(event, context):
 """
 
 
-def test_ca_rotation_keeps_running_invocations_and_shard_iterators_valid(tmp_path):
+def test_ca_rotation_keeps_running_invocations_shard_iterators_and_backups_valid(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:
         (node,), client, functions = cluster.nodes, cluster.client(), lambda_client(cluster)
@@ -163,6 +164,7 @@ def test_ca_rotation_keeps_running_invocations_and_shard_iterators_valid(tmp_pat
             return json.load(functions.invoke(FunctionName="looking", Payload=json.dumps(name))["Payload"])
 
         put("now")
+        backup = backup_of(client, "looked-at")
         old_key = call("now")
         assert old_key.startswith("ASIA") and call("now") == old_key, "the process must be reused"
         streams = streams_client(cluster)
@@ -178,5 +180,8 @@ def test_ca_rotation_keeps_running_invocations_and_shard_iterators_valid(tmp_pat
             put("later")
             assert invocation.result() == old_key
         assert call("now") != old_key, "expected a new process with credentials from the new CA"
+        client.restore_table_from_backup(TargetTableName="restored", BackupArn=backup)
+        wait_until(lambda: client.describe_table(TableName="restored")["Table"]["TableStatus"] == "ACTIVE")
+        assert items(client, "restored") == {"now"}
     finally:
         cluster.kill()

@@ -156,12 +156,18 @@ def test_renewed_tls_certificate_is_served_without_a_restart(tmp_path):
         except urllib.error.URLError:
             return False
 
+    def is_renewed(context):
+        unverified = ssl.create_default_context()
+        unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
+        assert is_served(unverified), "no request may fail during the renewal"
+        return is_served(context)
+
     first = renew()
     cluster = clusters.started_nodes(tmp_path, 1, "--tls-cert", str(certificate), "--tls-key", str(key))
     try:
         cluster.nodes[0].start()
         clusters.wait_until(lambda: is_served(first), description="HTTPS")
         second = renew()
-        clusters.wait_until(lambda: is_served(second), description="the renewed certificate")
+        clusters.wait_until(lambda: is_renewed(second), description="the renewed certificate")
     finally:
         cluster.kill()

@@ -1,14 +1,18 @@
 """`stator archive restore-cluster` and `stator archive copy`: docs/backups.md."""
 
 import base64
+import contextlib
 import json
+import re
 import shutil
 import time
+from pathlib import Path
 from types import SimpleNamespace
 
 import boto3
 import pytest
 
+import cluster as clusters
 from cluster import ROOT_KEY, ROOT_SECRET, wait_until
 from conftest import create_table
 from iam import allow, create_role, create_user, denied, deny, iam_client, policy
@@ -109,13 +113,13 @@ def settings(cluster):
 
 
 def wait_for_snapshot(cluster, archive):
-    """Waits until the archive has a snapshot with all changes so far."""
+    """Waits for a snapshot with all changes so far. `archive` is a folder, or a function that lists the snapshots."""
     changed_ms = point_in_time().timestamp() * 1000
 
     def is_written():
         iam_client(cluster).tag_role(RoleName="worker", Tags=[{"Key": "step", "Value": str(time.time())}])
-        names = [path.name for path in archive.glob("metadata/snapshots/0*")]
-        return any(int(name.split("-")[0]) > changed_ms for name in names)
+        paths = archive() if callable(archive) else archive.glob("metadata/snapshots/0*")
+        return any(int(Path(path).name.split("-")[0]) > changed_ms for path in paths)
 
     wait_until(is_written, description="a snapshot of the metadata")
 
@@ -149,6 +153,7 @@ def lost(tmp_path_factory):
         node, client = cluster.nodes[0], cluster.client()
         wait_for_snapshot(cluster, archive)
         before_ledger_backup = point_in_time()
+        recover(client, "ledger")
         back_up(node, "ledger")
         assert "is not a copy" in stator(node, "archive", "copy", archive, exits=1)
         stator(node, "archive", "copy", copy, "--every", "1s")
@@ -172,14 +177,14 @@ def lost(tmp_path_factory):
 
 @pytest.fixture
 def new_cluster(tmp_path):
-    clusters = []
+    running = []
 
     def new_cluster(*more, keys=KEY):
-        clusters.append(started(tmp_path / f"new-{len(clusters)}", *more, keys=keys))
-        return clusters[-1]
+        running.append(started(tmp_path / f"new-{len(running)}", *more, keys=keys))
+        return running[-1]
 
     yield new_cluster
-    for cluster in clusters:
+    for cluster in running:
         cluster.kill()
 
 
@@ -239,6 +244,15 @@ def test_failed_restore_gives_out_no_keys_and_continues_after_a_restart(lost, ne
     assert "restore of this cluster is unfinished" not in warnings(node)
 
 
+def test_restore_with_allow_missing_skips_functions_whose_code_is_lost_and_ends(lost, new_cluster, tmp_path):
+    archive = shutil.copytree(lost.copy, tmp_path / "without-code")
+    shutil.rmtree(archive / "metadata" / "code")
+    cluster = new_cluster()
+    output = restore(cluster, archive, "--allow-missing", exits=1)
+    assert "missing: function worker" in output and "missing: layer shared:1" in output and "is incomplete" in output
+    assert "restore of this cluster is unfinished" not in warnings(cluster.nodes[0])
+
+
 def test_restore_refuses_another_account(lost, new_cluster):
     cluster = new_cluster("--account-id", "111111111111")
     assert "--account-id 000000000000" in restore(cluster, lost.copy, exits=1)
@@ -263,5 +277,66 @@ def test_archive_without_key_has_no_secrets_and_the_commands_report_that(new_clu
     assert "nothing was changed" in restore(cluster, folder / "archive", exits=1)
     output = restore(cluster, folder / "archive", "--allow-missing", exits=1)
     assert f"missing: access key {user.access_key}" in output and "missing: function worker" in output
+    assert "missing: any changes to table ledger" in output and "table ledger is restored from its backup" in output
+    assert "changes to table orders" not in output, "an idle table with point-in-time recovery is complete"
     assert "is incomplete" in output and items(cluster.client(), "orders") == numbered(30)
     assert iam_client(cluster).list_access_keys(UserName=user.name)["AccessKeyMetadata"] == []
+
+
+@contextlib.contextmanager
+def three_nodes_on_s3(folder, proxy, archive):
+    folder.mkdir()
+    cluster = proxy.serve(clusters.three_nodes(folder, "--archive", archive, "--archive-interval", "1s"))
+    for node in cluster.nodes:
+        node.variables |= {"STATOR_ARCHIVE_KEY": KEY}
+    try:
+        yield clusters.start(cluster)
+    finally:
+        cluster.kill()
+
+
+@pytest.mark.slow
+def test_three_nodes_are_restored_from_an_s3_copy_with_changes_made_after_a_node_was_lost(s3, s3_proxy, tmp_path):
+    archive, copy, new_archive = s3.bucket(), s3.bucket(), s3.bucket()
+    with three_nodes_on_s3(tmp_path / "old", s3_proxy, f"s3://{archive}/stator") as old:
+        user, revoked = (create_user(old, allow("dynamodb:*"), name=name) for name in ("ada", "bob"))
+        create_function(old, create_tables(old, user))
+        recover(old.client(), "ledger")
+        for table in ("orders", "ledger"):
+            back_up(old.nodes[0], table)
+        stator(old.nodes[0], "archive", "copy", f"s3://{copy}/stator", "--every", "1s")
+        expected = without_step_tag(settings(old))
+
+        # The node that has written the most snapshots is most likely the catalog's leader.
+        def snapshots(node):
+            return float(re.search(r"^stator_archive_metadata_snapshots_total (\S+)", node.metrics(), re.M).group(1))
+
+        leader = max(old.nodes, key=snapshots)
+        leader.kill()
+        old.nodes.remove(leader)
+        fill(old.client(attempts_max=10), "orders", range(30, 40))
+        iam = boto3.client("iam", **old._settings(0, 10, 20, {}))
+        iam.delete_access_key(UserName=revoked.name, AccessKeyId=revoked.access_key)
+        back_up(old.nodes[0], "orders")
+        wait_for_snapshot(old, lambda: s3.keys(archive, "stator/metadata/snapshots/"))
+        written_ms = point_in_time().timestamp() * 1000
+        wait_until(
+            lambda: json.loads(s3.read(copy, "stator/stator-copy.json"))["copied_ms"] > written_ms,
+            description="the copy",
+        )
+    for key in s3.keys(archive):
+        s3.client.delete_object(Bucket=archive, Key=key)
+
+    with three_nodes_on_s3(tmp_path / "new", s3_proxy, f"s3://{new_archive}/stator") as new:
+        output = restore(new, f"s3://{copy}/stator")
+        assert user.access_key in output and revoked.access_key not in output
+        client = new.client()
+        assert items(client, "orders") == items(client, "orders", IndexName="by-g") == numbered(40)
+        wait_until(lambda: settings(new)["recovery"], description="point-in-time recovery")
+        assert without_step_tag(settings(new)) == expected
+        as_user = new.client(access_key=user.access_key, secret_key=user.secret_key)
+        assert as_user.scan(TableName="orders", ConsistentRead=True)["Count"] == 40
+        with denied():
+            as_user.scan(TableName="ledger")
+        assert invoke(lambda_of(new), "worker:live")[1] == VARIABLE
+        wait_until(lambda: s3.keys(new_archive, "stator/metadata/snapshots/"), description="the new cluster's snapshot")

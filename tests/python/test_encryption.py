@@ -16,7 +16,7 @@ import pytest
 import cluster as clusters
 import markers
 from cluster import wait_until
-from iam import create_user
+from iam import allow, create_user
 from key_server import KeyServer
 from test_backup_commands import back_up, stator
 from test_functions import ROLE, invoke, lambda_client, zipped
@@ -197,11 +197,26 @@ def test_no_marker_is_in_any_file_of_an_encrypted_cluster_and_one_lost_key_loses
     check_items(other)
 
 
+def check_suggested_policy(node, user, copy):
+    """Checks that `stator iam suggest` reads an encrypted audit log, and a copy of it that includes the key file."""
+    policy = run("iam", "suggest", user, "--data", node.data, **node.variables).stdout
+    assert "dynamodb:ListTables" in policy
+    assert "--master-key" in stator(node, "iam", "suggest", user, exits=1)
+    shutil.copytree(node.data / "audit", copy)
+    words = ["iam", "suggest", user, "--folder", copy]
+    assert "encryption-keys" in run(*words, **node.variables).stderr
+    shutil.copy(node.data / "encryption-keys", copy)
+    assert run(*words, **node.variables).stdout == policy
+    assert "PutItem" in run("audit", "read", "--folder", copy, **node.variables).stdout
+
+
 def test_switching_on_rewrites_all_plain_files_and_offline_commands_still_work(nodes):
     cluster, folder = nodes(1)
     (node,) = clusters.start(cluster).nodes
     secrets = write_markers(cluster) | {"table": TABLE.encode()}
     assert sse_status(cluster) is None and states(node)[0]["state"] == "off"
+    user = create_user(cluster, allow("dynamodb:*"))
+    user.client("dynamodb").list_tables()
     node.stop()
     # The search works: it finds every marker while the node is plain, and it can decompress the rows.
     assert {name for name, _ in markers.find(secrets, node.data)} == secrets.keys()
@@ -210,6 +225,7 @@ def test_switching_on_rewrites_all_plain_files_and_offline_commands_still_work(n
     )
 
     encrypt(node, key_file(folder / "key"))
+    assert "--functions-tmpfs" in refused_start(node, STATOR_FUNCTIONS_TMPFS="/proc")
     wait_encrypted(node.start().wait_ready())
     assert "encryption on all nodes: complete" in stator(node, "status")
     wait_until(lambda: sse_status(cluster) == "ENABLED", description="SSEDescription")
@@ -224,6 +240,7 @@ def test_switching_on_rewrites_all_plain_files_and_offline_commands_still_work(n
     events = [json.loads(line) for line in offline(node, "audit", "read").splitlines()]
     assert [event["eventName"] for event in events].count("PutItem") == ITEMS
     assert "--master-key" in stator(node, "audit", "verify", exits=1)
+    check_suggested_policy(node, user.name, folder / "copy")
     assert "--master-key" in run("check", node.data).stderr
     assert run("check", node.data, **node.variables).returncode == 0
 
@@ -244,10 +261,14 @@ def test_plain_backup_in_the_data_directory_counts_as_not_encrypted(nodes):
     create_table(client, TABLE, **SSE)
     client.put_item(TableName=TABLE, Item=item(0))
     back_up(node, TABLE)
+    snapshots = node.data / "archive" / "metadata" / "snapshots"
+    wait_until(lambda: list(snapshots.glob("[0-9]*")), description="a snapshot of the metadata")
     node.stop()
+    plain_snapshots = list(snapshots.iterdir())
 
     def only_the_backup_is_plain():
         files = [file for file in (node.data / "archive" / "data").rglob("*") if file.is_file()]
+        files += [file for file in plain_snapshots if file.exists()]
         return [state.get("plain_bytes") for state in states(node)] == [sum(file.stat().st_size for file in files)]
 
     encrypt(node, key_file(folder / "key"))
@@ -313,8 +334,13 @@ def test_keys_rotate_under_load_and_only_the_current_master_key_starts_the_node(
     assert "unbroken chain" in offline(node, "audit", "verify")
 
     assert "not the master key" in refused_start(node, STATOR_MASTER_KEY="env:OLD", OLD=old_key)
-    assert "--archive-key-file" in refused_start(node, STATOR_ARCHIVE_KEY="")
     assert "must not be in the data directory" in refused_start(node, STATOR_MASTER_KEY=f"file:{node.data}/key")
+    archive_key = node.variables.pop("STATOR_ARCHIVE_KEY")
+    assert "--master-key needs --archive-key-file" in refused_start(node)
+    key_file(node.data / "key")
+    assert "must not be in the data directory" in refused_start(node, STATOR_ARCHIVE_KEY_FILE=str(node.data / "key"))
+    node.variables["STATOR_ARCHIVE_KEY"] = archive_key
+    assert old_key.strip() not in run("start", "--help", STATOR_OLD_MASTER_KEY=f"exec:echo {old_key}").stdout
     assert "outside the data directory" in refused_start(node, STATOR_BUCKETS=str(node.data / "exports"))
     assert old_key.strip() not in refused_start(node, STATOR_MASTER_KEY=old_key.strip())
     source = node.variables.pop("STATOR_MASTER_KEY")

@@ -150,6 +150,14 @@ def test_access_key_works_only_while_it_is_active(three_nodes, iam):
     assert code(iam.create_access_key) == "ValidationError"
 
 
+def test_root_key_cannot_deactivate_or_delete_itself(three_nodes, iam):
+    key, user = {"AccessKeyId": three_nodes.access_key}, {"UserName": create_user(three_nodes).name}
+    for call, more in [(iam.update_access_key, {"Status": "Inactive"}), (iam.delete_access_key, {})]:
+        assert "does not manage the root key" in refused(call, **key, **more)[2]
+        assert refused(call, **key, **user, **more)[:2] == (404, "NoSuchEntity")
+    three_nodes.client().list_tables()
+
+
 def test_default_version_of_a_groups_policy_decides_for_its_members(three_nodes, iam):
     user, group, arn = create_user(three_nodes), create_group(iam), create_policy(iam)
     iam.add_user_to_group(GroupName=group, UserName=user.name)

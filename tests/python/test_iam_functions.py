@@ -308,6 +308,19 @@ def test_output_is_stored_only_while_the_role_may_write_logs(cluster, functions,
     assert "got first" not in output_of(cluster, function)
 
 
+def test_deny_on_the_tag_of_a_log_group_discards_the_output_only_while_the_group_has_it(cluster, functions, deploy):
+    frozen = deny("logs:*", StringEquals={"aws:ResourceTag/state": "frozen"})
+    function = deploy(create_role(cluster, allow(LOG_WRITES), frozen), PRINTS)
+    logs, group = boto3.client("logs", **cluster._settings(0, 1, 20, {})), f"/aws/lambda/{name_of(function)}"
+    logs.create_log_group(logGroupName=group, tags={"state": "frozen"})
+    invoke(functions, function, "first")
+    wait_until(lambda: has_logged(cluster, "discarding a function's output", name_of(function)))
+    assert output_of(cluster, function) == ""
+    logs.untag_log_group(logGroupName=group, tags=["state"])
+    invoke(functions, function, "second")
+    wait_until(lambda: "got second" in output_of(cluster, function), description="the function's output")
+
+
 def test_development_node_accepts_any_role_and_stores_the_output(one_node):
     functions, name = lambda_client(one_node), unique("function")
     iam_client(one_node).list_roles()

@@ -395,3 +395,35 @@ def test_import_needs_every_object_under_its_prefix(caller, orders):
     # The import passes authorization, and fails because its table exists.
     with refused("ResourceInUseException"):
         start("in/public/")
+
+
+def test_bulk_put_that_reports_existing_items_needs_all_old(caller, orders):
+    no_old_items = deny("dynamodb:PutItem", StringEquals={"dynamodb:ReturnValues": "ALL_OLD"})
+    # Without `s3:` actions no job starts, and the error shows which check has failed.
+    client = caller(allow(["dynamodb:StartBulkPutItems", "dynamodb:PutItem"]), no_old_items)
+    source = {"S3Bucket": "lake", "S3KeyPrefix": "input/", "InputFormat": "DYNAMODB_JSON"}
+    for kind, action in [("ERROR", "s3:ListBucket"), ("CONDITION_CHECK_FAILURE", "dynamodb:PutItem")]:
+        output = {"S3Bucket": "lake", "OutputType": [kind]}
+        with denied(f"perform: {action} "):
+            client.start_bulk_put_items(TableName=orders, InputS3Configuration=source, OutputS3Configuration=output)
+
+
+def test_tag_whose_key_differs_only_in_case_does_not_hide_another(caller, root, orders):
+    arn = f"{TABLES}/{orders}"
+    not_shop = caller(allow("dynamodb:Scan"), deny("dynamodb:Scan", StringEquals={"aws:ResourceTag/team": "shop"}))
+    only_other = caller(allow("dynamodb:Scan", StringEquals={"aws:ResourceTag/team": "other"}))
+    root.tag_resource(ResourceArn=arn, Tags=[{"Key": "team", "Value": "other"}])
+    for client in (not_shop, only_other):
+        with denied("dynamodb:Scan"):
+            client.scan(TableName=orders)
+    root.untag_resource(ResourceArn=arn, TagKeys=["team"])
+
+
+def test_export_is_refused_if_not_principal_denies_reads_to_a_caller_with_a_boundary(three_nodes, root, orders):
+    boundary, arn = "arn:aws:iam::aws:policy/AdministratorAccess", f"{TABLES}/{orders}"
+    user = create_user(three_nodes, allow(["dynamodb:*", "s3:*"]), PermissionsBoundary=boundary)
+    statement = deny("dynamodb:GetItem", arn) | {"NotPrincipal": {"AWS": ["000000000000", user.arn]}}
+    root.put_resource_policy(ResourceArn=arn, Policy=policy(statement))
+    with denied("dynamodb:GetItem"):
+        user.client("dynamodb").export_table_to_point_in_time(TableArn=arn, S3Bucket="lake")
+    root.delete_resource_policy(ResourceArn=arn)

@@ -4,6 +4,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 
 import boto3
 import pytest
@@ -33,6 +34,11 @@ def create_function(cluster, name, role):
         Role=role,
         Code={"ZipFile": zipped(app="def handle(event, context): pass")},
     )
+
+
+def catalog_voters(node):
+    """Returns the ids of the nodes that vote in the catalog's Raft group."""
+    return [replica["node"] for replica in node.status()["catalog_replicas"] if replica["role"] != "learner"]
 
 
 def error_of(call, **arguments):
@@ -136,12 +142,26 @@ def test_dev_enforces_policies_only_with_the_flag_and_start_deletes_its_root_key
     assert ROOT_SECRET not in again.nodes[0].log.read_text()
 
 
-def test_start_explains_how_to_get_a_root_key_if_dev_created_only_users(start_node):
+def test_start_after_dev_with_users_creates_a_root_key_that_does_not_return_once_deleted(start_node):
     user = create_user(start_node("dev"))
-    log = start_node("start").nodes[0].log
-    wait_until(lambda: "has access keys but no root key" in log.read_text(), description="the warning")
-    start_node("dev", "--enforce-policies")
-    assert iam_client(start_node("start")).get_user(UserName=user.name)["User"]["Arn"] == user.arn
+    first = start_node("start")
+    assert iam_client(first).get_user(UserName=user.name)["User"]["Arn"] == user.arn
+    wait_until(lambda: "Using the root access key" in first.nodes[0].log.read_text(), description="the announcement")
+
+    assert stator(first.nodes[0], "keys", "delete", ROOT_KEY).returncode == 0
+    second = start_node("start")
+    wait_until(lambda: "has access keys but no root key" in second.nodes[0].log.read_text(), description="the warning")
+    assert error_of(second.client().list_tables)[1] == "UnrecognizedClientException"
+
+
+def test_keys_create_with_root_replaces_a_deleted_root_key(start_node):
+    cluster = start_node("start")
+    user, (node,) = create_user(cluster), cluster.nodes
+    created = stator(node, "keys", "create", "--root")
+    assert created.returncode == 0, created.stderr
+    assert stator(node, "keys", "delete", ROOT_KEY).returncode == 0
+    cluster.access_key, cluster.secret_key = re.findall(CREDENTIALS, created.stdout)
+    assert iam_client(cluster).get_user(UserName=user.name)["User"]["Arn"] == user.arn
 
 
 @pytest.mark.slow
@@ -152,10 +172,7 @@ def test_node_without_majority_rejects_requests_after_the_timeout_and_then_resum
     clusters.start(cluster)
     try:
         # A node that is still the catalog's only voter is never isolated.
-        wait_until(
-            lambda: [replica["role"] for replica in first.status()["catalog_replicas"]] == ["voter"] * 3,
-            description="three voters of the catalog",
-        )
+        wait_until(lambda: len(catalog_voters(first)) == 3, description="three voters of the catalog")
         client = cluster.client(attempts_max=1)
         wait_until(lambda: error_of(client.list_tables) is None, description="a successful request")
         for node in others:
@@ -178,5 +195,31 @@ def test_node_without_majority_rejects_requests_after_the_timeout_and_then_resum
         wait_until(lambda: error_of(client.list_tables) is None, description="a successful request")
         wait_until(lambda: "has reached a majority again" in first.log.read_text(), description="the log line")
         assert "rejects all requests" in first.log.read_text()
+    finally:
+        cluster.kill()
+
+
+@pytest.mark.slow
+def test_catalog_without_a_leader_stops_changes_but_no_client(tmp_path):
+    """Three of the catalog's five voters stop, and the other four nodes are still a majority of the cluster."""
+    cluster = clusters.started_nodes(tmp_path, 7, "--isolation-timeout", "5s")
+    clusters.start(cluster)
+    try:
+        wait_until(lambda: len(catalog_voters(cluster.nodes[0])) == 5, description="five voters of the catalog")
+        user = create_user(cluster, allow("dynamodb:DescribeLimits"))
+        clients = [user.client("dynamodb", node) for node in range(7)]
+        wait_until(lambda: not any(error_of(client.describe_limits) for client in clients), description="the new key")
+        # The nodes join concurrently, so their ids need not follow their order.
+        ids = [node.status()["node_id"] for node in cluster.nodes]
+        lost = [ids.index(voter) for voter in catalog_voters(cluster.nodes[0])[:3]]
+        for node in lost:
+            cluster.nodes[node].process.send_signal(signal.SIGSTOP)
+
+        running = [node for node in range(7) if node not in lost]
+        twice_the_timeout = time.monotonic() + 10
+        while time.monotonic() < twice_the_timeout:
+            assert error_of(iam_client(cluster, running[0]).create_user, UserName="late")[0] >= 500
+        for node in running:
+            wait_until(lambda: error_of(clients[node].describe_limits) is None, description="a successful request")
     finally:
         cluster.kill()
