@@ -1,7 +1,7 @@
 //! The admin interface of encryption at rest: a node's status, and the rotation of its keys.
 
 use stator_admin_common::RpcResult;
-use stator_catalog::{Catalog, encryption::EncryptionStatus};
+use stator_catalog::{Catalog, archive::Chain, encryption::EncryptionStatus};
 use stator_environment::BoxFuture;
 use stator_proto::admin::{
     NodeEncryption, RotateEncryptionKeysReply, RotateEncryptionKeysRequest, key_rotation_server::KeyRotation,
@@ -19,14 +19,21 @@ pub trait EncryptionControl: Send + Sync + 'static {
     fn rotate(&self, data_key: bool) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Returns a notice if the nodes encrypt their data, but the archive still has backups without encryption.
+/// Returns a notice if the nodes encrypt their data, but the archive still has files without encryption.
 pub(super) fn plain_backups_notice(catalog: &Catalog) -> Option<String> {
     EncryptionStatus::of_cluster(catalog)?;
-    catalog.archive.kept_chains().any(|chain| chain.key.is_none()).then(|| {
-        "the archive has backups that Stator did not encrypt, and they stay so until they expire or are deleted. \
-         docs/backups.md#encryption"
-            .to_owned()
-    })
+    // A chain gets its key and `from_ms` when it starts, and has no files before that.
+    let is_plain = |chain: &Arc<Chain>| chain.key.is_none() && chain.from_ms != 0;
+    let notice = if catalog.archive.kept_chains().any(is_plain) {
+        "the archive has backups or point-in-time recovery files that Stator did not encrypt, and they stay so until \
+         they expire or are deleted"
+    } else if catalog.archive.chains.values().any(is_plain) {
+        "the archive has files that Stator did not encrypt and no longer needs. They are deleted an hour after they \
+         were last needed"
+    } else {
+        return None;
+    };
+    Some(format!("{notice}. docs/encryption.md#plain-backups"))
 }
 
 pub(super) struct KeyRotationService(pub Arc<dyn EncryptionControl>);

@@ -76,17 +76,21 @@ pub(crate) fn list(catalog: &Catalog) -> Vec<Key> {
             access_key_id: key.id.clone(),
             status: if key.disabled { key::Status::Disabled } else { key::Status::Active }.into(),
             created_ms: key.created_ms,
-            // An adopted key keeps its description, and its user is named after it.
-            description: if *name == key.id || !key.description.is_empty() {
-                key.description.clone()
-            } else {
-                format!("IAM user {name}")
-            },
+            description: describe_user_key(name, &key.description),
             root: false,
         }));
     }
     keys.sort_by(|left, right| left.access_key_id.cmp(&right.access_key_id));
     keys
+}
+
+/// Puts the user first, because `stator regions remove` finds a copied key by the end of its description.
+fn describe_user_key(user: &str, description: &str) -> String {
+    // Replication writes this placeholder before the origin of a key without a description.
+    match description.strip_prefix("no description, ").unwrap_or(description) {
+        "" => format!("IAM user {user}"),
+        description => format!("IAM user {user}, {description}"),
+    }
 }
 
 /// Returns the change that disables an access key.

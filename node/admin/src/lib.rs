@@ -11,6 +11,7 @@ mod balance;
 mod ca;
 pub mod client;
 mod encryption;
+mod function_roles;
 mod health;
 mod history;
 mod join_secrets;

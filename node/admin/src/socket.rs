@@ -100,9 +100,9 @@ impl Socket {
         let stopping = administration.stopping.clone();
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(backups(administration.clone()));
-        let archive = administration.archive.clone();
+        let (archive, data) = (administration.archive.clone(), administration.data.clone());
         let cluster =
-            ClusterBackupsServer::new(ClusterBackups { node: node.clone(), archive, stopping: stopping.clone() });
+            ClusterBackupsServer::new(ClusterBackups { node: node.clone(), archive, data, stopping: stopping.clone() });
         let anti_entropy = AntiEntropyServer::new(AntiEntropy(node.clone()));
         let rotation = KeyRotationServer::new(KeyRotationService(administration.encryption.clone()));
         let (admin, recovery) =

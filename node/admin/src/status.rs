@@ -1,7 +1,7 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
 use super::{Administration, balance, health::failed_replicas, work};
-use crate::{encryption::plain_backups_notice, readiness, unrestricted_notice};
+use crate::{encryption::plain_backups_notice, function_roles::unusable_roles_notice, readiness, unrestricted_notice};
 use futures::future::join_all;
 use stator_admin_common::text;
 use stator_backup_service::admin::health as archive_health;
@@ -39,9 +39,10 @@ fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms 
 }
 
 fn notices(admin: &Administration, catalog: &Catalog) -> Vec<String> {
-    let unrestricted = unrestricted_notice(catalog).filter(|_| admin.policies_are_enforced);
-    let backups = cluster_backup::notices(catalog, &admin.archive, admin.environment.clock.wall_ms());
-    unrestricted.into_iter().chain(plain_backups_notice(catalog)).chain(backups).collect()
+    let now_ms = admin.environment.clock.wall_ms();
+    let iam = unrestricted_notice(catalog).into_iter().chain(unusable_roles_notice(catalog, now_ms));
+    let backups = cluster_backup::notices(catalog, &admin.archive, now_ms);
+    iam.filter(|_| admin.policies_are_enforced).chain(plain_backups_notice(catalog)).chain(backups).collect()
 }
 
 impl Administration {

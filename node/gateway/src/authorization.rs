@@ -12,7 +12,7 @@ use crate::{
 use parking_lot::Mutex;
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
-use stator_iam::{Iam, Identity, session::Session};
+use stator_iam::{Iam, Identity, denial_message, session::Session};
 use stator_policy::{
     Action, Caller, Context, Denial, EVERY_VALUE, Keys, Kind, Layer, Permissions, Policy, Request, decide,
 };
@@ -220,8 +220,9 @@ impl Call<'_> {
             Some(trust) => decide(&request, permissions, Some(trust)),
             None => Err(Denial::Implicit(Layer::Trust)),
         };
-        let denied =
-            decision.err().map(|denial| Denied { arn: role_arn.to_owned(), message: denial.message(&request) });
+        let denied = decision
+            .err()
+            .map(|denial| Denied { arn: role_arn.to_owned(), message: denial_message(denial, permissions, &request) });
         self.record(action, denied, || Some(role_arn.to_owned()))?;
         self.is_decided.store(true, Ordering::Relaxed);
         Ok(())
@@ -357,7 +358,7 @@ impl Call<'_> {
         let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: action.service == "iam" };
         let request = self.policy_request(&identity.caller, action, &arn, owner, &context);
         let Err(denial) = decide(&request, &identity.permissions, policy.as_deref()) else { return Ok(None) };
-        let message = denial.message(&request);
+        let message = denial_message(denial, &identity.permissions, &request);
         Ok(Some(Denied { arn, message }))
     }
 

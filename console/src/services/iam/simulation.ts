@@ -4,6 +4,7 @@
 import { hasCode, isDenied } from "../../api/errors.ts";
 import { dynamodb } from "../../api/request.ts";
 import { config } from "../../api/session.ts";
+import { actionNotes } from "./actions.ts";
 import {
   boundaryOf,
   callIam,
@@ -166,7 +167,7 @@ function resourceArn({ principal, resource }: Question): string {
 }
 
 export async function explain(question: Question, signal: AbortSignal): Promise<Explanation> {
-  const progress: Progress = { signal, notes: [] };
+  const progress: Progress = { signal, notes: actionNotes(question.action) };
   const [keys, resource] = [parseKeys(question.keys), resourceArn(question)];
   const isRoot = /^arn:[^:]+:iam::\d+:root$/.test(question.principal);
   const principal = isRoot ? undefined : await resolvePrincipal(question.principal, progress);

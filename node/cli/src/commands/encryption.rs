@@ -17,8 +17,8 @@ use stator_server::{
 };
 use std::time::Duration;
 
-/// Timeout of a rotation, which may call a slow key server twice.
-const ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a rotation, which may call a slow key server three times.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(80);
 
 pub fn run(command: EncryptionCommand, target: Target) -> Result<(), ServerError> {
     match command {

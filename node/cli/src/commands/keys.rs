@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_admin::client::endpoint;
 use stator_admin_common::text;
-use stator_proto::admin::{CreateKeyRequest, DeleteKeyRequest, DisableKeyRequest, ListKeysRequest, key::Status};
+use stator_proto::admin::{CreateKeyRequest, DeleteKeyRequest, DisableKeyRequest, Key, ListKeysRequest, key::Status};
 use stator_server::{access_key::aws_env_commands, error::ServerError};
 
 pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError> {
@@ -53,16 +53,28 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             output::table(&["ACCESS KEY ID", "STATUS", "CREATED", "ROOT", "DESCRIPTION"], rows.collect());
         }
         KeysCommand::Disable { access_key_id } => {
+            let before = admin.list_keys(ListKeysRequest {}).await.map(|reply| reply.into_inner().keys);
             admin
                 .disable_key(DisableKeyRequest { access_key_id: access_key_id.clone() })
                 .await
                 .map_err(change_failed)?;
             output::line(&format!("{access_key_id} is disabled"));
+            warn_if_last_root_key(&before.unwrap_or_default(), &access_key_id);
         }
         KeysCommand::Delete { access_key_id } => {
+            let before = admin.list_keys(ListKeysRequest {}).await.map(|reply| reply.into_inner().keys);
             admin.delete_key(DeleteKeyRequest { access_key_id: access_key_id.clone() }).await.map_err(change_failed)?;
             output::line(&format!("{access_key_id} is deleted"));
+            warn_if_last_root_key(&before.unwrap_or_default(), &access_key_id);
         }
     }
     Ok(())
+}
+
+/// Prints a warning if `revoked_id` was the only active root key in `keys`, the list from before the revocation.
+fn warn_if_last_root_key(keys: &[Key], revoked_id: &str) {
+    let active = keys.iter().filter(|key| key.root && key.status() != Status::Disabled);
+    if active.map(|key| key.access_key_id.as_str()).eq([revoked_id]) {
+        output::warning("that was the last active root key: to create another, run `stator keys create --root`");
+    }
 }

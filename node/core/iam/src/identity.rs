@@ -3,8 +3,11 @@
 use crate::{Iam, Metadata, Policies, Role, User, adoption::unrestricted};
 use stator_aws::sigv4::Credential;
 use stator_catalog::Catalog;
-use stator_policy::{Action, Caller, Context, Kind, NamedPolicy, Permissions, Policy, Request, decide};
+use stator_policy::{Action, Caller, Context, Denial, Kind, Layer, NamedPolicy, Permissions, Policy, Request, decide};
 use std::sync::Arc;
+
+/// The name of the only policy of a session whose role cannot be assumed. No stored policy has a name of this form.
+const UNUSABLE_ROLE: &str = "(unusable role)";
 
 /// Returns the secret and status of a long-term access key, from the catalog's own keys or the users' keys.
 pub fn credential(catalog: &Catalog, access_key: &str) -> Option<Credential> {
@@ -89,7 +92,7 @@ impl Identity {
                 iam.unrestricted()
             } else {
                 // An explicit denial, because a resource-based policy could otherwise allow the session by its ARN.
-                Permissions { identity: vec![deny_all(role_arn)], ..Permissions::default() }
+                Permissions { identity: vec![deny_all(UNUSABLE_ROLE)], ..Permissions::default() }
             };
             Identity { caller: Caller::session(account, role_arn, session_name), permissions }
         })
@@ -111,8 +114,19 @@ impl Identity {
         let region = catalog.identity().map_or("", |identity| identity.region.as_str());
         let request =
             Request { caller: &self.caller, action, resource, now_ms, is_secure: true, source: None, region, context };
-        decide(&request, &self.permissions, resource_policy).map_err(|denial| denial.message(&request))
+        decide(&request, &self.permissions, resource_policy)
+            .map_err(|denial| denial_message(denial, &self.permissions, &request))
     }
+}
+
+/// Returns the message for a denied caller with these permissions. If [`Identity::of_service_role`] found no usable
+/// role, the message says so, because the explicit denial comes from no policy that an operator could find.
+pub fn denial_message(denial: Denial, permissions: &Permissions, request: &Request<'_>) -> String {
+    if permissions.identity.iter().any(|policy| &*policy.name == UNUSABLE_ROLE) {
+        let message = Denial::Implicit(Layer::Identity).message(request);
+        return format!("{message}. The function's role does not exist or cannot be assumed by Lambda");
+    }
+    denial.message(request)
 }
 
 fn deny_all(name: &str) -> NamedPolicy {

@@ -28,7 +28,7 @@ pub use entity::{
     Entity, EntityKind, Group, ManagedPolicy, Metadata, Policies, PolicyVersion, Provider, Role, User, UserKey,
     unique_id,
 };
-pub use identity::{Identity, credential, service_may_assume};
+pub use identity::{Identity, credential, denial_message, service_may_assume};
 pub use refusal::IamRefusal;
 pub use state::{Iam, Relation};
 pub use update::Update;

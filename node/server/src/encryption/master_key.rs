@@ -6,6 +6,7 @@ use stator_encryption::{
     DataKeys, Key, KeyFile,
     master::{MasterError, Operation, Source, parse_key},
 };
+use stator_storage::KEY_FILE;
 use std::{
     fs::File,
     io::{self, Read},
@@ -20,7 +21,7 @@ use zeroize::Zeroizing;
 const LABEL: &str = "wrapping key";
 /// The most bytes that are read from a key's file or command.
 const TEXT_BYTES_MAX: usize = 4 << 10;
-/// The time for one use of a master key. A rotation makes two, within the timeout of its admin call.
+/// The time for one use of a master key. A rotation makes three, within the timeout of its admin call.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The exit status with which a command asks to be run again later (`EX_TEMPFAIL` in sysexits.h).
 const TEMPORARY_FAILURE: i32 = 75;
@@ -50,6 +51,36 @@ pub(super) async fn open_keys(master: &Source, file: &KeyFile) -> Result<DataKey
     let wrapping_key = apply(master, Operation::Decrypt, &file.wrapped_key).await?;
     let wrapping_key = Key::from_bytes(&wrapping_key).ok_or_else(wrong)?;
     file.open(&wrapping_key).map_err(|error| MasterError::Refused(format!("The key file cannot be read: {error}")))
+}
+
+/// Checks that a rotation changes exactly the key that the operator named: the data key if `data_key` is set, and
+/// otherwise the master key. `stored` is the current key file, or `None` if it is missing or unreadable. A rotation of
+/// the master key is then allowed, because it saves the data keys, which may exist only in memory.
+pub(super) async fn check_rotation(master: &Source, stored: Option<&KeyFile>, data_key: bool) -> Result<(), String> {
+    // A key server still decrypts with earlier versions of its key, so a rotation there cannot be detected.
+    if !data_key && matches!(master, Source::Server(_)) {
+        return Ok(());
+    }
+    let is_unchanged = match stored {
+        None => false,
+        Some(file) => match open_keys(master, file).await {
+            Ok(_) => true,
+            Err(MasterError::Refused(reason)) if reason.ends_with(WRONG_KEY) => false,
+            Err(error) => return Err(format!("no key was changed. {error}")),
+        },
+    };
+    match (data_key, is_unchanged) {
+        (true, true) | (false, false) => Ok(()),
+        (true, false) => Err(format!(
+            "no key was changed, because {master} does not open `{KEY_FILE}`. If you have replaced the master key, \
+             run rotate-master-key first. Otherwise put the previous key back"
+        )),
+        (false, true) => Err(format!(
+            "the key is unchanged: {master} already opens `{KEY_FILE}`. This is also the result of repeating a \
+             rotation that succeeded. To rotate, replace the key in the file or command first. For a key in a \
+             variable, restart the node with --master-key NEW --old-master-key OLD"
+        )),
+    }
 }
 
 /// Applies `operation` within the timeout. Errors name the source.

@@ -1,7 +1,10 @@
 //! The background work of encryption on a running node: it rewrites the files that are plain or have an old data key,
 //! rotates keys, and reports the node's status to the catalog.
 
-use super::{files, master_key::seal_keys};
+use super::{
+    files,
+    master_key::{check_rotation, seal_keys},
+};
 use crate::{access_key, audit, credentials, identity, objects, settings::encryption::EncryptionSettings};
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
@@ -17,10 +20,10 @@ use stator_catalog::{
 };
 use stator_cluster::{Deadline, Node};
 use stator_cluster_backup_service::{Header, SNAPSHOTS};
-use stator_encryption::{Backlog, Encryption, KeyId};
+use stator_encryption::{Backlog, Encryption, KeyFile, KeyId};
 use stator_environment::{BoxFuture, Priority, Rows};
 use stator_proto::admin::{NodeEncryption, node_encryption::State};
-use stator_storage::{FileLog, RocksRows, save_key_file};
+use stator_storage::{FileLog, RocksRows, read_key_file, save_key_file};
 use std::{
     fs::{self, File},
     io::{self, Read},
@@ -40,12 +43,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const PLAIN_HEADER_BYTES_MAX: u64 = 4 << 10;
 /// The size of the pieces in which rewritten bytes are charged to the budget for background I/O.
 const THROTTLE_BYTES: usize = 1 << 20;
+/// The value of a size's gauge until the files have been measured, because 0 means that the work is complete.
+const NOT_MEASURED: i64 = -1;
 
 stator_environment::metrics! {
     struct Metrics in "stator_encryption" {
         enabled: Gauge => "1 if the node encrypts its files, otherwise 0",
-        plain_bytes: Gauge => "Size of the files that are not encrypted yet, in bytes",
-        old_key_bytes: Gauge => "Size of the files that still have an older data key, in bytes",
+        plain_bytes: Gauge => "Size of the files that are not encrypted yet, in bytes; -1 until it is measured",
+        old_key_bytes: Gauge => "Size of the files that still have an older data key, in bytes; -1 until measured",
         rewritten_bytes: Counter => "Size of the files that were rewritten with the current data key, in bytes",
         rotations: Counter => "Rotations of the master key or the data key",
         errors: Counter => "Failed rotations and failed attempts to rewrite a file",
@@ -92,6 +97,10 @@ impl Rewriter {
     pub fn start(deps: RewriterDeps, registry: &mut Registry) -> Arc<Rewriter> {
         let (metrics, measured) = (Metrics::new(registry), watch::Sender::new(None));
         metrics.enabled.set(i64::from(deps.encryption.is_on()));
+        if deps.encryption.is_on() {
+            metrics.plain_bytes.set(NOT_MEASURED);
+            metrics.old_key_bytes.set(NOT_MEASURED);
+        }
         let rewriter = Arc::new(Rewriter {
             deps,
             metrics,
@@ -226,6 +235,9 @@ impl Rewriter {
         let (Some(master), Some(keys)) = (&settings.master, encryption.keys()) else {
             return Err("this node does not encrypt its data: start it with --master-key".to_owned());
         };
+        let stored = tokio::task::block_in_place(|| read_key_file(data)).ok().flatten();
+        let stored = stored.and_then(|bytes| KeyFile::decode(&bytes).ok());
+        check_rotation(master, stored.as_ref(), data_key).await?;
         let keys = if data_key { keys.rotated() } else { keys };
         let file = seal_keys(master, &keys).await.map_err(|error| format!("no key was changed. {error}"))?;
         // Nothing is awaited from here on, so a caller that disconnects cannot separate the steps.

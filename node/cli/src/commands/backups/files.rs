@@ -9,7 +9,7 @@ use stator_backup_service::{
     ArchiveError, Restorable, Store,
     admin::{ambiguous_history_message, kind_name},
 };
-use stator_cluster_backup_service::verify_metadata;
+use stator_cluster_backup_service::{verify_copy, verify_metadata};
 use stator_environment::{Environment, ObjectError};
 use stator_proto::backups::Progress;
 use stator_server::{
@@ -164,6 +164,7 @@ pub async fn verify(files: &Files, key_file: Option<PathBuf>) -> Result<(), Serv
     }
     let ArchiveVerifier { store, progress, not_decrypted, meter, .. } = verifier;
     drop(meter);
+    faults.extend(verify_copy(&store, files.table.as_deref()).await.map_err(failed)?);
     if files.table.is_none() {
         faults.extend(verify_metadata(&store, &Environment::system()).await.map_err(failed)?);
     }

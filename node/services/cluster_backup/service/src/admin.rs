@@ -2,6 +2,7 @@
 
 use crate::{
     copy,
+    files::with_location,
     restore::{self, Output},
 };
 use futures::{
@@ -15,7 +16,7 @@ use stator_cluster_backup_state::{ClusterBackup, ClusterBackupChange};
 use stator_proto::backups::{
     Empty, RestoreClusterEvent, RestoreClusterRequest, ScheduleCopyRequest, cluster_backups_server,
 };
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -29,6 +30,8 @@ type Event = Result<RestoreClusterEvent, Status>;
 pub struct ClusterBackups {
     pub node: Arc<Node>,
     pub archive: Arc<Archive>,
+    /// The node's data directory.
+    pub data: PathBuf,
     /// Ends a running restore call at shutdown, because the node waits for all calls before it stops.
     pub stopping: CancellationToken,
 }
@@ -71,8 +74,11 @@ impl cluster_backups_server::ClusterBackups for ClusterBackups {
                 return Err(Status::invalid_argument("the interval must be at least 1s"));
             }
             self.archive.check().await.map_err(to_status)?;
-            let target = self.archive.store_at(Some(location.as_str())).map_err(to_status)?;
-            copy::prepare(&self.archive.store, &target).await.map_err(to_status)?;
+            let failed = |error| to_status(with_location(location, error));
+            let target = self.archive.store_at(Some(location.as_str())).map_err(failed)?;
+            copy::check_separate(&target.objects.location(), &self.archive.store.objects.location(), &self.data)
+                .map_err(Status::failed_precondition)?;
+            copy::prepare(&self.archive.store, &target).await.map_err(failed)?;
         }
         let schedule = location.map(|location| (location, interval_ms));
         change_catalog(&self.node, ClusterBackupChange::ScheduleCopy(schedule).into()).await?;

@@ -23,6 +23,7 @@ use stator_cluster_backup_state::{
 use stator_environment::{Environment, Priority};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     pin::pin,
     sync::Arc,
     time::Duration,
@@ -37,31 +38,96 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 const FAILURE_CHARS_MAX: usize = 500;
 /// Maximum number of listings of the data files in one pass.
 const LISTINGS_MAX: usize = 5;
+/// Maximum number of keys in the marker, which keeps it below 50 MB.
+const LAST_FILES_MAX: usize = 100_000;
 
 /// The sizes of objects by key.
 type Listing = BTreeMap<String, u64>;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Marker {
     /// The start of the last successful pass in milliseconds since 1970, or 0.
     copied_ms: u64,
+    /// The keys of the files whose loss no other file would show. See [`last_files`].
+    #[serde(default)]
+    last_files: BTreeSet<String>,
 }
 
-async fn write_marker(store: &Store, copied_ms: u64) -> Result<(), ArchiveError> {
-    let text = serde_json::to_vec(&Marker { copied_ms }).expect("a number always serializes to JSON");
+async fn write_marker(store: &Store, marker: &Marker) -> Result<(), ArchiveError> {
+    let text = serde_json::to_vec(marker).expect("a marker has no maps");
     store.objects.put(MARKER, text.into()).await?;
     Ok(())
 }
 
-/// Returns the time up to which a copy is complete, or `None` if `store` is not a copy. A copy that a cluster has since
-/// used as its own archive has a lease file.
-pub(crate) async fn copied_ms(store: &Store) -> Result<Option<u64>, ArchiveError> {
+/// Returns `None` if `store` is not a copy. A copy that a cluster has since used as its own archive has a lease file.
+async fn read_marker(store: &Store) -> Result<Option<Marker>, ArchiveError> {
     let Some(stored) = get_optional(store, MARKER).await? else { return Ok(None) };
     if get_optional(store, LEASE).await?.is_some() {
         return Ok(None);
     }
-    let marker: Marker = serde_json::from_slice(&stored).map_err(|error| unreadable(MARKER, damaged(error)))?;
-    Ok(Some(marker.copied_ms))
+    serde_json::from_slice(&stored).map(Some).map_err(|error| unreadable(MARKER, damaged(error)))
+}
+
+/// Returns the time up to which a copy is complete, or `None` if `store` is not a copy.
+pub(crate) async fn copied_ms(store: &Store) -> Result<Option<u64>, ArchiveError> {
+    Ok(read_marker(store).await?.map(|marker| marker.copied_ms))
+}
+
+/// Returns the keys of the newest snapshot, the manifests, and the last segment and end marker of each partition's log.
+fn last_files(copied: &Listing) -> BTreeSet<String> {
+    let snapshot = copied.keys().rfind(|key| key.starts_with(SNAPSHOTS));
+    let (mut others, mut segments) = (Vec::new(), BTreeMap::new());
+    for key in copied.keys() {
+        let Some((chain, name)) = split_chain(key) else { continue };
+        if key.starts_with(MANIFESTS) || name.starts_with("retired-") {
+            others.push(key);
+        } else if let Some((partition, span)) = name.split_once("/log-") {
+            // Segments may overlap, so compare their ends, which follow their starts in the name and have fixed widths.
+            let segment = (span.split_once('-').map(|(_, end)| end), key);
+            let last = segments.entry((chain, partition)).or_insert(segment);
+            *last = segment.max(*last);
+        }
+    }
+    let segments = segments.into_values().map(|(_, key)| key);
+    snapshot.into_iter().chain(segments).chain(others).take(LAST_FILES_MAX).cloned().collect()
+}
+
+/// Returns the keys that the last complete pass has recorded and the copy lacks. Returns none if `store` is not a copy.
+pub(crate) async fn lost_files(store: &Store) -> Result<Vec<String>, ArchiveError> {
+    let Some(before) = read_marker(store).await? else { return Ok(Vec::new()) };
+    let listed = list(store, &[MANIFESTS, DATA, SNAPSHOTS]).await?;
+    // Read the marker again, because a running pass may have deleted expired files since.
+    let after = read_marker(store).await?.unwrap_or_default();
+    Ok(before.last_files.intersection(&after.last_files).filter(|key| !listed.contains_key(*key)).cloned().collect())
+}
+
+/// Returns whether `key` is a manifest or a data file of the table named `table`.
+pub(crate) fn is_of_table(key: &str, table: &str) -> bool {
+    split_chain(key).and_then(|(chain, _)| chain.split_once('/')).is_some_and(|(name, _)| name == table)
+}
+
+/// Returns a message for each file that a copy has lost since its last complete pass, optionally only for one table.
+pub async fn verify_copy(store: &Store, table: Option<&str>) -> Result<Vec<String>, ArchiveError> {
+    let mut lost = lost_files(store).await?;
+    lost.retain(|key| table.is_none_or(|table| is_of_table(key, table)));
+    Ok(lost.iter().map(|key| format!("{key} was copied, but is missing now")).collect())
+}
+
+/// Fails if `target` is inside the archive or the data directory, or contains one of them. The archive and the target
+/// are folders or S3 locations.
+pub(crate) fn check_separate(target: &str, archive: &str, data: &Path) -> Result<(), String> {
+    let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let copy = resolve(Path::new(target));
+    for (name, path) in [("the archive", Path::new(archive)), ("the data directory", data)] {
+        let other = resolve(path);
+        if copy.starts_with(&other) || other.starts_with(&copy) {
+            let path = path.display();
+            return Err(format!(
+                "{target} overlaps {name} {path}, so both could be lost at once: choose another location"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Makes an empty `target` the copy of `source`. Fails if it has other contents than such a copy.
@@ -69,7 +135,7 @@ pub(crate) async fn prepare(source: &Store, target: &Store) -> Result<(), Archiv
     let claim = get_optional(source, CLAIM).await?.ok_or_else(|| unreadable(CLAIM, damaged("the file is missing")))?;
     let listed = target.objects.list("", None).await?;
     if listed.iter().all(|object| object.key == MARKER) {
-        write_marker(target, 0).await?;
+        write_marker(target, &Marker::default()).await?;
         target.objects.put(CLAIM, claim).await?;
     }
     check_target(source, target).await
@@ -196,7 +262,7 @@ impl Pass<'_> {
         }
         match damage {
             Some(error) => Err(error),
-            None => write_marker(self.target, started_ms).await,
+            None => write_marker(self.target, &Marker { copied_ms: started_ms, last_files: last_files(&copied) }).await,
         }
     }
 
@@ -242,13 +308,27 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Removes files from the marker before they are deleted, so that they never count as lost.
+    async fn remove_from_marker(&self, keys: &[String]) -> Result<(), ArchiveError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let Some(mut marker) = read_marker(self.target).await? else { return Ok(()) };
+        for key in keys {
+            marker.last_files.remove(key);
+        }
+        write_marker(self.target, &marker).await
+    }
+
     /// Deletes the files that the source no longer has and that `catalog` does not need. A file that the source has
     /// lost therefore stays in the copy.
     pub async fn expire(&self, catalog: &Catalog) -> Result<(), ArchiveError> {
         let in_source = list(self.source, &[MANIFESTS, DATA, SNAPSHOTS, CODE]).await?;
         for prefix in [MANIFESTS, DATA] {
             let copied = list(self.target, &[prefix]).await?;
-            for key in expired_keys(&copied, &in_source, catalog) {
+            let expired = expired_keys(&copied, &in_source, catalog);
+            self.remove_from_marker(&expired).await?;
+            for key in expired {
                 self.target.objects.delete(&key).await?;
             }
         }
@@ -328,6 +408,29 @@ fn expired_keys(copied: &Listing, in_source: &Listing, catalog: &Catalog) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn last_files_have_the_segment_that_ends_last_in_each_partition() {
+        let last = ["data/t/1/1/log-1-9-9-a", "data/t/1/2/log-0-1-1-a", "data/t/1/retired-1-2", "metadata/snapshots/2"];
+        let others = ["data/t/1/1/copy-a", "data/t/1/1/log-0-1-1-a", "data/t/1/1/log-2-3-3-a", "metadata/snapshots/1"];
+        let copied: Listing = last.iter().chain(&others).map(|key| ((*key).to_owned(), 0)).collect();
+        assert_eq!(Vec::from_iter(last_files(&copied)), last);
+    }
+
+    #[test]
+    fn copy_is_refused_if_it_overlaps_the_archive_or_the_data_directory() {
+        for (target, archive, is_accepted) in [
+            ("/missing/archive/copy", "/missing/archive", false),
+            ("/missing/a", "/missing/a/archive", false),
+            ("/missing/data/copy", "s3://shop/a", false),
+            ("s3://shop/a/copy", "s3://shop/a", false),
+            ("s3://shop", "s3://shop/a", false),
+            ("s3://shop/a-2", "s3://shop/a", true),
+            ("/missing/archive-2", "/missing/archive", true),
+        ] {
+            assert_eq!(check_separate(target, archive, Path::new("/missing/data")).is_ok(), is_accepted, "{target}");
+        }
+    }
 
     #[test]
     fn files_are_copied_after_the_files_that_they_depend_on() {

@@ -7,7 +7,7 @@ use stator_catalog::Catalog;
 use stator_cluster_backup_state::{
     Snapshot,
     file::{self, Header, damaged},
-    layout::{self, CODE, SNAPSHOTS, SnapshotName},
+    layout::{self, CODE, RETENTION_MS, SNAPSHOTS, SnapshotName},
 };
 use stator_environment::{Environment, ObjectError};
 use std::collections::BTreeSet;
@@ -19,6 +19,16 @@ const HEADER_BYTES: u64 = 64 << 10;
 
 pub(crate) fn unreadable(key: &str, error: FileError) -> ArchiveError {
     ArchiveError::File { key: key.to_owned(), error }
+}
+
+/// Adds the location to an error of a store or of one of its files, which would otherwise seem to be about the
+/// cluster's own archive.
+pub(crate) fn with_location(location: &str, error: ArchiveError) -> ArchiveError {
+    match error {
+        ArchiveError::Store(error) => ArchiveError::Lost(format!("cannot access {location}: {error}")),
+        error @ ArchiveError::File { .. } => ArchiveError::Lost(format!("in {location}, {error}")),
+        error => error,
+    }
 }
 
 pub(crate) async fn get_optional(store: &Store, key: &str) -> Result<Option<Bytes>, ArchiveError> {
@@ -113,12 +123,23 @@ impl UnusedCode {
     }
 }
 
+/// Returns a message for each of `snapshots` whose predecessor is missing although it cannot have expired.
+async fn find_gaps(store: &Store, snapshots: &BTreeSet<String>, now_ms: u64) -> Result<Vec<String>, ArchiveError> {
+    // List again, because a listing during writes may have a snapshot without its predecessor.
+    let times: BTreeSet<u64> = snapshot_names(store).await?.iter().map(|name| name.at_ms).collect();
+    let names = snapshots.iter().filter_map(|key| SnapshotName::parse(key));
+    let gaps = names.filter(|name| {
+        name.previous_ms != 0 && !times.contains(&name.previous_ms) && name.at_ms.saturating_add(RETENTION_MS) >= now_ms
+    });
+    Ok(gaps.map(|name| format!("the snapshot before {} is missing", name.key())).collect())
+}
+
 /// Reads all metadata files, and returns a message for each that is damaged or missing. A file whose key `store` lacks
 /// is checked only by its hash.
 pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result<Vec<String>, ArchiveError> {
     // A snapshot is written after its code, so the later listing has the code of all snapshots in the earlier one.
     let (snapshots, code) = (keys(store, SNAPSHOTS).await?, keys(store, CODE).await?);
-    let mut faults = Vec::new();
+    let mut faults = find_gaps(store, &snapshots, environment.clock.wall_ms()).await?;
     for key in snapshots.iter().chain(&code) {
         // The cluster may have deleted the file since the listing.
         let Some(stored) = get_optional(store, key).await? else { continue };

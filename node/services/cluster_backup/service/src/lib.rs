@@ -15,6 +15,7 @@ mod tests;
 mod writer;
 
 pub use admin::ClusterBackups;
+pub use copy::verify_copy;
 pub use files::verify_metadata;
 pub use stator_cluster_backup_state::{ClusterBackup, file::Header, layout::SNAPSHOTS};
 

@@ -1,12 +1,15 @@
 //! Finds, in an archive's files, everything that the restore of a cluster needs, and lists the parts that are missing.
 
-use crate::{copy::copied_ms, files};
+use crate::{
+    copy::{copied_ms, is_of_table, lost_files},
+    files,
+};
 use stator_admin_common::text;
 use stator_backup_service::{ArchiveError, Restorable, Store, restored_partitions_of};
-use stator_catalog::{Catalog, TableDescription, archive::ChainId};
+use stator_catalog::{TableDescription, archive::ChainId};
 use stator_cluster_backup_state::{
-    ClusterBackup, Snapshot, TableSettings, code_of,
-    layout::{self, CODE, NoSnapshot, code_key},
+    Snapshot, TableSettings, code_of,
+    layout::{self, CODE, NoSnapshot, SnapshotName, code_key},
 };
 use stator_environment::Environment;
 use stator_lambda_state::FunctionCode;
@@ -69,14 +72,27 @@ impl Plan {
             }
             (copied_ms, requested_ms) => requested_ms.or(copied_ms).unwrap_or(u64::MAX),
         };
-        let names = files::snapshot_names(store).await?;
+        let lost = lost_files(store).await?;
+        // Include a lost snapshot, so that its times fail instead of getting older metadata.
+        let mut names = files::snapshot_names(store).await?;
+        names.extend(lost.iter().filter_map(|key| SnapshotName::parse(key)));
+        names.sort();
         let name = layout::select(&names, until_ms).map_err(|reason| no_snapshot(&location, reason))?;
         let (snapshot, key_id) = files::read_snapshot(store, environment, name).await?;
         let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
         for settings in &snapshot.tables {
             let table = &settings.description;
             match find_table(store, table, until_ms).await {
-                Ok(source) => drop(tables.insert(table.name.clone(), source)),
+                Ok(source) => {
+                    if source.at_ms < until_ms
+                        && let Some(key) = lost.iter().find(|key| is_of_table(key, &table.name))
+                    {
+                        let (name, time) = (&table.name, text::timestamp(source.at_ms));
+                        missing
+                            .push(format!("any changes to table {name} after {time}, because the copy has lost {key}"));
+                    }
+                    tables.insert(table.name.clone(), source);
+                }
                 Err(error) if error.is_permanent() || matches!(error, ArchiveError::ClockSkew { .. }) => {
                     missing.push(format!("table {}: {error}", table.name));
                 }
@@ -104,18 +120,6 @@ impl Plan {
             {
                 let time = text::timestamp(source.at_ms);
                 self.missing.push(format!("any changes to table {name} after {time}, because {reason}"));
-            }
-        }
-    }
-
-    /// Counts the tables whose items an earlier attempt has failed to restore as missing.
-    pub fn skip_failed_tables(&mut self, catalog: &Catalog) {
-        for restore in catalog.archive.restores.values() {
-            if let Some(reason) = &restore.failure
-                && catalog.section::<ClusterBackup>().restore.is_some()
-                && self.tables.remove(&restore.table_name).is_some()
-            {
-                self.missing.push(format!("table {}: {reason}", restore.table_name));
             }
         }
     }

@@ -2,7 +2,8 @@
 //! interrupted restore. IAM comes last: until then only the new cluster's root key can make requests.
 
 use crate::{
-    CODE_TIMEOUT, files,
+    CODE_TIMEOUT,
+    files::{self, with_location},
     plan::{Plan, TableSource},
     stored_code,
 };
@@ -22,7 +23,14 @@ use stator_cluster_backup_state::{
 use stator_iam::{Iam, IamChange};
 use stator_lambda_state::{FunctionCode, LambdaCatalog, LayerVersion};
 use stator_proto::backups::{RestoreClusterEvent, RestoreClusterRequest};
-use std::{sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
@@ -31,6 +39,8 @@ const CONCURRENT_TABLES_MAX: usize = 16;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a table may take to apply one setting, or to be deleted after a failed restore.
 const TABLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+const REPAIR_ADVICE: &str = "If a file is damaged or missing, put it back from an intact copy of the archive, and run \
+                             the same command again";
 
 /// Sends lines to the operator's command.
 pub(crate) struct Output(pub Sender<Result<RestoreClusterEvent, Status>>);
@@ -62,14 +72,12 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<(), ArchiveError> {
     let RestoreClusterRequest { archive: location, at_ms, allow_missing } = request;
+    let location = normalize(&location);
     let catalog = newest_catalog(node).await;
     let at_ms = requested_time(&catalog, &location, at_ms, node.environment().clock.wall_ms())?;
-    let store = archive.store_at(Some(&location))?;
+    let store = archive.store_at(Some(&location)).map_err(|error| with_location(&location, error))?;
     output.progress(format!("reading {location}")).await;
-    let mut plan = Plan::new(&store, node.environment(), at_ms).await?;
-    if allow_missing {
-        plan.skip_failed_tables(&catalog);
-    }
+    let plan = Plan::new(&store, node.environment(), at_ms).await.map_err(|error| with_location(&location, error))?;
     check_cluster(&catalog, archive, &plan).await?;
     let (time, missing) = (text::timestamp(plan.at_ms), text::counted(plan.missing.len() as u64, "parts"));
     if plan.key_id.is_none() && store.keys.key_id().is_some() {
@@ -82,31 +90,51 @@ pub(crate) async fn run(
     }
     if !plan.missing.is_empty() && !allow_missing {
         return failure(format!(
-            "the archive lacks {missing} of the cluster as of {time}, so nothing was changed. Choose another --time, \
+            "{location} lacks {missing} of the cluster as of {time}, so nothing was changed. Choose another --time, \
              or add --allow-missing to restore the rest"
         ));
     }
-    let restorer = Restorer { node, store, location: &location, plan: &plan, output };
+    // The first attempt never skips a table, so that the operator can repair its files.
+    let may_skip_tables = allow_missing && catalog.section::<ClusterBackup>().restore.is_some();
+    let skipped_tables = AtomicU64::new(0);
+    let restorer = Restorer { node, store, location: &location, plan: &plan, output, may_skip_tables, skipped_tables };
     let origin = RestoreOrigin { location: location.clone(), at_ms: plan.at_ms };
     restorer.change(ClusterBackupChange::StartRestore(origin).into()).await?;
     tracing::info!(archive = %location, %time, "restoring the cluster");
     output.line(format!("restoring the cluster as it was at {time}")).await;
-    let advice = "Run the same command to continue. Add --allow-missing to skip tables with damaged files, or \
-                  --cancel to keep the cluster as it is";
+    let advice = format!(
+        "Run the same command to continue. {REPAIR_ADVICE}. With --allow-missing, tables that fail again are skipped. \
+         --cancel keeps the cluster as it is"
+    );
     let result = restorer.restore().await;
     // Also after a failure, because the access keys that were restored until then already work.
     restorer.print_summary().await;
     match result {
         Ok(0) => {}
-        Ok(failed) => return failure(format!("{} failed. {advice}", text::counted(failed, "steps"))),
-        Err(error) => return failure(format!("{error}. {advice}")),
+        Ok(failed) => {
+            return failure(format!(
+                "{} of the restore from {location} failed. {advice}",
+                text::counted(failed, "steps")
+            ));
+        }
+        Err(error) => return failure(format!("{}. {advice}", with_location(&location, error))),
     }
     restorer.change(ClusterBackupChange::EndRestore.into()).await?;
-    tracing::info!(archive = %location, %time, missing = plan.missing.len(), "the restore of the cluster has ended");
-    if plan.missing.is_empty() {
+    let missing = plan.missing.len() as u64 + restorer.skipped_tables.load(Ordering::Relaxed);
+    tracing::info!(archive = %location, %time, missing, "the restore of the cluster has ended");
+    if missing == 0 {
         return Ok(());
     }
+    let missing = text::counted(missing, "parts");
     failure(format!("the restore has ended, but is incomplete: see the {missing} listed as missing above"))
+}
+
+/// Removes trailing slashes, and also repeated slashes and `.` segments from a folder's path.
+fn normalize(location: &str) -> String {
+    if location.starts_with("s3://") {
+        return location.trim_end_matches('/').to_owned();
+    }
+    Path::new(location).components().collect::<PathBuf>().to_string_lossy().into_owned()
 }
 
 /// Returns the time of the unfinished restore, or else the requested time if the cluster is empty.
@@ -122,14 +150,14 @@ fn requested_time(
         }
         return check_empty(catalog).map(|()| at_ms).map_err(ArchiveError::Lost);
     };
-    if origin.location == location && at_ms.is_none_or(|at_ms| at_ms == origin.at_ms) {
-        return Ok(Some(origin.at_ms));
-    }
-    failure(format!(
-        "this cluster is being restored from {} as of {}: to continue, pass that location without --time",
-        origin.location,
-        text::timestamp(origin.at_ms)
-    ))
+    let advice = match (origin.location == location, at_ms.is_none_or(|at_ms| at_ms == origin.at_ms)) {
+        (true, true) => return Ok(Some(origin.at_ms)),
+        (true, false) => "omit --time".to_owned(),
+        (false, true) => format!("pass that location. {REPAIR_ADVICE}"),
+        (false, false) => format!("pass that location without --time. {REPAIR_ADVICE}"),
+    };
+    let time = text::timestamp(origin.at_ms);
+    failure(format!("this cluster is being restored from {} as of {time}: to continue, {advice}", origin.location))
 }
 
 async fn check_cluster(catalog: &Catalog, archive: &Archive, plan: &Plan) -> Result<(), ArchiveError> {
@@ -152,6 +180,9 @@ struct Restorer<'a> {
     location: &'a str,
     plan: &'a Plan,
     output: &'a Output,
+    /// Whether a table whose items cannot be restored counts as missing instead of stopping the restore.
+    may_skip_tables: bool,
+    skipped_tables: AtomicU64,
 }
 
 impl Restorer<'_> {
@@ -232,6 +263,15 @@ impl Restorer<'_> {
             self.output
                 .line(format!("table {name} is restored {origin}, as of {}", text::timestamp(source.at_ms)))
                 .await;
+        }
+        // A table that exists is never skipped, because it may lack a setting such as its stream's policy.
+        if let Err(ArchiveError::Lost(reason)) = &result
+            && self.may_skip_tables
+            && !has_table(&self.node.catalog(), name)
+        {
+            self.skipped_tables.fetch_add(1, Ordering::Relaxed);
+            self.output.line(format!("missing: table {name}: {reason}")).await;
+            return Ok(0);
         }
         self.count_failure(format!("table {name}"), result).await
     }
@@ -365,6 +405,10 @@ impl Restorer<'_> {
     }
 }
 
+fn has_table(catalog: &Catalog, name: &str) -> bool {
+    catalog.table(name).is_some_and(|table| table.status != TableStatus::Deleting)
+}
+
 /// Returns the lines that the operator has to act on after a restore.
 fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
@@ -374,21 +418,29 @@ fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
             lines.push(format!("access key {} of user {} is restored: {state}", key.id, entity.meta().name));
         }
     }
-    lines.push(format!(
-        "Access keys, roles and policies are as of {}. Any that were revoked later work again: revoke them again. The \
-         old root keys are not restored, and this cluster keeps its own",
-        text::timestamp(plan.at_ms)
-    ));
-    for settings in plan.snapshot.tables.iter().filter(|settings| catalog.table(&settings.description.name).is_some()) {
+    if catalog.section::<Iam>().entities().next().is_some() {
+        lines.push(format!(
+            "Access keys, roles and policies are as of {}. Any that were revoked later work again: revoke them again. \
+             The old root keys are not restored, and this cluster keeps its own",
+            text::timestamp(plan.at_ms)
+        ));
+    }
+    for settings in plan.snapshot.tables.iter().filter(|settings| has_table(catalog, &settings.description.name)) {
         let table = &settings.description.name;
         if settings.description.stream().is_some() {
             lines.push(format!("the stream of table {table} has a new ARN, and none of the old records"));
         }
         for mapping in settings.mappings.iter().filter(|mapping| mapping.enabled) {
+            let function = &mapping.settings.function;
+            // The ARN is `arn:PARTITION:lambda:REGION:ACCOUNT:function:NAME`, optionally followed by a qualifier.
+            let steps = match function.split(':').nth(6).and_then(|name| catalog.functions().get(name)) {
+                Some(_) => "To enable it",
+                None => "Its function is not restored, and must be created first. Then enable the mapping",
+            };
             lines.push(format!(
-                "the mapping from table {table} to {} is disabled. To enable it: aws lambda \
+                "the mapping from table {table} to {function} is disabled. {steps}: aws lambda \
                  update-event-source-mapping --uuid {} --enabled",
-                mapping.settings.function, mapping.id
+                mapping.id
             ));
         }
         if settings.is_global {

@@ -119,6 +119,7 @@ async fn copy_keeps_a_chain_until_neither_the_archive_nor_the_catalog_has_it() {
     assert!(copied.contains(&fixture.data_key) && copied.contains(&fixture.manifest_key));
     fixture.pass(&without_chain).await.expect("the pass succeeds");
     assert!(keys(&fixture.target, "data/").await.is_empty() && keys(&fixture.target, "manifests/").await.is_empty());
+    assert!(copy::lost_files(&fixture.target).await.is_ok_and(|lost| lost.is_empty()), "expired files are not lost");
 }
 
 #[tokio::test]
@@ -159,4 +160,30 @@ async fn table_whose_files_end_earlier_is_outdated_unless_its_changes_were_being
     settings.recovery_days = None;
     assert_eq!(idle().outdated_reason(&settings, 9), Some("it had no point-in-time recovery"));
     assert_eq!(idle().outdated_reason(&settings, 5), None);
+}
+
+#[tokio::test]
+async fn copy_without_its_newest_snapshot_fails_verification_and_restores_only_earlier_times() {
+    let (fixture, environment) = (Fixture::new().await, Environment::system());
+    let name = SnapshotName { at_ms: 8, since_ms: 8, previous_ms: 5 }.key();
+    let content = Snapshot::capture(&fixture.catalog).encode();
+    let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
+    put(&fixture.source, &name, snapshot.expect("no key is needed")).await;
+    fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
+    fixture.target.objects.delete(&name).await.expect("the deletion succeeds");
+    assert!(copy::verify_copy(&fixture.target, None).await.is_ok_and(|faults| faults.len() == 1));
+    assert!(Plan::new(&fixture.target, &environment, None).await.is_err_and(|error| error.is_damage()));
+    assert!(Plan::new(&fixture.target, &environment, Some(7)).await.is_ok());
+}
+
+#[tokio::test]
+async fn verification_reports_a_gap_between_snapshots_unless_expiry_explains_it() {
+    let (archive, environment) = (store("archive"), Environment::system());
+    let content = Snapshot::capture(&testing::cluster(1)).encode();
+    for (at_ms, gaps) in [(8, 0), (environment.clock.wall_ms(), 1)] {
+        let name = SnapshotName { at_ms, since_ms: at_ms, previous_ms: at_ms - 1 }.key();
+        let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
+        put(&archive, &name, snapshot.expect("no key is needed")).await;
+        assert!(files::verify_metadata(&archive, &environment).await.is_ok_and(|faults| faults.len() == gaps));
+    }
 }

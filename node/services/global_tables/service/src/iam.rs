@@ -238,7 +238,9 @@ impl Links {
 
     async fn follow_iam_peer(&self, region: &LinkedRegion) {
         loop {
-            let result = self.synchronize_iam(region).await;
+            // The transport's errors name a region by its id, which operators do not know.
+            let with_name = |error: String| error.replace(&region.id.to_string(), &region.name);
+            let result = self.synchronize_iam(region).await.map_err(with_name);
             self.record_iam_progress(&region.name, result);
             wait_for_next_round(self.node()).await;
         }

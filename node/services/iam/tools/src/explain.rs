@@ -1,5 +1,6 @@
 //! Decides a request with the node's own evaluator, and describes the decision.
 
+mod actions;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,8 @@ use crate::{
     time_ms,
 };
 use stator_aws::arn::Arn;
-use stator_policy::{Action, Context, Keys, Kind, Request, explain};
+use stator_dynamodb_api::operation::ItemAccess;
+use stator_policy::{Action, Context, Keys, Kind, NamedPolicy, Request, explain};
 use std::collections::BTreeMap;
 
 /// The condition keys that the evaluator derives, so that a given value would be ignored.
@@ -76,6 +78,34 @@ pub fn table_and_policy_holder(resource: &str) -> Option<(&str, &str)> {
     }
 }
 
+/// Decides a request and the reads that its action requires. If one of those is denied, reports that denial.
+fn decide(request: &Request<'_>, subject: &Subject, resource_policy: Option<&NamedPolicy>) -> Report {
+    let report = |request: &Request<'_>| {
+        // A table's policy does not apply to admin calls.
+        let named = resource_policy.filter(|_| !request.action.service.eq_ignore_ascii_case("stator"));
+        let explanation = explain(request, &subject.permissions, named.map(|named| &*named.policy));
+        Report::new(request, subject, named, &explanation)
+    };
+    let report_for_all_items = |action: Action<'_>, resource: &str| {
+        let all = ItemAccess::all();
+        let context = (all.without_table(action.name), request.context);
+        report(&Request { action, resource, context: &context, ..*request })
+    };
+    if actions::reaches_all_items(request.action) {
+        return report_for_all_items(request.action, request.resource);
+    }
+    let own = report(request);
+    if !own.is_allowed {
+        return own;
+    }
+    let table = table_and_policy_holder(request.resource).map_or(request.resource, |(table, _)| table);
+    actions::required_reads(request.action)
+        .iter()
+        .map(|&name| report_for_all_items(Action { service: "dynamodb", name }, table))
+        .find(|read| !read.is_allowed)
+        .unwrap_or(own)
+}
+
 impl Simulation<'_> {
     /// Decides the request. Unless the context says otherwise, it is made now, over TLS and from no known address.
     pub fn run(&self, account: &Account, mut subject: Subject, table: TableState) -> Result<Report, String> {
@@ -114,8 +144,12 @@ impl Simulation<'_> {
             region: region.as_deref().unwrap_or(self.region),
             context: &(&given, &resource_keys),
         };
-        let explanation = explain(&request, &subject.permissions, resource_policy.as_ref().map(|named| &*named.policy));
-        Ok(Report::new(&request, &subject, resource_policy.as_ref(), &explanation))
+        let mut report = decide(&request, &subject, resource_policy.as_ref());
+        for remark in actions::remarks(request.action) {
+            report.text.push_str("\n\n");
+            report.text.push_str(&remark);
+        }
+        Ok(report)
     }
 
     fn given_keys(&self) -> Result<Keys, String> {

@@ -40,6 +40,8 @@ pub struct Activity {
     /// Whether any selected event is that of a user, and of a role.
     has_user: bool,
     has_role: bool,
+    /// The first two unique ids of users and roles in the selected events.
+    principal_ids: BTreeSet<String>,
     coverage: Coverage,
     /// The number of occurrences of each reason why the policy may be incomplete.
     omissions: BTreeMap<&'static str, u64>,
@@ -64,8 +66,8 @@ impl Activity {
     /// Returns an activity without events.
     pub fn new(mut selection: Selection) -> Activity {
         selection.since_ms -= selection.since_ms % 1_000;
-        let (grants, coverage, omissions) = Default::default();
-        Activity { selection, grants, has_user: false, has_role: false, coverage, omissions }
+        let (grants, principal_ids, coverage, omissions) = Default::default();
+        Activity { selection, grants, has_user: false, has_role: false, principal_ids, coverage, omissions }
     }
 
     /// Adds the next line of a node's audit log.
@@ -106,6 +108,11 @@ impl Activity {
     fn add_request(&mut self, event: &Value) {
         self.has_user |= event["userIdentity"]["type"] == "IAMUser";
         self.has_role |= event["userIdentity"]["type"] == "AssumedRole";
+        if self.principal_ids.len() < 2 {
+            // A session's id is its role's id, a colon and its name.
+            let id = event["userIdentity"]["principalId"].as_str().and_then(|id| id.split(':').next());
+            self.principal_ids.extend(id.map(str::to_owned));
+        }
         let (name, details) = (event["eventName"].as_str().unwrap_or_default(), &event["additionalEventData"]);
         let error = event["errorCode"].as_str().unwrap_or_default();
         if MALFORMED_ERRORS.iter().any(|prefix| error.starts_with(prefix)) {
@@ -143,11 +150,26 @@ impl Activity {
         }
     }
 
-    /// Returns the reasons why the policy may lack permissions, or may be too large to store.
+    /// Returns the reasons why the policy may lack permissions, may have too many, or may be too large to store.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.coverage.warnings();
         let omissions = self.omissions.iter();
         warnings.extend(omissions.map(|(reason, count)| format!("the policy does not cover {reason}: {count}")));
+        if self.has_role {
+            warnings.push(
+                "the policy lacks the stream, log and destination actions that a node performs for a function's role: \
+                 if a function has this role, keep AWSLambdaBasicExecutionRole for its logs, \
+                 AWSLambdaDynamoDBExecutionRole for its mappings, and the permissions for its destinations"
+                    .to_owned(),
+            );
+        }
+        if self.principal_ids.len() > 1 {
+            warnings.push(
+                "the policy merges the requests of several principal ids, for example of a deleted and a new user of \
+                 this name: use --since to leave out the earlier one"
+                    .to_owned(),
+            );
+        }
         // IAM does not count white space.
         let size = serde_json::to_string(&self.document()).map_or(0, |text| text.chars().count());
         if size > POLICY_SIZE_MAX {

@@ -9,7 +9,7 @@ use stator_dynamodb_api::{
     ApiError, Operation, arn,
     operation::{ItemAccess, TableAction, TableReference, streams::label_text},
 };
-use stator_gateway::{ANY_RESOURCE, Action, Call, Context, Resource, find_tag};
+use stator_gateway::{ANY_RESOURCE, Action, Call, Context, EVERY_VALUE, Resource, find_tag};
 
 /// The actions that read items.
 const READ_ACTIONS: [&str; 5] = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
@@ -104,6 +104,30 @@ impl Resource for TableResource<'_> {
     }
 }
 
+/// The table that a backup or a job belongs to, for checking `Deny` statements. Its tags come from the catalog, because
+/// a backup's description has none.
+struct SourceTable<'a>(&'a TableDescription);
+
+impl Resource for SourceTable<'_> {
+    fn arn(&self, owner: &Owner) -> String {
+        owner.table_arn(&self.0.name)
+    }
+
+    fn policy<'a>(&'a self, catalog: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        catalog.resource_policies().get(self.0.id, None)
+    }
+
+    /// The catalog keeps a deleted table's tags only as long as its streams. After that, any tag may have had any
+    /// value, so every `Deny` that tests a tag applies.
+    fn tag<'a>(&'a self, catalog: &'a Catalog, key: &str) -> Option<&'a str> {
+        let deleted = || catalog.deleted_tables.get(&self.0.id).map(|deleted| &deleted.description);
+        match catalog.table_by_id(self.0.id).or_else(deleted) {
+            Some(table) if table.name == self.0.name => find_tag(&table.tags, key),
+            _ => Some(EVERY_VALUE),
+        }
+    }
+}
+
 /// Asks the gateway whether a request's caller may perform DynamoDB actions, such as `GetItem`.
 #[derive(Clone, Copy)]
 pub struct Rights<'a>(pub &'a Call<'a>);
@@ -142,7 +166,7 @@ impl Rights<'_> {
     /// Fails if a Deny applies to reading any item of `table`, which may have been deleted. A restore or an export
     /// needs no Allow for reads of its source, but must not copy items that the caller is forbidden to read.
     pub fn check_reads_not_denied(&self, table: &TableDescription) -> Result<(), ApiError> {
-        let (all, resource) = (ItemAccess::all(), TableResource::Described { table, index: None });
+        let (all, resource) = (ItemAccess::all(), SourceTable(table));
         for name in READ_ACTIONS {
             self.0.check_not_denied(action(name), &resource, &all.without_table(name))?;
         }
@@ -228,7 +252,6 @@ impl OperationHandler<'_> {
     /// backup or job is allowed by that resource's own ARN, but must not bypass a Deny that names its table.
     pub fn check_not_denied(&self, table: &TableDescription) -> Result<(), ApiError> {
         let (name, items) = (self.operation.name(), self.operation.item_access());
-        let resource = TableResource::Described { table, index: None };
-        Ok(self.call.check_not_denied(action(name), &resource, &items.without_table(name))?)
+        Ok(self.call.check_not_denied(action(name), &SourceTable(table), &items.without_table(name))?)
     }
 }

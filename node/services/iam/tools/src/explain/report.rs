@@ -1,6 +1,7 @@
 //! The text of an explanation.
 
 use crate::{Subject, table_and_policy_holder};
+use serde_json::Value;
 use stator_aws::arn::Arn;
 use stator_policy::{Denial, Explanation, Layer, Match, NamedPolicy, Request, StatementId, Warning};
 
@@ -50,10 +51,29 @@ impl Report {
             for Warning { statement, text } in named.policy.warnings() {
                 paragraphs.push(format!("Warning: {}, {}: {text}", named.name, label(&statement)));
             }
+            if subject.documents.get(&named.name).is_some_and(|document| has_leading_keys_on_all_indexes(document)) {
+                paragraphs.push(format!(
+                    "Warning: {} tests leading keys on index/*. A global index with another partition key then shows \
+                     other tenants' items: list only the indexes whose partition key is the tenant's.",
+                    named.name
+                ));
+            }
         }
         paragraphs.extend(limits(request).map(|text| format!("Note: {text}")));
         Report { is_allowed: explanation.decision.is_ok(), text: paragraphs.join("\n\n") }
     }
+}
+
+/// Returns whether an `Allow` statement of the policy tests leading keys and names all indexes of a table.
+fn has_leading_keys_on_all_indexes(document: &str) -> bool {
+    let policy: Value = serde_json::from_str(document).unwrap_or_default();
+    let statements = &policy["Statement"];
+    statements.as_array().map_or(std::slice::from_ref(statements), Vec::as_slice).iter().any(|statement| {
+        let condition = statement["Condition"].to_string().to_ascii_lowercase();
+        statement["Effect"] == "Allow"
+            && statement["Resource"].to_string().contains("/index/*\"")
+            && (condition.contains("dynamodb:leadingkeys") || condition.contains("dynamodb:firstpartitionkeyvalues"))
+    })
 }
 
 fn layer_name(layer: Layer) -> &'static str {

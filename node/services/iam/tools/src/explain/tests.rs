@@ -117,3 +117,45 @@ fn errors_and_key_owners_are_read_from_responses() {
     let last_used = "<R><GetAccessKeyLastUsedResult><UserName>ada</UserName></GetAccessKeyLastUsedResult></R>";
     assert_eq!(user_of_access_key(last_used).as_deref(), Ok("ada"));
 }
+
+/// Explains an action on [`TABLE`] with the leading key `ada`, for a user whose only policy has these statements.
+fn run_with(statements: &str, action: &str) -> Report {
+    let account = account();
+    let mut subject = account.subject(&"user/ada".parse().unwrap()).unwrap().unwrap();
+    let only = subject.parse("only", policy(statements), Kind::Identity).unwrap();
+    subject.permissions.identity = vec![only];
+    subject.permissions.boundary = None;
+    let context = [("dynamodb:LeadingKeys".to_owned(), "ada".to_owned())];
+    let simulation = Simulation { action, resource: TABLE, context: &context, region: "r", now_ms: 0 };
+    simulation.run(&account, subject, TableState::default()).unwrap()
+}
+
+#[test]
+fn action_that_reaches_all_items_is_denied_under_a_leading_keys_condition() {
+    let own_items = OWN_ITEMS.replace(r#""dynamodb:*""#, r#"["dynamodb:*", "stator:*"]"#);
+    assert!(run_with(&own_items, "GetItem").is_allowed);
+    for action in ["getrecords", "ExportTableToPointInTime", "stator:Tail", "stator:ListConflicts"] {
+        let Report { is_allowed, text } = run_with(&own_items, action);
+        assert!(!is_allowed && text.contains("does not count"), "{text}");
+        assert!(run_with(r#"{"Effect": "Allow", "Action": "*", "Resource": "*"}"#, action).is_allowed, "{action}");
+    }
+    assert!(run_with(OWN_ITEMS, "ExportTableToPointInTime").text.contains("also needs s3:PutObject"));
+}
+
+#[test]
+fn action_that_is_never_checked_gets_a_warning() {
+    for action in ["dynamodb:getitme", "TransactWriteItems", "ExecuteStatement"] {
+        assert!(run_with(OWN_ITEMS, action).text.contains("never checks"), "{action}");
+    }
+    for action in ["getitem", "PartiQLSelect", "lambda:InvokeFunction"] {
+        assert!(!run_with(OWN_ITEMS, action).text.contains("never checks"), "{action}");
+    }
+}
+
+#[test]
+fn leading_keys_on_all_indexes_get_a_warning() {
+    for (index, has_warning) in [("*", true), ("by-date", false)] {
+        let statement = OWN_ITEMS.replace(r#""*""#, &format!(r#""{TABLE}/index/{index}""#));
+        assert_eq!(run_with(&statement, "Query").text.contains("tests leading keys on index/*"), has_warning);
+    }
+}

@@ -114,3 +114,20 @@ fn role_matches_its_sessions_and_a_key_id_only_that_key() {
     assert!(["app", "role/app", "assumed-role/app/one", "ASIA1"].into_iter().all(matches));
     assert!(!["user/app", "assumed-role/app/two", "ASIA2", "arn:aws:iam::1:root"].into_iter().any(matches));
 }
+
+#[test]
+fn roles_and_reused_names_get_warnings() {
+    let warnings = |ids: [&str; 2]| {
+        let [first, second] = ids.map(|id| {
+            let mut event = request(10, "ada", "Scan", &["a"]);
+            event["userIdentity"]["principalId"] = id.into();
+            event["userIdentity"]["type"] = json!(if id.contains(':') { "AssumedRole" } else { "IAMUser" });
+            event
+        });
+        activity(&[start(0, &["*"]), first, second], false).warnings().join("\n")
+    };
+    assert_eq!(warnings(["AIDA1", "AIDA1"]), "");
+    assert!(warnings(["AIDA1", "AIDA2"]).contains("several principal ids"));
+    let text = warnings(["AROA1:one", "AROA1:two"]);
+    assert!(text.contains("AWSLambdaDynamoDBExecutionRole") && !text.contains("several principal ids"), "{text}");
+}
