@@ -155,7 +155,8 @@ def lost(tmp_path_factory):
         before_ledger_backup = point_in_time()
         recover(client, "ledger")
         back_up(node, "ledger")
-        assert "is not a copy" in stator(node, "archive", "copy", archive, exits=1)
+        assert "overlaps the archive" in stator(node, "archive", "copy", archive / "copy", exits=1)
+        assert f"cannot access {folder / 'absent'}" in stator(node, "archive", "copy", folder / "absent", exits=1)
         stator(node, "archive", "copy", copy, "--every", "1s")
         expected, moment = without_step_tag(settings(cluster)), point_in_time()
         fill(client, "orders", range(30, 40))
@@ -232,14 +233,18 @@ def test_failed_restore_gives_out_no_keys_and_continues_after_a_restart(lost, ne
     path.write_bytes(bytes(len(intact)))
     cluster = new_cluster()
     node = cluster.nodes[0]
-    assert "failed: table orders" in restore(cluster, archive, exits=1)
+    output = restore(cluster, archive, exits=1)
+    assert "failed: table orders" in output and "put it back" in output and "roles and policies are as of" not in output
+    refusal = restore(cluster, lost.copy, exits=1)
+    assert "put it back" in refusal and "--time" not in refusal
     assert iam_client(cluster).list_users()["Users"] == []
 
     node.kill()
     node.start().wait_ready()
     assert "restore of this cluster is unfinished" in warnings(node)
     path.write_bytes(intact)
-    assert lost.user.access_key not in restore(cluster, archive), "the key was deleted before the latest time"
+    output = restore(cluster, f"{archive}/", "--allow-missing")
+    assert lost.user.access_key not in output, "the key was deleted before the latest time"
     assert items(cluster.client(), "orders") == numbered(40)
     assert "restore of this cluster is unfinished" not in warnings(node)
 
@@ -251,6 +256,20 @@ def test_restore_with_allow_missing_skips_functions_whose_code_is_lost_and_ends(
     output = restore(cluster, archive, "--allow-missing", exits=1)
     assert "missing: function worker" in output and "missing: layer shared:1" in output and "is incomplete" in output
     assert "restore of this cluster is unfinished" not in warnings(cluster.nodes[0])
+
+
+def test_copy_without_the_end_of_a_log_fails_verification_and_the_restore(lost, new_cluster, tmp_path):
+    archive = shutil.copytree(lost.copy, tmp_path / "truncated")
+    recorded = json.loads((archive / "stator-copy.json").read_text())["last_files"]
+    last = max(key for key in recorded if key.startswith("data/orders/") and "/log-" in key)
+    # Delete the backups too, because their manifests would show the loss.
+    for path in [*(archive / last).parent.glob("log-*"), *archive.glob("manifests/orders/*/backup-*")]:
+        path.unlink()
+    cluster = new_cluster()
+    assert f"{last} was copied" in stator(cluster.nodes[0], "archive", "verify", archive, exits=1)
+    output = restore(cluster, archive, exits=1)
+    assert "table orders" in output and "nothing was changed" in output
+    assert f"cannot access {tmp_path / 'absent'}" in restore(cluster, tmp_path / "absent", exits=1)
 
 
 def test_restore_refuses_another_account(lost, new_cluster):
@@ -277,6 +296,7 @@ def test_archive_without_key_has_no_secrets_and_the_commands_report_that(new_clu
     assert "nothing was changed" in restore(cluster, folder / "archive", exits=1)
     output = restore(cluster, folder / "archive", "--allow-missing", exits=1)
     assert f"missing: access key {user.access_key}" in output and "missing: function worker" in output
+    assert "must be created first" in output
     assert "missing: any changes to table ledger" in output and "table ledger is restored from its backup" in output
     assert "changes to table orders" not in output, "an idle table with point-in-time recovery is complete"
     assert "is incomplete" in output and items(cluster.client(), "orders") == numbered(30)

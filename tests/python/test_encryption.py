@@ -260,7 +260,7 @@ def test_plain_backup_in_the_data_directory_counts_as_not_encrypted(nodes):
     client = clusters.start(cluster).client()
     create_table(client, TABLE, **SSE)
     client.put_item(TableName=TABLE, Item=item(0))
-    back_up(node, TABLE)
+    backup = back_up(node, TABLE)
     snapshots = node.data / "archive" / "metadata" / "snapshots"
     wait_until(lambda: list(snapshots.glob("[0-9]*")), description="a snapshot of the metadata")
     node.stop()
@@ -276,6 +276,12 @@ def test_plain_backup_in_the_data_directory_counts_as_not_encrypted(nodes):
     wait_until(only_the_backup_is_plain, 90, "the end of the rewriting")
     wait_until(lambda: sse_status(cluster) == "UPDATING", description="SSEDescription")
     assert states(node)[0]["state"] == "rewriting" and states(node)[0]["plain_bytes"] > 0
+
+    # The files outlive the backup by an hour, and the status must give that reason.
+    assert "until they expire or are deleted" in stator(node, "status")
+    stator(node, "backup", "delete", backup)
+    wait_until(lambda: "did not encrypt and no longer needs" in stator(node, "status"), description="the note")
+    assert states(node)[0]["plain_bytes"] > 0 and sse_status(cluster) == "UPDATING"
 
 
 @pytest.mark.slow
@@ -352,6 +358,47 @@ def test_keys_rotate_under_load_and_only_the_current_master_key_starts_the_node(
     node.variables |= {"STATOR_MASTER_KEY": "env:NEW", "NEW": "c3" * 32}
     node.start().wait_ready()
     assert cluster.client().list_tables()["TableNames"] == ["load"]
+
+
+def test_rotation_is_refused_unless_it_changes_exactly_the_named_key(nodes):
+    cluster, folder = nodes(1)
+    (node,) = cluster.nodes
+    encrypt(node, key_file(folder / "key"))
+    clusters.start(cluster)
+
+    def refused(command):
+        before = (node.data / "encryption-keys").read_bytes()
+        error = stator(node, "encryption", command, exits=1)
+        assert (node.data / "encryption-keys").read_bytes() == before
+        return error
+
+    assert "the key is unchanged" in refused("rotate-master-key")
+    key_file(folder / "key")
+    assert "run rotate-master-key first" in refused("rotate-data-key")
+    stator(node, "encryption", "rotate-master-key")
+    assert "repeating a rotation that succeeded" in refused("rotate-master-key")
+    node.stop()
+
+    node.variables |= {"STATOR_MASTER_KEY": "env:KEY", "KEY": (folder / "key").read_text().strip()}
+    node.start().wait_ready()
+    assert "the key is unchanged" in refused("rotate-master-key")
+    stator(node, "encryption", "rotate-data-key")
+
+
+def test_size_metrics_are_negative_until_the_files_are_measured(nodes):
+    cluster, folder = nodes(1)
+    (node,) = cluster.nodes
+    encrypt(node, key_file(folder / "key"))
+    clusters.start(cluster)
+    wait_encrypted(node)
+    names = ["stator_encryption_plain_bytes", "stator_encryption_old_key_bytes"]
+    assert [cluster.metric(name) for name in names] == [0, 0]
+    node.stop()
+
+    # A file in place of this folder makes every measurement fail.
+    (node.data / "buckets").touch()
+    node.start().wait_ready()
+    assert [cluster.metric(name) for name in names] == [-1, -1]
 
 
 @pytest.mark.parametrize("scheme", ["vault", "awskms"])

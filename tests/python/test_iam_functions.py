@@ -111,8 +111,9 @@ def test_function_reads_its_table_and_no_other_until_its_role_stops_trusting_lam
     check_reads(session, *tables)
     trust = trust_policy(AWS=ACCOUNT)
     iam_client(cluster).update_assume_role_policy(RoleName=name_of(role), PolicyDocument=trust)
-    with denied():
+    with denied("role does not exist or cannot be assumed by Lambda") as raised:
         session.get_item(TableName=tables[0]["TableName"], Key=KEY)
+    assert "explicit deny" not in str(raised.value)
 
 
 def test_denying_old_tokens_ends_the_credentials_of_a_function(cluster, deploy):

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
+from cluster import wait_until
 from conftest import create_table, drop_table
 from iam import allow, create_user, denied, deny, policy, unique
 from refusals import refused
-from test_backups import backup_of
+from test_backups import available, backup_of, recover
 from test_imports import parameters
 
 TABLES = "arn:aws:dynamodb:us-east-1:000000000000:table"
@@ -59,10 +60,12 @@ def item(owner, number=1, **more):
 
 
 def create_tenant(cluster, table):
-    """Creates a user with the tenant policy of docs/iam.md."""
+    """Creates a user with the tenant policy of docs/iam.md, plus the indexes that are keyed by the tenant."""
     guide = (Path(__file__).parents[2] / "docs" / "iam.md").read_text()
     text = re.search(r"## Fine-grained access to items\n.*?```json\n(.*?)```", guide, re.DOTALL)[1]
-    return create_user(cluster, *json.loads(text.replace("table/orders", f"table/{table}"))["Statement"])
+    (statement,) = json.loads(text.replace("table/orders", f"table/{table}"))["Statement"]
+    statement["Resource"] = [statement["Resource"] + index for index in ("", "/index/by-l", "/index/by-owner")]
+    return create_user(cluster, statement)
 
 
 def test_denial_messages_have_the_text_of_aws(three_nodes, root, orders):
@@ -364,6 +367,39 @@ def test_restores_and_exports_are_refused_if_reading_the_source_is_denied(caller
         )
     with denied(message):
         client.export_table_to_point_in_time(TableArn=table, S3Bucket="lake")
+    root.delete_backup(BackupArn=backup)
+
+
+def test_deny_on_a_tag_protects_backups_after_their_table_is_deleted_or_replaced(caller, root):
+    name, target = unique("tagged"), unique("restored")
+    create_table(root, name)
+    recover(root, name)
+    backup = backup_of(root, name)
+    guarded = caller(allow("dynamodb:*"), deny("dynamodb:*", StringEquals={"aws:ResourceTag/c": "secret"}))
+    guarded.describe_backup(BackupArn=backup)
+
+    def check_denied(arn):
+        with denied("explicit deny"):
+            guarded.restore_table_from_backup(BackupArn=arn, TargetTableName=target)
+        for call in (guarded.describe_backup, guarded.delete_backup):
+            with denied("explicit deny"):
+                call(BackupArn=arn)
+
+    root.tag_resource(ResourceArn=f"{TABLES}/{name}", Tags=[{"Key": "c", "Value": "secret"}])
+    check_denied(backup)
+    drop_table(root, name)
+    root.get_waiter("table_not_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 60})
+    check_denied(backup)
+    wait_until(lambda: root.list_backups(TableName=name, BackupType="SYSTEM")["BackupSummaries"])
+    (system,) = root.list_backups(TableName=name, BackupType="SYSTEM")["BackupSummaries"]
+    check_denied(available(root, system["BackupArn"]))
+    create_table(root, name)
+    check_denied(backup)
+
+    caller(allow("dynamodb:*")).restore_table_from_backup(BackupArn=backup, TargetTableName=target)
+    root.get_waiter("table_exists").wait(TableName=target, WaiterConfig={"Delay": 1, "MaxAttempts": 60})
+    for table in (name, target):
+        drop_table(root, table)
     root.delete_backup(BackupArn=backup)
 
 

@@ -112,6 +112,11 @@ def test_status_counts_unrestricted_keys_and_functions_until_they_are_narrowed(s
     assert subjects() == ["1 access key"]
     assert stator(node, "keys", "disable", key_id).returncode == 0
     assert subjects() == []
+    assert re.search(rf"^{key_id} .* IAM user {key_id}", stator(node, "keys", "list").stdout, re.MULTILINE)
+
+    iam.delete_role(RoleName="broad")
+    (notice,) = node.status()["notices"]
+    assert re.match("the role of 1 function .* does not exist or cannot be assumed by Lambda", notice)
 
 
 def test_dev_enforces_policies_only_with_the_flag_and_start_deletes_its_root_key(start_node):
@@ -148,7 +153,8 @@ def test_start_after_dev_with_users_creates_a_root_key_that_does_not_return_once
     assert iam_client(first).get_user(UserName=user.name)["User"]["Arn"] == user.arn
     wait_until(lambda: "Using the root access key" in first.nodes[0].log.read_text(), description="the announcement")
 
-    assert stator(first.nodes[0], "keys", "delete", ROOT_KEY).returncode == 0
+    deleted = stator(first.nodes[0], "keys", "delete", ROOT_KEY)
+    assert deleted.returncode == 0 and "`stator keys create --root`" in deleted.stderr
     second = start_node("start")
     wait_until(lambda: "has access keys but no root key" in second.nodes[0].log.read_text(), description="the warning")
     assert error_of(second.client().list_tables)[1] == "UnrecognizedClientException"
@@ -159,9 +165,11 @@ def test_keys_create_with_root_replaces_a_deleted_root_key(start_node):
     user, (node,) = create_user(cluster), cluster.nodes
     created = stator(node, "keys", "create", "--root")
     assert created.returncode == 0, created.stderr
-    assert stator(node, "keys", "delete", ROOT_KEY).returncode == 0
+    deleted = stator(node, "keys", "delete", ROOT_KEY)
+    assert deleted.returncode == 0 and "last active root key" not in deleted.stderr
     cluster.access_key, cluster.secret_key = re.findall(CREDENTIALS, created.stdout)
     assert iam_client(cluster).get_user(UserName=user.name)["User"]["Arn"] == user.arn
+    assert "`stator keys create --root`" in stator(node, "keys", "disable", cluster.access_key).stderr
 
 
 @pytest.mark.slow

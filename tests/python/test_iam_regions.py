@@ -1,6 +1,7 @@
 """Replication of IAM and access keys between regions that are linked with `--with-keys`."""
 
 import json
+import re
 
 import pytest
 from botocore.exceptions import ClientError
@@ -43,6 +44,7 @@ def may_list(region, user):
 
 def test_changes_of_users_and_keys_reach_the_other_region(regions):
     us, eu, user = regions
+    assert f"IAM user {user.name}, copied from us-east-1" in eu.keys("list")
     iam_client(eu.cluster).delete_user_policy(UserName=user.name, PolicyName="test")
     wait_until(lambda: not may_list(us, user), description="the revocation")
     key = eu.new_key()
@@ -78,3 +80,18 @@ def test_revocations_win_over_changes_in_a_region_that_was_cut_off(regions):
         iam.delete_user_policy(UserName=narrowed.name, PolicyName=name)
     wait_until(lambda: may_list(us, narrowed), description="the resolution")
     assert narrowed.name not in json.dumps(us.node.status())
+
+
+@pytest.mark.slow
+def test_warning_about_an_unreachable_region_gives_its_name(regions):
+    us, eu, _ = regions
+
+    def warning():
+        return re.search(r'IAM has not been synchronized [^"]* s \((region \S+)', json.dumps(us.node.status()))
+
+    eu.node.stop()
+    try:
+        wait_until(warning, seconds_max=120, description="the warning")
+        assert warning()[1] == "region eu-west-1"
+    finally:
+        clusters.start(eu.cluster)
