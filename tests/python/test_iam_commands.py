@@ -9,6 +9,7 @@ import cluster as clusters
 from cluster import wait_until
 from iam import allow, create_role, create_user, denied, deny, iam_client, policy, trust_policy, unique
 from test_status import remote, stator
+from test_sts_sessions import assume, signed_with
 from test_triggers import STREAM, create_table
 
 ALLOWED, DENIED = 0, 3
@@ -94,6 +95,16 @@ def test_explain_handles_roles_trust_policies_and_missing_names(audited):
     assert "does not exist" in explain(audited, role, "CreateTable", "missing", status=ALLOWED)
     assert "no such user" in explain(audited, "nobody", "ListTables", "*", status=1)
     assert "AccessDenied message" in explain(audited, user.name, status=2)
+
+
+def test_explain_of_a_denial_by_a_session_policy_does_not_report_the_role_as_allowed(audited):
+    user = create_user(audited)
+    role = create_role(audited, allow("dynamodb:*"), trust=trust_policy(AWS=user.arn))
+    for statement in (allow("dynamodb:GetItem"), deny("dynamodb:ListTables")):
+        client = signed_with(audited, assume(user.client("sts"), role, Policy=policy(statement)))
+        with denied() as raised:
+            client.list_tables()
+        assert "Denied by a session policy" in explain(audited, raised.value, status=DENIED)
 
 
 def run_application(user):

@@ -31,6 +31,9 @@ const EXAMPLES: &str = "Examples:
 
 Exit status: 0 allowed, 3 denied, 1 the policies could not be read.";
 
+const SESSION_POLICY: &str = "Denied by a session policy. It is part of the session's token, so this command cannot \
+    read it. Check the Policy and PolicyArns that the client passed to STS, and that those policies still exist.";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct ExplainArgs {
@@ -59,6 +62,10 @@ fn context_entry(text: &str) -> Result<(String, String), String> {
 pub async fn run(arguments: ExplainArgs) -> Result<ExitCode, ServerError> {
     let ExplainArgs { principal, action, resource, index, context, target } = arguments;
     let is_message = action.is_none();
+    if is_message && ["no session policy allows", "in a sessions policy"].iter().any(|text| principal.contains(text)) {
+        output::line(SESSION_POLICY);
+        return Ok(ExitCode::from(DENIED));
+    }
     let [principal, action, mut resource] = match action.zip(resource) {
         Some((action, resource)) => [principal, action, resource],
         None => parse_denial(&principal).ok_or_else(|| {
@@ -86,7 +93,7 @@ pub async fn run(arguments: ExplainArgs) -> Result<ExitCode, ServerError> {
     if is_message && report.is_allowed {
         output::line(
             "\nNote: the message reports a denial. Either a policy has changed since, or the request had condition \
-             keys or a session policy, which the message does not show.",
+             keys, which the message does not show.",
         );
     }
     Ok(if report.is_allowed { ExitCode::SUCCESS } else { ExitCode::from(DENIED) })
