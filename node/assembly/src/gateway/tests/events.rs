@@ -184,7 +184,7 @@ async fn duplicates_of_finished_async_invocations_are_dropped_and_do_not_block_t
 }
 
 #[tokio::test]
-async fn delivery_to_a_destination_table_fails_if_its_policy_denies_the_function_role() {
+async fn delivery_to_a_destination_table_is_retried_while_its_policy_denies_the_function_role() {
     let mut node = Node::start().await;
     let arn = node.create_records_table().await;
     node.create("f", json!({})).await;
@@ -194,8 +194,9 @@ async fn delivery_to_a_destination_table_fails_if_its_policy_denies_the_function
     let policy = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string();
     node.client.ok("PutResourcePolicy", json!({ "ResourceArn": arn, "Policy": policy })).await;
     let request = node.event("f", "1").await;
-    until(|| counter(&node, "delivery_failures") == 1).await;
+    until(|| counter(&node, "delivery_retries") > 0).await;
     assert_eq!(item(&mut node, &request).await, Json::Null);
+    assert_eq!(counter(&node, "delivery_failures"), 0);
 }
 
 #[tokio::test]
