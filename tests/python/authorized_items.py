@@ -1,6 +1,6 @@
 """The CPU cost of IAM policies, and the delay of revocations. A benchmark, not a test.
 
-    STATOR_BINARY=PROGRAM python tests/python/authorized_items.py --baseline OLDER_BINARY
+    STATOR_BINARY=PROGRAM python tests/python/authorized_items.py --baseline OLDER_BINARY --rounds 35
 
 It compares the CPU time of GetItem and PutItem on one node: a role with three policies and a LeadingKeys condition,
 against the root key on the baseline. Then it revokes keys and policies on one of three nodes, and measures the time
@@ -8,13 +8,11 @@ until each node refuses them. The exit status is 1 if a goal is missed.
 """
 
 import json
-import os
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -57,7 +55,7 @@ def root_credentials():
 
 
 def role_credentials(cluster, users):
-    """Creates `users` users and a role with POLICIES. Returns a function that starts a session of the role."""
+    """Creates `users` users and a role with POLICIES. Returns the variables of a session of the role."""
     iam, user = iam_client(cluster), create_user(cluster, allow("sts:AssumeRole"))
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: iam.create_user(UserName=f"user-{number}"), range(1, users)))
@@ -65,52 +63,51 @@ def role_credentials(cluster, users):
     for name, statement in POLICIES.items():
         arn = iam.create_policy(PolicyName=name, PolicyDocument=policy(statement))["Policy"]["Arn"]
         iam.attach_role_policy(RoleName="bench", PolicyArn=arn)
-
-    def assume_role():
-        session = user.client("sts").assume_role(RoleArn=role, RoleSessionName="bench")["Credentials"]
-        return {
-            "AWS_ACCESS_KEY_ID": session["AccessKeyId"],
-            "AWS_SECRET_ACCESS_KEY": session["SecretAccessKey"],
-            "AWS_SESSION_TOKEN": session["SessionToken"],
-        }
-
-    return assume_role
+    session = user.client("sts").assume_role(RoleArn=role, RoleSessionName="bench")["Credentials"]
+    return {
+        "AWS_ACCESS_KEY_ID": session["AccessKeyId"],
+        "AWS_SECRET_ACCESS_KEY": session["SecretAccessKey"],
+        "AWS_SESSION_TOKEN": session["SessionToken"],
+    }
 
 
-def cpu_us(cluster, credentials, seconds):
-    """Maps each workload to the node's CPU time per request, in microseconds."""
+def cpu_us(cluster, credentials, workload, milliseconds, *more):
+    """Returns the node's CPU time per request, in microseconds."""
     (node,) = cluster.nodes
     report = node.log.with_name("bench.json")
-    command = [clusters.binary(), "bench", "--endpoints", node.endpoint, "--workloads", "put,get"]
-    command += ["--duration", f"{seconds}s", "--pids", str(node.process.pid), "--json", str(report)]
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    subprocess.run(command, env=environment | credentials, stdout=subprocess.DEVNULL, check=True)
-    wait_idle(cluster)
-    summary = json.loads(report.read_text())["summary"]
-    assert not any(row["failed"] for row in summary), summary
-    return {row["workload"]: row["medians"]["server_cpu_us_per_operation"] for row in summary}
+    command = [clusters.binary(), "bench", "--endpoints", node.endpoint, "--workloads", workload, "--keep", *more]
+    command += ["--warmup", "100ms", "--duration", f"{milliseconds}ms", "--pids", str(node.process.pid)]
+    subprocess.run([*command, "--json", report], env=credentials, capture_output=True, check=True)
+    (summary,) = json.loads(report.read_text())["summary"]
+    assert not summary["failed"], summary
+    return summary["medians"]["server_cpu_us_per_operation"]
 
 
 def compare_cpu(args):
-    """Alternates between the cases, so that other load affects all alike. Returns whether the goal is met."""
+    """Returns whether the goal is met. The turns are short, because a shared machine's speed changes within seconds."""
     with ExitStack() as stack:
         cases = {
-            BASELINE: (stack.enter_context(running(1, args.baseline)), root_credentials),
-            "root key": (stack.enter_context(running(1)), root_credentials),
+            BASELINE: (stack.enter_context(running(1, args.baseline)), root_credentials()),
+            "root key": (stack.enter_context(running(1)), root_credentials()),
         }
         for users in (1, args.users):
             cluster = stack.enter_context(running(1))
             cases[f"role, users: {users}"] = (cluster, role_credentials(cluster, users))
-        rounds = defaultdict(list)
-        for _ in range(args.rounds):
-            for case, (cluster, credentials) in cases.items():
-                for workload, used in cpu_us(cluster, credentials(), args.seconds).items():
-                    rounds[workload, case].append(used)
-    medians = {key: statistics.median(values) for key, values in sorted(rounds.items())}
-    ratios = {(workload, case): used / medians[workload, BASELINE] for (workload, case), used in medians.items()}
-    for (workload, case), used in medians.items():
-        log(f"{workload}, {case}: {used:.1f} us of CPU, {ratios[workload, case]:.3f} of the baseline")
-    return max(ratios.values()) <= CPU_RATIO_MAX
+        for case in cases.values():
+            cpu_us(*case, "get", args.milliseconds)
+        wait_idle(cluster)
+        ratios = []
+        for workload in ("get", "put"):
+            rounds = [
+                {name: cpu_us(*case, workload, args.milliseconds, "--reuse") for name, case in cases.items()}
+                for _ in range(args.rounds)
+            ]
+            for name in cases:
+                low, ratio, high = statistics.quantiles([used[name] / used[BASELINE] for used in rounds])
+                cost = statistics.median(used[name] for used in rounds)
+                log(f"{workload}, {name}: {cost:.1f} us, {ratio:.3f} x baseline (quartiles {low:.2f}, {high:.2f})")
+                ratios.append(ratio)
+    return max(ratios) <= CPU_RATIO_MAX
 
 
 def is_accepted(client):
@@ -163,7 +160,7 @@ def main():
         __doc__,
         baseline=("", "a build without IAM (default: the measured build)"),
         users=(5_000, "number of users in the large case"),
-        seconds=(5, "duration of each workload"),
+        milliseconds=(500, "duration of each turn"),
         revocations=(20, "number of revocations of each kind"),
     )
     return 0 if all([compare_cpu(args), measure_revocations(args.revocations)]) else 1
