@@ -7,7 +7,7 @@ import { Loaded, Notice, TextWithCode } from "../../ui/states.tsx";
 import { listTableNames } from "../dynamodb/tables/api.ts";
 import { callIam } from "./api.ts";
 import { PolicyCard } from "./PolicyCard.tsx";
-import { type Explanation, explain, type Question } from "./simulation.ts";
+import { type Explanation, explain, type SimulatedRequest } from "./simulation.ts";
 import { statementAt } from "./statements.ts";
 import { members, textOf } from "./xml.ts";
 
@@ -44,14 +44,14 @@ function SuggestingField({ options = [], ...field }: Parameters<typeof TextField
   );
 }
 
-interface QuestionFormProps {
-  initial: Question;
+interface RequestFormProps {
+  initial: SimulatedRequest;
   principals?: string[];
   tables?: string[];
-  onSubmit: (question: Question) => void;
+  onSubmit: (input: SimulatedRequest) => void;
 }
 
-function QuestionForm({ initial, principals, tables, onSubmit }: QuestionFormProps) {
+function RequestForm({ initial, principals, tables, onSubmit }: RequestFormProps) {
   const [draft, setDraft] = useState(initial);
   // Follow the address without a new `key`, which would take the focus away after each submission.
   const [shown, setShown] = useState(JSON.stringify(initial));
@@ -59,7 +59,7 @@ function QuestionForm({ initial, principals, tables, onSubmit }: QuestionFormPro
     setShown(JSON.stringify(initial));
     setDraft(initial);
   }
-  const bind = (name: keyof Question) => ({
+  const bind = (name: keyof SimulatedRequest) => ({
     value: draft[name],
     onChange: (value: string) => setDraft((draft) => ({ ...draft, [name]: value.trim() })),
   });
@@ -187,29 +187,29 @@ function Result({ action, explanation }: { action: string; explanation: Explanat
 }
 
 export function ExplainTab() {
-  const question: Question = {
+  const input: SimulatedRequest = {
     principal: useQueryParameter("principal")[0],
     action: useQueryParameter("action")[0],
     resource: useQueryParameter("resource")[0],
     keys: useQueryParameter("keys")[0],
   };
   const [, navigate] = useLocation();
-  const [key, isComplete] = [JSON.stringify(question), question.principal !== "" && question.action !== ""];
-  const result = useResource(key, async (signal) => (isComplete ? explain(question, signal) : undefined));
+  const [key, isComplete] = [JSON.stringify(input), input.principal !== "" && input.action !== ""];
+  const result = useResource(key, async (signal) => (isComplete ? explain(input, signal) : undefined));
   // The suggestions are only a convenience, so their errors are not shown.
   const [principals, tables] = [useResource("", suggestPrincipals).data, useResource("", listTableNames).data];
-  const submit = (next: Question) => {
+  const submit = (next: SimulatedRequest) => {
     if (JSON.stringify(next) === key) result.reload();
     else navigate(`/access/explain?${new URLSearchParams({ ...next })}`);
   };
   return (
     <>
       <Card description="Shows the decision for a request, without making the request." title="Request">
-        <QuestionForm initial={question} {...{ principals, tables }} onSubmit={submit} />
+        <RequestForm initial={input} {...{ principals, tables }} onSubmit={submit} />
       </Card>
       {isComplete && (
         <Loaded resource={result} label="Simulating the request">
-          {(explanation) => explanation && <Result action={question.action} explanation={explanation} />}
+          {(explanation) => explanation && <Result action={input.action} explanation={explanation} />}
         </Loaded>
       )}
     </>

@@ -21,7 +21,7 @@ import {
 import type { Position } from "./statements.ts";
 import { members, textOf, type XmlElement } from "./xml.ts";
 
-export interface Question {
+export interface SimulatedRequest {
   /** The ARN of a user, role, group or role session, or of the root. */
   principal: string;
   action: string;
@@ -160,18 +160,18 @@ async function lackingLayers(result: XmlElement, request: Parameters, signal: Ab
   return { identity: textOf(unbounded, "EvalDecision") !== "allowed", boundary };
 }
 
-function resourceArn({ principal, resource }: Question): string {
+function resourceArn({ principal, resource }: SimulatedRequest): string {
   if (!/^[\w.-]+$/.test(resource)) return resource || "*";
   const [, partition, , , account] = principal.split(":");
   return `arn:${partition}:dynamodb:${config.region}:${account}:table/${resource}`;
 }
 
-export async function explain(question: Question, signal: AbortSignal): Promise<Explanation> {
-  const progress: Progress = { signal, notes: actionNotes(question.action) };
-  const [keys, resource] = [parseKeys(question.keys), resourceArn(question)];
-  const isRoot = /^arn:[^:]+:iam::\d+:root$/.test(question.principal);
-  const principal = isRoot ? undefined : await resolvePrincipal(question.principal, progress);
-  const { tags, policy } = await readResource(question.action, resource, progress);
+export async function explain(input: SimulatedRequest, signal: AbortSignal): Promise<Explanation> {
+  const progress: Progress = { signal, notes: actionNotes(input.action) };
+  const [keys, resource] = [parseKeys(input.keys), resourceArn(input)];
+  const isRoot = /^arn:[^:]+:iam::\d+:root$/.test(input.principal);
+  const principal = isRoot ? undefined : await resolvePrincipal(input.principal, progress);
+  const { tags, policy } = await readResource(input.action, resource, progress);
   const common = { resource, notes: progress.notes, policies: policy ? [policy] : [] };
   if (!principal) {
     return { ...common, decision: "root", matches: [], missingKeys: [], lacking: { identity: false, boundary: false } };
@@ -179,7 +179,7 @@ export async function explain(question: Question, signal: AbortSignal): Promise<
   const tagKeys = tags.map(({ Key, Value }): [string, string[]] => [`aws:ResourceTag/${Key}`, [Value]]);
   const request = {
     PolicySourceArn: principal.arn,
-    "ActionNames.member.1": question.action,
+    "ActionNames.member.1": input.action,
     "ResourceArns.member.1": resource,
     ...(policy && { ResourcePolicy: policy.text }),
     ...contextEntries(new Map([...tagKeys, ...keys])),
