@@ -490,8 +490,9 @@ def test_recursive_function_loop_across_two_regions_is_stopped(linked, regions, 
             Environment={"Variables": {"PARITY": str(parity)}},
         )
         stream = client.describe_table(TableName=global_table)["Table"]["LatestStreamArn"]
+        # A batch has the lowest recursion depth of its records, so larger batches would let the loop run longer.
         functions.create_event_source_mapping(
-            FunctionName=global_table, EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
+            FunctionName=global_table, EventSourceArn=stream, StartingPosition="TRIM_HORIZON", BatchSize=1
         )
     home = regions[0]
     home.put_item(TableName=global_table, Item={"h": {"S": "0"}})
