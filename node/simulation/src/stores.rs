@@ -59,8 +59,10 @@ pub struct Call<'a> {
 struct Listings {
     /// The folders of backup chains that have been listed.
     folders: BTreeSet<String>,
-    /// The objects that were written after the last listing of their folder.
+    /// The objects that were written after the last listing from which their folder was deleted.
     unlisted: BTreeSet<String>,
+    /// The objects of `unlisted` that each node has seen in a listing since.
+    seen: BTreeSet<(NodeId, String)>,
 }
 
 impl Listings {
@@ -76,12 +78,25 @@ impl Listings {
     }
 
     /// Records a page of a listing. A listing of more or less than one folder does not come from a deletion.
-    fn record_listing(&mut self, prefix: &str, page: &[Object]) {
+    fn record_listing(&mut self, node: NodeId, prefix: &str, page: &[Object]) {
         self.folders.extend(Listings::folder_of(prefix).filter(|folder| *folder == prefix).map(str::to_owned));
-        for object in
-            page.iter().filter(|object| Listings::folder_of(&object.key).is_none_or(|folder| folder == prefix))
-        {
-            self.unlisted.remove(&object.key);
+        for Object { key, .. } in page {
+            match Listings::folder_of(key) {
+                None => _ = self.unlisted.remove(key),
+                Some(folder) if folder == prefix && self.unlisted.contains(key) => {
+                    self.seen.insert((node, key.clone()));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Records that a node deletes an object. Only now do its listings of the folder count, because a controller that
+    /// was paused may list a folder that its successor has already deleted, and then stop.
+    fn record_deletion(&mut self, node: NodeId, deleted: &str) {
+        let folder = Listings::folder_of(deleted);
+        for (_, key) in self.seen.extract_if(.., |(by, key)| *by == node && Listings::folder_of(key) == folder) {
+            self.unlisted.remove(&key);
         }
     }
 }
@@ -311,14 +326,19 @@ impl Objects for StoreHandle {
         Box::pin(self.call(("list", prefix), |handle, prefix| {
             Box::pin(async move {
                 let page = handle.objects.list(&prefix, after.as_deref()).await?;
-                handle.listings.lock().record_listing(&prefix, &page);
+                handle.listings.lock().record_listing(handle.node, &prefix, &page);
                 Ok(page)
             })
         }))
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> ObjectCall<'a, ()> {
-        Box::pin(self.call(("delete", key), |handle, key| Box::pin(async move { handle.objects.delete(&key).await })))
+        Box::pin(self.call(("delete", key), |handle, key| {
+            Box::pin(async move {
+                handle.listings.lock().record_deletion(handle.node, &key);
+                handle.objects.delete(&key).await
+            })
+        }))
     }
 
     fn location(&self) -> String {
