@@ -478,8 +478,12 @@ pub(crate) fn go_idle(seed: u64) -> ScenarioResult {
         write_everywhere().await?;
         sleep(Duration::from_secs(2)).await;
         regions.delete(0, "before-1").await?;
-        sleep(Duration::from_secs(3)).await;
-        write_everywhere().await?;
+        // A watermark lags by one write: saving the progress of one write raises the lower bound of new versions, and
+        // the next write reports that bound.
+        for _ in 0..2 {
+            sleep(Duration::from_secs(2)).await;
+            write_everywhere().await?;
+        }
         sleep(4 * SYNC_TIME).await;
         let rows = [regions.rows(0)?, regions.rows(1)?, regions.rows(2)?];
         if rows == [INITIAL_ITEMS - 1; 3] { Ok(()) } else { Err(format!("{rows:?} of {INITIAL_ITEMS} rows are left")) }
