@@ -211,13 +211,14 @@ fn at_every_step(action: Action) {
     // A backfill takes on the order of a hundred messages, and the other actions only a few.
     let stride = if action == Action::Backfill { 5 } else { 1 };
     for victim in NODES {
-        for step in (1..).step_by(stride) {
-            let is_reached =
-                run_reliable(step as u64, AllSettings::default(), |cluster| run(cluster, action, victim, step));
-            if !is_reached {
-                assert!(step > 1, "node {victim} did not take part in the operation");
-                break;
-            }
+        let is_reached =
+            |seed, step| run_reliable(seed, AllSettings::default(), |cluster| run(cluster, action, victim, step));
+        // The seed decides the first elections, and a node that leads no partition takes no part.
+        let seed = (1..=10).find(|seed| is_reached(*seed, 1));
+        let seed = seed.unwrap_or_else(|| panic!("node {victim} did not take part in the operation"));
+        let mut step = 1 + stride;
+        while is_reached(seed, step) {
+            step += stride;
         }
     }
 }
