@@ -200,6 +200,15 @@ pub trait RaftLog: Send + Sync + 'static {
     /// `done` is called when they are durable. Never blocks on the disk.
     fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback);
 
+    /// Like [`append`](RaftLog::append), but the write may wait for the next call of
+    /// [`start_sync`](RaftLog::start_sync), so that the appends of several replicas share one sync.
+    fn append_deferred(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
+        self.append(replica, entries, done);
+    }
+
+    /// Starts writing the deferred appends. Never blocks on the disk.
+    fn start_sync(&self) {}
+
     fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback);
 
     /// Removes the entries above `index`. The truncation is ordered with appends, and is durable once the next append
@@ -214,6 +223,11 @@ pub trait RaftLog: Send + Sync + 'static {
     /// Returns the consecutive entries in `start..end`, stopping at the first missing index. The result is limited to
     /// `bytes_max` bytes, except that the first entry is returned even if it is larger.
     fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError>;
+
+    /// Returns whether the entries from `index` on are in memory, so that reading them does not block.
+    fn is_cached(&self, _replica: ReplicaId, _index: u64) -> bool {
+        true
+    }
 
     /// Deletes all of a replica's state from the log, including its vote.
     fn remove(&self, replica: ReplicaId, done: DoneCallback);

@@ -135,8 +135,14 @@ impl FileLog {
         }
     }
 
-    /// Atomically applies a change to the index and queues its record.
+    /// Queues a change and wakes the writer thread.
     fn call(&self, replica: ReplicaId, change: Change, done: Option<DoneCallback>) {
+        self.queue(replica, change, done);
+        self.start_sync();
+    }
+
+    /// Atomically applies a change to the index and queues its record.
+    fn queue(&self, replica: ReplicaId, change: Change, done: Option<DoneCallback>) {
         let mut state = self.shared.state.lock();
         if state.index.is_stale_purge(replica, &change) {
             return;
@@ -150,8 +156,6 @@ impl FileLog {
         if refused.is_none() || done.is_some() {
             state.enqueue(QueuedRecord { replica, change, sequence, moved_from: None, refused, done });
         }
-        drop(state);
-        self.shared.wake.notify_one();
     }
 }
 
@@ -192,13 +196,24 @@ impl RaftLog for FileLog {
     }
 
     fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
+        self.append_deferred(replica, entries, done);
+        self.start_sync();
+    }
+
+    fn append_deferred(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
         let first = entries.first().map_or(0, |(index, _)| *index);
         debug_assert!(
             (first..).zip(&entries).all(|(expected, (index, _))| expected == *index),
             "the entries of an append must have consecutive indexes"
         );
         let entries: Vec<Bytes> = entries.into_iter().map(|(_, entry)| entry).collect();
-        self.call(replica, Change::Entries { first, entries }, Some(done));
+        self.queue(replica, Change::Entries { first, entries }, Some(done));
+    }
+
+    fn start_sync(&self) {
+        if !self.shared.state.lock().queue.is_empty() {
+            self.shared.wake.notify_one();
+        }
     }
 
     fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback) {
@@ -216,6 +231,11 @@ impl RaftLog for FileLog {
     fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError> {
         let sources = self.shared.state.lock().index.read(replica, start, end, bytes_max);
         load_entries(sources)
+    }
+
+    fn is_cached(&self, replica: ReplicaId, index: u64) -> bool {
+        // The cache evicts the oldest entries first, so it has all later ones too.
+        matches!(self.shared.state.lock().index.read(replica, index, index + 1, 0)[..], [(_, EntrySource::Memory(_))])
     }
 
     fn remove(&self, replica: ReplicaId, done: DoneCallback) {
