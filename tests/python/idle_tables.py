@@ -23,7 +23,7 @@ def pids(cluster):
 
 
 METRICS = {
-    "groups": "replicas", "groups_led": "leading", "groups_quiescent": "quiescent", "groups_unloaded": "unloaded",
+    "groups": "replicas", "groups_led": "leading", "groups_quiescent": "quiescent",
     "leader_changes_total": "leader changes", "message_errors_total": "message errors",
 }  # fmt: skip
 
@@ -81,15 +81,8 @@ def create(cluster, tables, at_once):
 
 
 def wait_quiescent(cluster, seconds_max=1_800):
-    """Waits until all Raft groups are quiescent and most followers are unloaded."""
-
-    def is_quiescent():
-        counts = [metrics(node) for node in cluster.nodes]
-        replicas = sum(count["groups"] for count in counts)
-        unloaded = sum(count["groups_unloaded"] for count in counts)
-        return active_replicas(cluster) == 0 and unloaded > 0.6 * replicas
-
-    clusters.wait_until(is_quiescent, seconds_max, "all groups to quiesce")
+    """Waits until all Raft groups are quiescent."""
+    clusters.wait_until(lambda: active_replicas(cluster) == 0, seconds_max, "all groups to quiesce")
 
 
 def measure(cluster, seconds):

@@ -75,7 +75,7 @@ def test_pip_deb_and_npm_packages_built_from_a_stub_binary_can_run_it(tmp_path, 
     assert json.loads((tmp_path / "package/package.json").read_text()).get("homepage") == (url or None)
 
     crates = {component["name"] for component in json.loads(sbom.read_text())["components"]}
-    assert {"openraft", "librocksdb-sys", "ring", "preact"} <= crates
+    assert {"tokio", "librocksdb-sys", "ring", "preact"} <= crates
     assert not {"proptest", "bindgen", "serde_derive"} & crates
     licenses = (tmp_path / "package/THIRD-PARTY-LICENSES").read_text()
     assert "rocksdb/LICENSE.Apache" in licenses and "\npreact " in licenses

@@ -45,7 +45,7 @@ WORDS = {
     "ruler": "calibration",
     "drills?": "test restore",
     "rescue": "recovery",
-    "asleep|dormant": "quiescent, unloaded",
+    "asleep|dormant": "quiescent",
 }
 
 # Ordinary English words that must not be part of an identifier or a file name.

@@ -161,11 +161,7 @@ impl Cluster {
 /// Returns the arguments for a test node: `more`, plus a log level and a small memory limit, because tests share the
 /// machine.
 fn arguments(more: &[&str]) -> Vec<String> {
-    ["--memory", "128MiB", "--log-level", "info,openraft=error"]
-        .iter()
-        .chain(more)
-        .map(|text| (*text).to_owned())
-        .collect()
+    ["--memory", "128MiB", "--log-level", "info"].iter().chain(more).map(|text| (*text).to_owned()).collect()
 }
 
 impl Drop for Cluster {

@@ -151,7 +151,7 @@ impl RunConfig {
             Some(_) => PathBuf::new(),
             None => stator_program(arguments.stator.as_deref())?,
         };
-        let flags = ["start", "--memory", "128MiB", "--log-level", "info,openraft=error", "--partitions", "4"];
+        let flags = ["start", "--memory", "128MiB", "--log-level", "info", "--partitions", "4"];
         // Faults last only seconds, so the balancer must act sooner than by default.
         let flags = flags.into_iter().chain(["--balance-interval", "1s"]);
         Ok(Plan {

@@ -133,7 +133,7 @@ impl SimulatedNetwork {
 
     fn append_delay(&self, service: Service, body: &Bytes) -> Option<Duration> {
         let delay = self.append_delay.lock().clone().filter(|_| service == Service::Raft)?;
-        delay(stator_consensus::append_receiver(body)?)
+        stator_consensus::append_receivers(body).filter_map(|replica| delay(replica)).max()
     }
 
     pub fn set_conditions(&self, conditions: NetworkConditions) {

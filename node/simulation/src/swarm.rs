@@ -237,9 +237,6 @@ fn vary(rng: &mut Rng, settings: &AllSettings) -> AllSettings {
     }
     if rng.chance(500) {
         varied.consensus.quiesce_after_ms = Some(500 + rng.below(2_000));
-        // `unload_after_ms` must be at least twice as long as the period in which a follower refuses to vote after it
-        // hears from its leader.
-        varied.consensus.unload_after_ms = Some(2_500 + rng.below(3_000));
         varied.consensus.active_for_searches_max = 1 + rng.below(20) as usize;
     }
     if rng.chance(500) {

@@ -2,10 +2,9 @@
 
 use crate::{
     LogPosition,
-    encoding::{PurgeMark, VoteRecord, decode_entry},
+    encoding::{Payload, PurgeMark, VoteRecord, decode_entry},
 };
 use bytes::Bytes;
-use openraft::EntryPayload;
 use stator_environment::{DiskError, RaftLog};
 use stator_format::decode;
 use stator_item::ReplicaId;
@@ -100,7 +99,7 @@ fn check_entry(
     *next = index + 1;
     match decode_entry(index, bytes) {
         Ok(entry) => {
-            let term = entry.log_id.leader_id.term;
+            let term = entry.position.term;
             if term < before.term {
                 findings.push(format!(
                     "entry {index} has term {term}, which is lower than the previous entry's term {}",
@@ -108,8 +107,8 @@ fn check_entry(
                 ));
             }
             *before = LogPosition { term, index };
-            if let EntryPayload::Normal(proposed) = &entry.payload
-                && let Some(finding) = payload(&proposed.0)
+            if let Payload::Normal(proposed) = &entry.payload
+                && let Some(finding) = payload(proposed)
             {
                 findings.push(format!("entry {index}: {finding}"));
             }

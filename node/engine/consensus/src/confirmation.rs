@@ -8,15 +8,7 @@
 //! A quiescent follower receives no heartbeats, so it cannot distinguish an idle leader from an unreachable one. It
 //! polls its leader when a read requires it, and the read waits for the response.
 
-use crate::{
-    ConsensusError, Group,
-    encoding::VoteRecord,
-    leader_search, members, quiescence,
-    raft_types::{MembershipRecord, position},
-    replica::{Replica, leader_of},
-    runtime,
-    wire::Response,
-};
+use crate::{ConsensusError, Group, leader_search, quiescence, replica::Replica, wire::Response};
 use futures::{StreamExt, future::ready, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -34,9 +26,8 @@ pub(crate) struct Confirmation {
 pub(crate) fn is_recent(replica: &Replica) -> bool {
     let (now, bound) = (replica.node.now(), replica.node.settings.isolation_timeout());
     let is_recent = |at: Duration| now <= at + bound;
-    let is_acknowledged = replica.with_metrics(|metrics| {
-        metrics.last_quorum_acked.is_some_and(|sent| is_recent(sent.into_inner().0))
-            || members::leads_alone(replica.id, metrics)
+    let is_acknowledged = replica.read(|raft| {
+        raft.as_leader().and_then(|leader| leader.acknowledged_at).is_some_and(is_recent) || raft.leads_alone()
     });
     is_acknowledged == Some(true) || replica.confirmation.polled_at.lock().is_some_and(is_recent)
 }
@@ -70,7 +61,7 @@ impl Group {
                 None => Err(ConsensusError::TimedOut("confirmation by the leader")),
             };
         }
-        let confirm = runtime::scope(environment.clone(), async {
+        let confirm = async {
             let _polling = replica.confirmation.polling.lock().await;
             if is_recent(replica) {
                 return Ok(());
@@ -81,7 +72,7 @@ impl Group {
             }
             *replica.confirmation.polled_at.lock() = Some(sent_at);
             Ok(())
-        });
+        };
         environment
             .timeout(deadline, confirm)
             .await
@@ -99,10 +90,7 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
     if !replica.quiescence.is_quiescent() || replica.leader_search.is_needed() {
         return false;
     }
-    let state = replica.with_metrics(|metrics| {
-        let last = position(metrics.last_applied.as_ref()?);
-        Some((VoteRecord::of(&metrics.vote), last, leader_of(metrics)?))
-    });
+    let state = replica.read(|raft| Some((raft.vote(), raft.applied()?, raft.leader()?)));
     let Some((vote, last, (leader, node))) = state.flatten() else { return false };
     let sent_at = replica.node.now();
     let is_confirmed = matches!(leader_search::ask(replica, vote, last, leader, node).await, Ok(Response::Quiescent));
@@ -116,11 +104,10 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
 /// this leader's vote and an identical log, so a majority proves that no other leader had committed anything when the
 /// poll started.
 async fn poll_quiescent_followers(replica: &Replica) -> bool {
-    let state = replica.with_metrics(|metrics| {
-        let last = position(metrics.last_applied.as_ref()?);
-        let members = MembershipRecord::of(&metrics.membership_config).members();
-        let is_stable = quiescence::is_caught_up(metrics, last) && !members.changing;
-        is_stable.then(|| (VoteRecord::of(&metrics.vote), last, members.voters))
+    let state = replica.read(|raft| {
+        let (last, members) = (raft.applied()?, raft.membership().members());
+        let is_stable = raft.leads() && raft.is_applied_up_to(last) && !members.changing;
+        is_stable.then(|| (raft.vote(), last, members.voters))
     });
     let Some((vote, last, voters)) = state.flatten().filter(|_| replica.quiescence.is_quiescent()) else {
         return false;

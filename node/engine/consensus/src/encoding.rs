@@ -3,12 +3,8 @@
 //!
 //! The entry header is encoded by hand so that payloads are never copied. Everything else is a [`Record`].
 
-use crate::{
-    LogPosition,
-    raft_types::{Entry, MembershipRecord, Payload, RaftMembership, RaftVote, StoredRaftMembership, log_id},
-};
+use crate::{LogPosition, raft::MembershipRecord};
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, decode, first_version};
 
@@ -36,8 +32,24 @@ pub(crate) fn damaged(record_name: &'static str) -> FormatError {
     FormatError::Damaged { record_name, reason: "the bytes are not a valid encoding".to_owned() }
 }
 
-/// A Raft vote in the form that is stored and sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A log entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Entry {
+    pub(crate) position: LogPosition,
+    pub(crate) payload: Payload,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Payload {
+    /// The first entry of a leader's term.
+    Blank,
+    /// A proposal for the state machine.
+    Normal(Bytes),
+    Membership(MembershipRecord),
+}
+
+/// A term and the vote in it. The default is the vote of a replica that has never voted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct VoteRecord {
     pub(crate) term: u64,
     pub(crate) candidate: u64,
@@ -46,16 +58,10 @@ pub(crate) struct VoteRecord {
 }
 
 impl VoteRecord {
-    pub(crate) fn of(vote: &RaftVote) -> VoteRecord {
-        VoteRecord { term: vote.leader_id.term, candidate: vote.leader_id.voted_for, elected: vote.committed }
-    }
-
-    pub(crate) fn vote(&self) -> RaftVote {
-        if self.elected {
-            RaftVote::new_committed(self.term, self.candidate)
-        } else {
-            RaftVote::new(self.term, self.candidate)
-        }
+    /// Returns whether a replica with the vote `own` may accept this one. Within a term, only the elected leader can
+    /// replace a vote for another candidate.
+    pub(crate) fn supersedes(self, own: VoteRecord) -> bool {
+        self == own || (self.term, self.elected) > (own.term, own.elected)
     }
 }
 
@@ -75,17 +81,17 @@ pub(crate) enum PurgeMark {
 pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     let membership;
     let (kind, body): (u8, &[u8]) = match &entry.payload {
-        EntryPayload::Blank => (KIND_BLANK, &[]),
-        EntryPayload::Normal(Payload(bytes)) => (KIND_PAYLOAD, bytes),
-        EntryPayload::Membership(members) => {
-            membership = encode(&MembershipRecord::new(None, members));
+        Payload::Blank => (KIND_BLANK, &[]),
+        Payload::Normal(bytes) => (KIND_PAYLOAD, bytes),
+        Payload::Membership(members) => {
+            membership = encode(members);
             (KIND_MEMBERSHIP, &membership)
         }
     };
     let mut bytes = BytesMut::with_capacity(ENTRY_HEADER_BYTES + body.len());
     bytes.put_u8(VERSION);
     bytes.put_u8(kind);
-    bytes.put_u64_le(entry.log_id.leader_id.term);
+    bytes.put_u64_le(entry.position.term);
     bytes.put_slice(body);
     bytes.freeze()
 }
@@ -95,12 +101,12 @@ pub(crate) fn decode_entry(index: u64, bytes: &Bytes) -> Result<Entry, FormatErr
     let term = entry_term(bytes)?;
     let body = bytes.slice(ENTRY_HEADER_BYTES..);
     let payload = match bytes.get(1) {
-        Some(&KIND_BLANK) if body.is_empty() => EntryPayload::Blank,
-        Some(&KIND_PAYLOAD) => EntryPayload::Normal(Payload(body)),
-        Some(&KIND_MEMBERSHIP) => EntryPayload::Membership(decode_membership(&body)?),
+        Some(&KIND_BLANK) if body.is_empty() => Payload::Blank,
+        Some(&KIND_PAYLOAD) => Payload::Normal(body),
+        Some(&KIND_MEMBERSHIP) => Payload::Membership(decode_membership(&body)?),
         _ => return Err(damaged("log entry")),
     };
-    Ok(Entry { log_id: log_id(LogPosition { term, index }), payload })
+    Ok(Entry { position: LogPosition { term, index }, payload })
 }
 
 pub(crate) fn entry_term(bytes: &[u8]) -> Result<u64, FormatError> {
@@ -115,20 +121,11 @@ pub(crate) fn entry_term(bytes: &[u8]) -> Result<u64, FormatError> {
     }
 }
 
-fn decode_membership(bytes: &[u8]) -> Result<RaftMembership, FormatError> {
-    let record: MembershipRecord = decode(bytes)?;
-    record.membership().ok_or_else(|| damaged(MembershipRecord::NAME))
-}
-
-pub(crate) fn encode_stored_membership(stored: &StoredRaftMembership) -> Bytes {
-    encode(&MembershipRecord::of(stored))
+pub(crate) fn decode_membership(bytes: &[u8]) -> Result<MembershipRecord, FormatError> {
+    Some(decode(bytes)?).filter(MembershipRecord::is_valid).ok_or_else(|| damaged(MembershipRecord::NAME))
 }
 
 /// Decodes the membership stored in the state machine. Empty input means that none has been stored yet.
-pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<StoredRaftMembership, FormatError> {
-    if bytes.is_empty() {
-        return Ok(StoredRaftMembership::default());
-    }
-    let record: MembershipRecord = decode(bytes)?;
-    record.stored().ok_or_else(|| damaged(MembershipRecord::NAME))
+pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<MembershipRecord, FormatError> {
+    if bytes.is_empty() { Ok(MembershipRecord::default()) } else { decode_membership(bytes) }
 }

@@ -21,7 +21,7 @@ pub enum ProposeError {
     /// The payload exceeds `entry_bytes_max`, so nothing was proposed.
     #[error("a proposal of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge { bytes: usize, bytes_max: usize },
-    /// The replica was closed or its openraft instance failed. The other members may still commit the proposal.
+    /// The replica was closed or has failed. The other members may still commit the proposal.
     #[error("the replica has stopped")]
     Stopped,
 }
@@ -41,7 +41,7 @@ pub enum ConsensusError {
     /// The call is not valid in the group's current state. The string gives the reason.
     #[error("{0}")]
     Refused(String),
-    /// The replica was closed or its openraft instance failed.
+    /// The replica was closed or has failed.
     #[error("the replica has stopped")]
     Stopped,
     #[error(transparent)]

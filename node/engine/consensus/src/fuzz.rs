@@ -1,7 +1,8 @@
 //! Fuzzing entry point: decodes arbitrary bytes as messages from another node and as log entries.
 
 use crate::{
-    encoding::{decode_entry, decode_stored_membership, encode_entry, encode_stored_membership},
+    batch,
+    encoding::{decode_entry, decode_stored_membership, encode, encode_entry},
     wire::{
         ChunkKind, RequestBody, SnapshotBody, decode_entries, decode_request, decode_snapshot_request, head_is_valid,
         split_chunk,
@@ -12,6 +13,7 @@ use bytes::Bytes;
 /// Decodes `bytes` as every kind of Raft message, as a log entry and as a membership record.
 pub fn read_message(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
+    drop(batch::split(bytes.clone()));
     if let Ok((request, rest)) = decode_request(&bytes)
         && let RequestBody::Append { previous, entries_count, .. } = request.body
     {
@@ -31,7 +33,7 @@ pub fn read_message(bytes: &[u8]) {
         );
     }
     if let Ok(stored) = decode_stored_membership(&bytes) {
-        let again = decode_stored_membership(&encode_stored_membership(&stored));
+        let again = decode_stored_membership(&encode(&stored));
         assert_eq!(again.as_ref(), Ok(&stored), "the membership changed in an encode/decode round trip");
     }
 }

@@ -3,16 +3,10 @@
 use crate::{
     Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status,
     bootstrap, confirmation, leader_search, members, quiescence,
-    raft_types::{MembershipRecord, Payload, ProposalResponder, ProposalResult, Types, member, position},
-    replica::{Core, Replica, applied_of, fatal_error, leadership},
-    runtime,
+    raft::{ProposalResult, Raft},
+    replica::{Core, Replica},
 };
 use bytes::Bytes;
-use futures::FutureExt;
-use openraft::{
-    RaftMetrics, ReadPolicy, ServerState,
-    errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError},
-};
 use stator_item::{PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{future::Future, sync::Arc, time::Duration};
@@ -56,7 +50,7 @@ impl Group {
         let started_at = replica.node.now();
         async move {
             let outcome = match started {
-                Ok(receiver) => finish_proposal(&replica, receiver.await),
+                Ok(receiver) => receiver.await.unwrap_or(Err(ProposeError::Stopped)),
                 Err(error) => Err(error),
             };
             let metrics = &replica.node.metrics;
@@ -74,38 +68,23 @@ impl Group {
         if payload.len() > bytes_max {
             return Err(ProposeError::TooLarge { bytes: payload.len(), bytes_max });
         }
-        let running = members::running(replica).map_err(|error| match error {
-            ConsensusError::NotLeader { leader } => ProposeError::NotLeader { leader },
-            _ => ProposeError::Stopped,
-        })?;
         if replica.node.unsynced.is_full() {
             return Err(ProposeError::Overloaded);
         }
-        let Ok(permit) = replica.proposal_permits.clone().try_acquire_owned() else {
-            return Err(ProposeError::Overloaded);
-        };
-        replica.quiescence.record_use(replica.node.now());
-        // Check for quiescence only after acquiring the proposal's semaphore permit. A quiescing group sets its flag
-        // first and then checks for acquired permits, so either this proposal sees the flag or the group sees the
-        // permit.
-        if replica.quiescence.is_quiescent() {
-            if !running.with_metrics(|metrics| members::leads_alone(replica.id, metrics)) {
-                return Err(ProposeError::NotLeader { leader: None });
+        let propose = |raft: &mut Raft, now| {
+            replica.quiescence.record_use(now);
+            // Check for quiescence under the replica's lock. A quiescing group sets its flag first and then checks its
+            // log, so either this proposal sees the flag or the group sees the entry.
+            if replica.quiescence.is_quiescent() && !raft.leads_alone() {
+                return Err(ProposeError::NotLeader { leader: raft.leader().filter(|_| !raft.leads()) });
             }
-            quiescence::wake(replica, &running);
+            raft.leading().map_err(|leader| ProposeError::NotLeader { leader })?.propose(payload)
+        };
+        let receiver = replica.update(propose).ok_or(ProposeError::Stopped)??;
+        if replica.quiescence.is_quiescent() {
+            quiescence::wake(replica);
         }
-        let (answer, receiver) = ProposalResponder::new(permit);
-        let send = running.raft.client_write_ff(Payload(payload), Some(answer));
-        // The Raft core's queue has more slots than there are proposal permits, so a send that would block means
-        // overload. The send is `unconstrained`, because an exhausted tokio task budget would otherwise look like a
-        // full queue.
-        let sent =
-            runtime::scope_sync(replica.node.environment.clone(), || tokio::task::unconstrained(send).now_or_never());
-        match sent {
-            Some(Ok(())) => _ = replica.node.metrics.proposals.inc(),
-            Some(Err(_)) => return Err(ProposeError::Stopped),
-            None => return Err(ProposeError::Overloaded),
-        }
+        replica.node.metrics.proposals.inc();
         Ok(receiver)
     }
 
@@ -120,20 +99,20 @@ impl Group {
         let is_quiescent = replica.quiescence.is_quiescent();
         let is_kept = stator_mutants::is(Mutant::LeaseNeverExpires)
             || is_quiescent && stator_mutants::is(Mutant::LeaseWhileQuiescent);
-        replica.with_metrics(|metrics| {
-            let term = metrics.current_term;
-            if metrics.state != ServerState::Leader
-                || applied_of(metrics).is_none_or(|applied| applied.term != term)
+        replica.read(|raft| {
+            let term = raft.vote().term;
+            if !raft.leads()
+                || raft.applied().is_none_or(|applied| applied.term != term)
                     && !stator_mutants::is(Mutant::ReadBeforeOwnTerm)
                 || replica.is_transferring(term) && !stator_mutants::is(Mutant::LeaseDuringTransfer)
             {
                 return None;
             }
-            if members::leads_alone(replica.id, metrics) || is_kept {
+            if raft.leads_alone() || is_kept {
                 return Some(Lease { term, left: full });
             }
             // The lease starts at the send time of the last message that a quorum acknowledged.
-            let sent = metrics.last_quorum_acked?.into_inner().0;
+            let sent = raft.as_leader()?.acknowledged_at?;
             let left = (sent + full).checked_sub(now).filter(|left| !left.is_zero() && !is_quiescent)?;
             Some(Lease { term, left })
         })?
@@ -160,24 +139,15 @@ impl Group {
     /// Performs a Raft ReadIndex: confirms with a quorum that this replica was the leader at the time of the call, then
     /// waits until all entries committed by then are applied locally. On the leader, this wakes a quiescent group.
     pub async fn read_index(&self, deadline: Duration) -> Result<LogPosition, ConsensusError> {
-        self.with_timeout(deadline, "confirmation by a quorum", async {
-            let running = members::running(&self.0).inspect_err(|_| self.search_for_leader())?;
-            match running.with_metrics(|metrics| leadership(self.0.id, metrics).leads) {
-                true => quiescence::wake(&self.0, &running),
-                false => self.search_for_leader(),
-            }
-            match running.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-                Ok(read) => Ok(position(read.log_id())),
-                Err(RaftError::Fatal(fatal)) => Err(fatal_error(&fatal)),
-                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-                    Err(ConsensusError::NotLeader { leader: member(to.leader_id, to.leader_node) })
-                }
-                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                    Err(ConsensusError::TimedOut("confirmation by a quorum"))
-                }
-            }
-        })
-        .await
+        let replica = &self.0;
+        match replica.read(Raft::leads) {
+            Some(true) => quiescence::wake(replica),
+            _ => self.search_for_leader(),
+        }
+        let read =
+            replica.lead(|leading, _| leading.read_index())?.map_err(|leader| ConsensusError::NotLeader { leader })?;
+        let confirmed = async { read.await.unwrap_or_else(|_| Err(members::not_leader(replica))) };
+        self.with_timeout(deadline, "confirmation by a quorum", confirmed).await
     }
 
     /// Changes the group's membership to `voters` and `learners`. The call is idempotent.
@@ -220,7 +190,7 @@ impl Group {
     /// Returns the membership as of this replica's last log entry, committed or not. Empty while the replica is not
     /// running.
     pub fn members(&self) -> Members {
-        self.0.with_metrics(|metrics| MembershipRecord::of(&metrics.membership_config).members()).unwrap_or_default()
+        self.0.read(|raft| raft.membership().members()).unwrap_or_default()
     }
 
     /// Records activity on the group, which postpones quiescence. Does not wake a quiescent group.
@@ -229,11 +199,7 @@ impl Group {
     }
 
     pub fn activity(&self) -> Activity {
-        match self.0.quiescence.is_quiescent() {
-            false => Activity::Active,
-            true if self.0.is_unloaded() => Activity::Unloaded,
-            true => Activity::Quiescent,
-        }
+        if self.0.quiescence.is_quiescent() { Activity::Quiescent } else { Activity::Active }
     }
 
     /// Returns whether this replica knows its leader. After a restart, or after the leader's node dies, this is `false`
@@ -263,7 +229,7 @@ impl Group {
     /// leader. A leader counts as caught up once it has applied an entry of its own term.
     pub fn has_caught_up(&self) -> bool {
         let leadership = *self.0.leadership.borrow();
-        self.0.with_metrics(applied_of).flatten().is_some_and(|applied| {
+        self.0.read(Raft::applied).flatten().is_some_and(|applied| {
             leadership.leads && applied.term == leadership.term || self.0.catch_up.lock().is_done(applied.index)
         })
     }
@@ -289,20 +255,20 @@ impl Group {
     pub fn status(&self) -> Result<Status, ConsensusError> {
         let durable = self.0.state.durable()?;
         let activity = self.activity();
-        let status = self.0.with_metrics(|metrics| Status {
-            leadership: leadership(self.0.id, metrics),
+        let status = self.0.read(|raft| Status {
+            leadership: raft.leadership(),
             activity,
-            last: metrics.last_log_index,
-            committed: metrics.local_committed.as_ref().map(position),
-            applied: applied_of(metrics),
+            last: raft.last().map(|last| last.index),
+            committed: raft.committed(),
+            applied: raft.applied(),
             durable,
-            purged: metrics.purged.as_ref().map(position),
-            followers: followers(self.0.id, metrics),
+            purged: raft.purged(),
+            followers: raft.followers().map(|(id, follower)| (ReplicaId(*id), follower.matched)).collect(),
         });
         status.ok_or(ConsensusError::Stopped)
     }
 
-    /// Returns the failure that stopped the replica's Raft core, if any. After such a failure the node must stop.
+    /// Returns the failure that stopped the replica, if any. After such a failure the node must stop.
     pub fn failed(&self) -> Option<Failure> {
         self.0.failed()
     }
@@ -314,7 +280,7 @@ impl Group {
         // Holding this lock prevents any further snapshot installation.
         let mut incoming = replica.incoming.lock().await;
         *incoming = None;
-        replica.stop(Core::Closed).await;
+        replica.stop(Core::Closed);
         quiescence::forget(replica);
         let mut replicas = replica.node.replicas.lock();
         // Unregister only this instance of the replica, because the application may already have reopened a replica
@@ -331,37 +297,6 @@ impl Group {
         operation: &'static str,
         work: impl Future<Output = Result<T, ConsensusError>>,
     ) -> Result<T, ConsensusError> {
-        let environment = &self.0.node.environment;
-        let work = runtime::scope(environment.clone(), work);
-        environment.timeout(deadline, work).await.unwrap_or(Err(ConsensusError::TimedOut(operation)))
+        self.0.node.environment.timeout(deadline, work).await.unwrap_or(Err(ConsensusError::TimedOut(operation)))
     }
-}
-
-fn followers(
-    id: ReplicaId,
-    metrics: &RaftMetrics<Types>,
-) -> std::collections::BTreeMap<ReplicaId, Option<LogPosition>> {
-    let others = metrics.replication.iter().flatten().filter(|(follower, _)| **follower != id.0);
-    others.map(|(follower, matched)| (ReplicaId(*follower), matched.as_ref().map(position))).collect()
-}
-
-fn finish_proposal(
-    replica: &Replica,
-    result: Result<ProposalResult, oneshot::error::RecvError>,
-) -> Result<LogPosition, ProposeError> {
-    match result {
-        Ok(Ok(written)) => Ok(position(&written.log_id)),
-        Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-            Err(ProposeError::NotLeader { leader: member(to.leader_id, to.leader_node) })
-        }
-        Ok(Err(_)) => Err(ProposeError::Lost),
-        // openraft is still running but dropped the proposal's response channel, so the entry may or may not be
-        // committed.
-        Err(_) if replica.running().is_some_and(|running| running.with_metrics(is_alive)) => Err(ProposeError::Lost),
-        Err(_) => Err(ProposeError::Stopped),
-    }
-}
-
-fn is_alive(metrics: &RaftMetrics<Types>) -> bool {
-    !matches!(&metrics.running_state, Err(Fatal::Stopped | Fatal::Panicked | Fatal::StorageError(_)))
 }

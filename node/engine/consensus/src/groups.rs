@@ -1,20 +1,14 @@
 //! The registry of all Raft groups that have a replica on this node.
 
 use crate::{
-    ConsensusError, Failure, Group, Settings, StateMachine, leader_search,
-    log_store::durably,
-    maintenance,
-    metrics::Metrics,
-    node::Node,
-    receive::RaftHandler,
-    replica::{Replica, leader_of},
-    snapshot::SnapshotHandler,
+    ConsensusError, Failure, Group, Settings, StateMachine, driver, leader_search, log_store::durably, maintenance,
+    metrics::Metrics, node::Node, raft::Raft, receive::RaftHandler, replica::Replica, snapshot::SnapshotHandler,
 };
 use prometheus_client::registry::Registry;
 use stator_environment::{Environment, Network, RaftLog, Service};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::sync::{Arc, atomic::Ordering};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// The replicas running on this node. Dropping this value abandons them without a clean shutdown, like a crash.
 pub struct Groups(pub(crate) Arc<Node>);
@@ -31,7 +25,10 @@ impl Groups {
         registry: &mut Registry,
     ) -> Arc<Groups> {
         environment.budget.configure(settings.background_bytes_per_second, registry);
-        let node = Node::new(settings, node, environment, network, log, Metrics::new(registry));
+        let (events, queue) = mpsc::unbounded_channel();
+        let node = Node::new(settings, node, environment, network, log, Metrics::new(registry), events);
+        node.spawn("raft rounds", driver::run_rounds(Arc::downgrade(&node), node.environment.clone(), queue));
+        node.spawn("raft ticks", driver::run_ticks(Arc::downgrade(&node)));
         node.network.serve(Service::Raft, Arc::new(RaftHandler(Arc::downgrade(&node))));
         node.network.serve(Service::Snapshot, Arc::new(SnapshotHandler(Arc::downgrade(&node))));
         maintenance::start(&node);
@@ -60,7 +57,11 @@ impl Groups {
         }
         self.0.metrics.groups.inc();
         let group = Group(opened);
-        match group.0.start().await {
+        let started = {
+            let _guard = group.0.incoming.lock().await;
+            group.0.start()
+        };
+        match started {
             Ok(()) => Ok(group),
             Err(error) => {
                 group.close().await;
@@ -101,7 +102,7 @@ impl Groups {
     /// led by that node search for a new leader, a few at a time.
     pub fn node_is_dead(&self, node: NodeId) {
         for replica in self.0.all().into_iter().filter(|replica| replica.quiescence.is_quiescent()) {
-            if replica.with_metrics(leader_of).flatten().is_some_and(|leader| leader.1 == node) {
+            if replica.read(Raft::leader).flatten().is_some_and(|leader| leader.1 == node) {
                 leader_search::forget_leader(&replica);
             }
         }

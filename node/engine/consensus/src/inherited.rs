@@ -6,12 +6,11 @@
 use crate::{
     Applied, ConsensusError, Group, Groups, LogPosition, Member,
     encoding::{VoteRecord, encode},
-    maintenance,
-    raft_types::MembershipRecord,
-    runtime,
+    maintenance::{self, Pressure},
+    raft::{MembershipRecord, Raft},
 };
 use stator_item::ReplicaId;
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 /// The log position of an inherited first state. No leader has term 0.
 const FIRST_POSITION: LogPosition = LogPosition { term: 0, index: 1 };
@@ -20,11 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the applied position and membership to store with an inherited first state.
 pub fn first_applied(voters: &[Member], learners: &[Member]) -> Applied {
-    let membership = MembershipRecord {
-        position: Some(FIRST_POSITION),
-        voters: vec![voters.iter().map(|(replica, _)| replica.0).collect()],
-        nodes: voters.iter().chain(learners).map(|(replica, node)| (replica.0, node.0)).collect(),
-    };
+    let membership = MembershipRecord::new(voters, learners).at(FIRST_POSITION);
     Applied { position: Some(FIRST_POSITION), membership: encode(&membership) }
 }
 
@@ -36,10 +31,10 @@ impl Groups {
             return Ok(());
         }
         let log = self.0.log_of(replica);
-        let vote = VoteRecord { term: 0, candidate: 0, elected: false };
+        let vote = VoteRecord::default();
         // Save the vote of term 0 again, because the write of an earlier call may not be durable yet.
         if log.summary()?.vote.is_none_or(|saved| saved == vote) {
-            log.save_vote_record(vote).await?;
+            log.save_vote_durably(vote).await?;
         }
         Ok(())
     }
@@ -62,14 +57,12 @@ impl Group {
         let environment = &self.0.node.environment;
         let campaign = async {
             // Stop once any election has begun, because another attempt would interrupt it.
-            while let Some(running) = self.0.running()
-                && running.with_metrics(|metrics| metrics.current_term == 0)
-                && running.raft.trigger().elect(true).await.is_ok()
-            {
+            let campaign = |raft: &mut Raft, now| (raft.vote().term == 0).then(|| raft.campaign(now));
+            while self.0.update(campaign).flatten().is_some() {
                 environment.sleep(RETRY_INTERVAL).await;
             }
         };
-        environment.timeout(within, runtime::scope(environment.clone(), campaign)).await;
+        environment.timeout(within, campaign).await;
     }
 
     /// Purges at least the first entries of the log, so that every member that is added later gets a snapshot. The
@@ -78,16 +71,14 @@ impl Group {
         let environment = &self.0.node.environment;
         let purge = async {
             loop {
-                let running = self.0.ensure_core().await?;
-                if self.0.log().summary()?.purged.is_some() {
+                if self.0.read(Raft::purged).ok_or(ConsensusError::Stopped)?.is_some() {
                     return Ok(());
                 }
-                self.0.purge_all.store(true, Ordering::Relaxed);
-                maintenance::purge(&self.0, &running).await;
+                maintenance::purge(&self.0, Pressure::High);
                 environment.sleep(RETRY_INTERVAL).await;
             }
         };
-        let purged = environment.timeout(within, runtime::scope(environment.clone(), purge)).await;
+        let purged = environment.timeout(within, purge).await;
         purged.unwrap_or(Err(ConsensusError::TimedOut("log purge")))
     }
 }

@@ -16,12 +16,11 @@ use crate::{
     encoding::{VoteRecord, encode},
     node::Node,
     quiescence,
-    raft_types::{MembershipRecord, log_id},
-    replica::{Replica, Running, leader_of, leadership},
+    raft::Raft,
+    replica::Replica,
     wire::{Request, RequestBody, Response},
 };
 use futures::future::join_all;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use stator_environment::{NetworkError, Service};
 use stator_format::decode;
@@ -54,6 +53,8 @@ const RETRY_RANK_PENALTY: u32 = 8;
 const RANK_MAX: u32 = 1 << 16;
 /// Idle time after which a group may quiesce again, if it was woken only to bring one replica up to date.
 const BRIEF_WAKE_DURATION: Duration = Duration::from_secs(2);
+/// Interval at which a replica that has found its leader checks whether it has applied its log.
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The state of one replica's search for its leader.
 #[derive(Default)]
@@ -115,9 +116,8 @@ pub(crate) fn found_leader(replica: &Replica) {
 /// which keeps leaders spread across nodes. The order of the other voters varies by partition, in case the previous
 /// leader is gone. Most groups have a leader before their last-ranked replica searches.
 fn rank(replica: &Replica) -> u32 {
-    let rank = replica.with_metrics(|metrics| {
-        let leader = metrics.vote.leader_id.voted_for;
-        let voters = MembershipRecord::of(&metrics.membership_config).members().voters;
+    let rank = replica.read(|raft| {
+        let (leader, voters) = (raft.vote().candidate, raft.membership().members().voters);
         let others: Vec<u64> = voters.keys().map(|voter| voter.0).filter(|voter| *voter != leader).collect();
         let index = others.iter().position(|voter| *voter == replica.id.0)?;
         Some((index + replica.partition.0 as usize % others.len()) % others.len() + 1)
@@ -188,12 +188,8 @@ fn start(replica: &Arc<Replica>, rank: u32) {
 /// Asks the leader of a quiescent group whether it is still the leader. The replica forgets the leader unless it
 /// confirms.
 async fn check_leader(replica: &Replica) {
-    let Ok(Some(last)) = replica.log().last() else { return };
-    let Some((vote, Some((leader, node)))) =
-        replica.with_metrics(|metrics| (VoteRecord::of(&metrics.vote), leader_of(metrics)))
-    else {
-        return;
-    };
+    let state = replica.read(|raft| Some((raft.vote(), raft.last()?, raft.leader()?)));
+    let Some((vote, last, (leader, node))) = state.flatten() else { return };
     if leader == replica.id {
         return;
     }
@@ -223,12 +219,7 @@ enum GroupState {
 
 /// Runs one leader search. Check [`LeaderSearch::is_needed`] afterwards, because the search may fail.
 async fn find_leader(replica: &Arc<Replica>) {
-    let Ok(Some(last)) = replica.log().last() else { return };
-    let Some((vote, leads)) =
-        replica.with_metrics(|metrics| (VoteRecord::of(&metrics.vote), leadership(replica.id, metrics).leads))
-    else {
-        return;
-    };
+    let Some((vote, Some(last), leads)) = replica.read(|raft| (raft.vote(), raft.last(), raft.leads())) else { return };
     if leads {
         // This replica is itself the leader. The search started because a vote request made it mark the leader as
         // unknown, but it then rejected that request.
@@ -243,8 +234,7 @@ async fn find_leader(replica: &Arc<Replica>) {
 }
 
 async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition) -> GroupState {
-    let members = replica.with_metrics(|metrics| MembershipRecord::of(&metrics.membership_config).members());
-    let voters = members.unwrap_or_default().voters;
+    let voters = replica.read(|raft| raft.membership().members()).unwrap_or_default().voters;
     let others = voters.iter().filter(|(voter, _)| **voter != replica.id);
     let answers: Vec<Response> = join_all(others.map(|(voter, node)| ask(replica, vote, last, *voter, *node)))
         .await
@@ -276,32 +266,31 @@ pub(crate) async fn ask(
     decode(&answer).map_err(|error| NetworkError::Refused(node, error.to_string()))
 }
 
-/// Responds to another member that asks who the leader is.
+/// Responds to another member that asks who the leader is. Returns `None` if this replica has stopped.
 ///
 /// A stale `Quiescent` response is harmless. A leader elected in the meantime keeps the group active until both this
 /// replica and the requester have received its entries, and so have learned of the new leader.
-pub(crate) fn answer(replica: &Replica, running: &Running, vote: VoteRecord, last: LogPosition) -> Response {
-    let (leads, caught_up) = running.with_metrics(|metrics| {
-        let is_up_to_date = VoteRecord::of(&metrics.vote) == vote && quiescence::is_caught_up(metrics, last);
+pub(crate) fn answer(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) -> Option<Response> {
+    let (leads, caught_up) = replica.read(|raft| {
         // Respond "not the leader" during a leadership transfer, in which no heartbeats are sent, so that the requester
         // can campaign if the transfer fails.
-        (leadership(replica.id, metrics).leads && !replica.is_transferring(metrics.current_term), is_up_to_date)
-    });
+        (raft.leads() && !replica.is_transferring(raft.vote().term), raft.vote() == vote && raft.is_applied_up_to(last))
+    })?;
     if !leads {
-        return Response::NotLeading;
+        return Some(Response::NotLeading);
     }
     if replica.quiescence.is_quiescent() {
         if caught_up {
-            return Response::Quiescent;
+            return Some(Response::Quiescent);
         }
-        wake_briefly(replica, running);
+        wake_briefly(replica);
     }
-    Response::Active
+    Some(Response::Active)
 }
 
 /// Wakes a group that no client is using, so that it quiesces again soon instead of after the full idle time.
-fn wake_briefly(replica: &Replica, running: &Running) {
-    quiescence::wake(replica, running);
+fn wake_briefly(replica: &Arc<Replica>) {
+    quiescence::wake(replica);
     if let Some(after) = replica.node.settings.quiesce_after_ms.map(Duration::from_millis) {
         let backdate = after.saturating_sub(BRIEF_WAKE_DURATION);
         replica.quiescence.record_use(replica.node.now().saturating_sub(backdate));
@@ -311,41 +300,26 @@ fn wake_briefly(replica: &Replica, running: &Running) {
 /// Applies the whole log and quiesces, after this replica has found a quiescent leader with an identical log. All local
 /// entries are then committed, so this function simulates the heartbeat that would have reported the commit index.
 async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) {
-    let Some(running) = replica.running() else {
-        // A replica without a running openraft instance has nothing to apply, because it applied all entries before it
-        // dropped that instance.
-        return found_leader(replica);
-    };
-    let heartbeat = AppendEntriesRequest {
-        vote: vote.vote(),
-        prev_log_id: Some(log_id(last)),
-        entries: Vec::new(),
-        leader_commit: Some(log_id(last)),
-    };
-    if !matches!(running.raft.append_entries(heartbeat).await, Ok(AppendEntriesResponse::Success)) {
-        return;
+    replica.update(|raft, now| raft.on_append(vote, (Some(last), &[]), Some(last), now).map(drop));
+    // Give up after a timeout, because the next leader search will find the entries applied.
+    let deadline = replica.node.now() + replica.node.settings.message_timeout();
+    while replica.read(Raft::applied).is_some_and(|applied| applied < Some(last)) && replica.node.now() < deadline {
+        replica.node.environment.sleep(APPLIED_POLL_INTERVAL).await;
     }
-    let applied = running.raft.wait(Some(replica.node.settings.message_timeout()));
-    // Ignore a timeout while waiting for the entries to be applied, because the next leader search will find them
-    // applied.
-    if applied.metrics(|metrics| quiescence::is_caught_up(metrics, last), "the whole log is applied").await.is_ok()
-        && quiescence::quiesce(replica, &running, vote, last) == Response::Active
-    {
+    if quiescence::quiesce(replica, vote, last) == Response::Active {
         tracing::debug!(replica = replica.id.0, "the group woke up before this replica could quiesce");
     }
 }
 
 /// Starts elections until the group has a leader, at most [`CAMPAIGNS_MAX`] times.
 async fn campaign(replica: &Arc<Replica>) {
-    let Ok(running) = replica.ensure_core().await else { return };
     let no_vote = replica.no_vote_left();
     if !no_vote.is_zero() && wait(replica, no_vote).await {
         return;
     }
     let settings = &replica.node.settings;
     for _ in 0..CAMPAIGNS_MAX {
-        if let Err(error) = running.raft.trigger().elect(true).await {
-            tracing::warn!(replica = replica.id.0, %error, "failed to start an election");
+        if !replica.may_vote() || replica.update(Raft::campaign).is_none() {
             return;
         }
         // Wait before the next attempt, because other members may still be in the period in which they refuse to vote.
@@ -365,10 +339,10 @@ async fn wait(replica: &Replica, within: Duration) -> bool {
     !replica.leader_search.is_needed()
 }
 
-/// Ends any pending leader search after this replica has been elected leader.
-pub(crate) fn on_elected(replica: &Replica, running: &Running) {
-    if replica.leader_search.is_needed() {
-        found_leader(replica);
-        wake_briefly(replica, running);
+/// Ends the leader search and the quiescence of a replica that has been elected leader.
+pub(crate) fn on_elected(replica: &Arc<Replica>) {
+    found_leader(replica);
+    if replica.quiescence.is_quiescent() {
+        wake_briefly(replica);
     }
 }

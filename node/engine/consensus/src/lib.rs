@@ -1,4 +1,5 @@
-//! Runs many Raft groups on one node (multi-Raft), on top of openraft. The public API exposes no openraft types.
+//! Runs many Raft groups on one node (multi-Raft). Start with `raft.rs` for the algorithm, and with `driver.rs` for the
+//! way in which the groups of a node share messages and syncs.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -6,23 +7,23 @@
 #[cfg(test)]
 extern crate self as stator_consensus;
 
+mod apply;
+mod batch;
 mod bootstrap;
 mod catch_up;
 mod check;
-mod check_quorum;
 mod commit_notices;
 mod confirmation;
 mod digest;
+mod driver;
 mod encoding;
 mod error;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod group;
 mod groups;
-mod heartbeats;
 mod inherited;
 mod leader_search;
-mod link;
 mod log_repair;
 mod log_store;
 mod maintenance;
@@ -30,14 +31,13 @@ mod members;
 mod metrics;
 mod node;
 mod quiescence;
-mod raft_types;
+mod raft;
 mod receive;
 mod recovery;
 mod replica;
-mod runtime;
+mod send;
 mod settings;
 mod snapshot;
-mod state;
 pub mod state_machine;
 mod status;
 #[cfg(test)]
@@ -54,4 +54,4 @@ pub use inherited::first_applied;
 pub use settings::Settings;
 pub use state_machine::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 pub use status::{Activity, CACHE_LEASE_DURATION, CLOCK_RATIO, Failure, Leadership, Lease, Members, Status};
-pub use wire::append_receiver;
+pub use wire::append_receivers;

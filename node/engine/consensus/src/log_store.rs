@@ -1,28 +1,17 @@
-//! Implements openraft's log storage on one replica's part of the node's shared Raft log.
+//! Reads and writes one replica's part of the node's shared Raft log.
 
 use crate::{
     LogPosition,
-    encoding::{PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
-    raft_types::{Entry, RaftLogId, RaftVote, Types, log_id, position},
+    encoding::{Entry, PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
     unsynced::UnsyncedWrites,
 };
-use futures::{Stream, StreamExt, stream};
-use openraft::{
-    OptionalSend, RaftLogReader,
-    storage::{IOFlushed, LogState, RaftLogStorage},
-};
+use bytes::Bytes;
 use stator_environment::{DiskError, DoneCallback, RaftLog};
 use stator_format::{FormatError, decode};
 use stator_item::ReplicaId;
-use std::{
-    fmt::Debug,
-    io,
-    ops::{Bound, RangeBounds},
-    sync::Arc,
-};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
-#[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<dyn RaftLog>,
     pub(crate) unsynced: Arc<UnsyncedWrites>,
@@ -31,7 +20,7 @@ pub(crate) struct LogStore {
     pub(crate) read_bytes_max: usize,
 }
 
-/// A summary of a replica's stored log, available without starting openraft.
+/// A summary of a replica's stored log.
 pub(crate) struct LogSummary {
     pub(crate) vote: Option<VoteRecord>,
     pub(crate) purged: Option<(u64, PurgeMark)>,
@@ -42,13 +31,14 @@ impl LogSummary {
     pub(crate) fn is_installing(&self) -> bool {
         matches!(self.purged, Some((_, PurgeMark::Installing(_) | PurgeMark::InstallingWithoutPosition)))
     }
+
+    /// Returns the position of the last purged entry, unless a snapshot is being installed.
+    pub(crate) fn applied_mark(&self) -> Option<LogPosition> {
+        if let Some((_, PurgeMark::Applied(position))) = self.purged { Some(position) } else { None }
+    }
 }
 
-pub(crate) fn io_error(error: DiskError) -> io::Error {
-    io::Error::other(error)
-}
-
-fn damaged(error: FormatError) -> DiskError {
+pub(crate) fn damaged(error: FormatError) -> DiskError {
     DiskError::Damaged(format!("raft log: {error}"))
 }
 
@@ -72,9 +62,25 @@ impl LogStore {
         }
     }
 
+    /// Returns the position of the entry at `index`, if the log has that entry or starts directly after it.
+    pub(crate) fn position_at(&self, index: u64) -> Result<Option<LogPosition>, DiskError> {
+        match self.term_at(index)? {
+            Some(term) => Ok(Some(LogPosition { term, index })),
+            None => Ok(self.summary()?.applied_mark().filter(|purged| purged.index == index)),
+        }
+    }
+
     /// Returns the position of the last log entry.
     pub(crate) fn last(&self) -> Result<Option<LogPosition>, DiskError> {
-        Ok(self.last_log_id(&self.summary()?)?.as_ref().map(position))
+        let summary = self.summary()?;
+        let purged = summary.applied_mark();
+        match summary.last {
+            Some(index) if purged.is_none_or(|purged| index > purged.index) => {
+                let missing = || DiskError::Damaged(format!("raft log: entry {index} is missing"));
+                self.position_at(index)?.map(Some).ok_or_else(missing)
+            }
+            _ => Ok(purged),
+        }
     }
 
     /// Discards all entries, so that the log continues directly after `applied`.
@@ -104,23 +110,39 @@ impl LogStore {
         Ok(())
     }
 
+    /// Saves the vote, and calls `done` once it and all earlier log writes are durable.
+    pub(crate) fn save_vote(&self, vote: VoteRecord, done: DoneCallback) {
+        self.log.save_vote(self.replica, encode(&vote), self.unsynced.track(self.replica, 0, done));
+    }
+
     /// Saves the vote. On return, the vote and all earlier log writes are durable.
-    pub(crate) async fn save_vote_record(&self, vote: VoteRecord) -> Result<(), DiskError> {
-        durably(|done| self.log.save_vote(self.replica, encode(&vote), self.unsynced.track(0, done))).await
+    pub(crate) async fn save_vote_durably(&self, vote: VoteRecord) -> Result<(), DiskError> {
+        durably(|done| self.save_vote(vote, done)).await
     }
 
-    /// Appends entries and waits until they are durable. Only for use while no Raft core is running.
-    pub(crate) async fn append_durably(&self, entries: Vec<Entry>) -> Result<(), DiskError> {
-        durably(|done| self.write(entries, done)).await
+    /// Appends entries and waits until they are durable. Only for use while no Raft instance is running.
+    pub(crate) async fn append_durably(&self, entries: &[Entry]) -> Result<(), DiskError> {
+        let append = |done| {
+            self.append_deferred(entries, done);
+            self.log.start_sync();
+        };
+        durably(append).await
     }
 
-    fn write(&self, entries: impl IntoIterator<Item = Entry>, done: DoneCallback) {
-        let entries: Vec<_> = entries.into_iter().map(|entry| (entry.log_id.index, encode_entry(&entry))).collect();
+    /// Appends entries. See [`RaftLog::append_deferred`].
+    pub(crate) fn append_deferred(&self, entries: &[Entry], done: DoneCallback) {
+        let entries: Vec<_> = entries.iter().map(|entry| (entry.position.index, encode_entry(entry))).collect();
         let bytes = entries.iter().map(|(_, entry)| entry.len()).sum();
-        self.log.append(self.replica, entries, self.unsynced.track(bytes, done));
+        self.log.append_deferred(self.replica, entries, self.unsynced.track(self.replica, bytes, done));
     }
 
-    /// Reads the entries in `start..end`, up to the size limit of one append message.
+    /// Reads the first entries in `start..end` without decoding them, up to the size limit of one append message.
+    pub(crate) fn read_encoded(&self, start: u64, end: u64) -> Result<Vec<Bytes>, DiskError> {
+        let entries = self.log.read(self.replica, start, end, self.read_bytes_max)?;
+        Ok(entries.into_iter().map(|(_, bytes)| bytes).collect())
+    }
+
+    /// Reads the first entries in `start..end`, up to the size limit of one append message.
     pub(crate) fn read(&self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
         let entries = self.log.read(self.replica, start, end, self.read_bytes_max)?;
         entries.iter().map(|(index, bytes)| decode_entry(*index, bytes).map_err(damaged)).collect()
@@ -131,34 +153,10 @@ impl LogStore {
         while start < end {
             let entries = self.read(start, end)?;
             let Some(last) = entries.last() else { break };
-            start = last.log_id.index + 1;
+            start = last.position.index + 1;
             all.extend(entries);
         }
         Ok(all)
-    }
-
-    /// As [`read`](Self::read), but fails if the entry at `start` is missing.
-    fn read_committed(&self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
-        let entries = self.read(start, end)?;
-        if entries.is_empty() {
-            let reason = format!("committed entry {start} is missing; check whether the disk is full or has failed");
-            return Err(DiskError::Failed { action: "apply the Raft log", reason });
-        }
-        Ok(entries)
-    }
-
-    fn last_log_id(&self, summary: &LogSummary) -> Result<Option<RaftLogId>, DiskError> {
-        let purged = match summary.purged {
-            Some((_, PurgeMark::Applied(position))) => Some(log_id(position)),
-            _ => None,
-        };
-        match summary.last {
-            Some(index) if purged.is_none_or(|purged| index > purged.index) => match self.term_at(index)? {
-                Some(term) => Ok(Some(log_id(LogPosition { term, index }))),
-                None => Err(DiskError::Damaged(format!("raft log: entry {index} is missing"))),
-            },
-            _ => Ok(purged),
-        }
     }
 }
 
@@ -168,116 +166,4 @@ pub(crate) async fn durably(call: impl FnOnce(DoneCallback)) -> Result<(), DiskE
     call(Box::new(move |result| drop(sender.send(result))));
     let stopped = || DiskError::Failed { action: "write the raft log", reason: "the log has stopped".to_owned() };
     receiver.await.unwrap_or_else(|_| Err(stopped()))
-}
-
-fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
-    let start = match range.start_bound() {
-        Bound::Included(start) => *start,
-        Bound::Excluded(before) => before.saturating_add(1),
-        Bound::Unbounded => 0,
-    };
-    let end = match range.end_bound() {
-        Bound::Included(last) => last.saturating_add(1),
-        Bound::Excluded(end) => *end,
-        Bound::Unbounded => u64::MAX,
-    };
-    (start, end)
-}
-
-impl RaftLogReader<Types> for LogStore {
-    /// Streams the entries in batches, because there may be gigabytes to apply after a restart.
-    ///
-    /// A missing entry is an error. openraft uses this stream only to apply entries, and would count the whole range as
-    /// applied if the stream ended early. It asks for them as soon as they are appended, before it learns that a failed
-    /// log has refused them.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let (start, end) = bounds(range);
-        let store = self.clone();
-        let batches = stream::unfold(Some(start), move |next| {
-            let batch = next.filter(|start| *start < end).map(|start| {
-                let read = store.read_committed(start, end).map_err(io_error);
-                let next = match read.as_deref() {
-                    Ok([.., last]) => Some(last.log_id.index + 1),
-                    _ => None,
-                };
-                (read, next)
-            });
-            std::future::ready(batch)
-        });
-        batches.flat_map(|batch| match batch {
-            Ok(entries) => stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()),
-            Err(error) => stream::iter(vec![Err(error)]),
-        })
-    }
-
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
-        let (start, end) = bounds(range);
-        self.read_all(start, end).map_err(io_error)
-    }
-
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end).map_err(io_error)
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        Ok(self.summary().map_err(io_error)?.vote.map(|vote| vote.vote()))
-    }
-}
-
-impl RaftLogStorage<Types> for LogStore {
-    type LogReader = LogStore;
-
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let summary = self.summary().map_err(io_error)?;
-        let last_purged_log_id = match summary.purged {
-            Some((_, PurgeMark::Applied(position))) => Some(log_id(position)),
-            _ => None,
-        };
-        Ok(LogState { last_purged_log_id, last_log_id: self.last_log_id(&summary).map_err(io_error)? })
-    }
-
-    async fn get_log_reader(&mut self) -> LogStore {
-        self.clone()
-    }
-
-    async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        self.save_vote_record(VoteRecord::of(vote)).await.map_err(io_error)
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        if stator_mutants::is(stator_mutants::Mutant::AcknowledgeBeforeSync) {
-            callback.io_completed(Ok(()));
-            self.write(entries, Box::new(drop));
-            return Ok(());
-        }
-        let done = Box::new(move |result: Result<(), DiskError>| callback.io_completed(result.map_err(io_error)));
-        self.write(entries, done);
-        Ok(())
-    }
-
-    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> Result<(), io::Error> {
-        // No leader can truncate the whole log, because a group's first entry is identical on all its members.
-        let Some(last) = last else {
-            return Err(io_error(DiskError::Damaged(
-                "raft log: the first entry conflicts with the leader's, so it belongs to another group".to_owned(),
-            )));
-        };
-        self.log.truncate_after(self.replica, last.index);
-        Ok(())
-    }
-
-    async fn purge(&mut self, upto: RaftLogId) -> Result<(), io::Error> {
-        self.purge_applied(position(&upto));
-        Ok(())
-    }
 }

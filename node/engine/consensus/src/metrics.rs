@@ -9,6 +9,8 @@ stator_environment::metrics! {
         pub(crate) commit_seconds: Histogram = Histogram::new(COMMIT_SECONDS) =>
             "Time from proposing an entry until it is applied on the leader, in seconds",
         pub(crate) leader_changes: Counter => "Leader changes observed by replicas on this node",
+        pub(crate) appends: Counter => "Appends with log entries that this node's leaders have sent",
+        pub(crate) append_batches: Counter => "Messages that carried the new entries of one or more groups to a peer",
         pub(crate) message_errors: Counter => "Raft messages that failed or timed out",
         pub(crate) snapshots_sent: Counter => "Snapshots sent completely",
         pub(crate) snapshots_received: Counter => "Snapshots installed",
@@ -19,8 +21,6 @@ stator_environment::metrics! {
         pub(crate) groups_led: Gauge => "Replicas on this node that are the leader of their Raft group",
         pub(crate) groups_quiescent: Gauge =>
             "Replicas on this node whose Raft group is quiescent (idle, without heartbeats)",
-        pub(crate) groups_unloaded: Gauge =>
-            "Quiescent replicas on this node whose Raft instance is unloaded to save memory",
     }
 }
 

@@ -1,17 +1,20 @@
 //! State shared by all replicas on a node.
 
 use crate::{
-    Failure, Settings, heartbeats::HeartbeatQueues, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
-    replica::Replica, runtime, unsynced::UnsyncedWrites,
+    Failure, Settings, driver::Events, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
+    replica::Replica, unsynced::UnsyncedWrites,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{BoxFuture, Environment, Network, NetworkError, RaftLog, Service};
+use stator_environment::{Environment, Network, NetworkError, RaftLog, Service};
 use stator_item::{NodeId, ReplicaId};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::watch;
@@ -25,9 +28,12 @@ pub(crate) struct Node {
     pub(crate) unsynced: Arc<UnsyncedWrites>,
     pub(crate) is_short_of_space: AtomicBool,
     pub(crate) metrics: Metrics,
-    pub(crate) heartbeats: HeartbeatQueues,
+    pub(crate) events: Events,
+    instances: AtomicU64,
     pub(crate) searches: SearchQueue,
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
+    /// Includes every replica that is not quiescent, so that a tick need not visit the others.
+    pub(crate) woken: Mutex<BTreeSet<ReplicaId>>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
     /// The replicas whose last snapshot did not fit on the disk, and until when they refuse the next one.
     pub(crate) snapshots_refused_until: Mutex<BTreeMap<ReplicaId, Duration>>,
@@ -41,6 +47,7 @@ impl Node {
         network: Arc<dyn Network>,
         log: Arc<dyn RaftLog>,
         metrics: Metrics,
+        events: Events,
     ) -> Arc<Node> {
         Arc::new(Node {
             unsynced: UnsyncedWrites::new(&environment, &settings),
@@ -51,9 +58,11 @@ impl Node {
             network,
             log,
             metrics,
-            heartbeats: HeartbeatQueues::default(),
+            events,
+            instances: AtomicU64::new(0),
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
+            woken: Mutex::default(),
             failure: watch::Sender::new(None),
             snapshots_refused_until: Mutex::default(),
         })
@@ -77,10 +86,23 @@ impl Node {
         self.environment.clock.elapsed()
     }
 
-    /// Spawns a task with this node's environment in task-local scope, which openraft requires.
+    /// Returns the open replicas that are not quiescent.
+    pub(crate) fn active_replicas(&self) -> Vec<Arc<Replica>> {
+        let mut active = Vec::new();
+        self.woken.lock().retain(|id| {
+            let replica = self.replica(*id).filter(|replica| !replica.quiescence.is_quiescent());
+            replica.map(|replica| active.push(replica)).is_some()
+        });
+        active
+    }
+
+    /// Returns a new number for a Raft instance.
+    pub(crate) fn next_instance(&self) -> u64 {
+        self.instances.fetch_add(1, Ordering::Relaxed)
+    }
+
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let task: BoxFuture<'static, ()> = Box::pin(runtime::scope(self.environment.clone(), task));
-        self.environment.tasks.spawn(name, task);
+        self.environment.tasks.spawn(name, Box::pin(task));
     }
 
     pub(crate) async fn call(

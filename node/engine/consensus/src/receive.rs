@@ -1,19 +1,18 @@
 //! Handles Raft messages from other replicas.
 
 use crate::{
-    Leadership, LogPosition,
-    encoding::{VoteRecord, encode},
-    heartbeats, leader_search,
+    LogPosition, batch,
+    encoding::{Entry, VoteRecord, encode},
+    leader_search,
     node::Node,
     quiescence::{self, AppendHeader},
-    raft_types::{log_id, position},
-    replica::{Replica, Running},
-    runtime, snapshot,
+    raft::{Raft, Reply},
+    replica::Replica,
+    snapshot,
     wire::{Request, RequestBody, Response, decode_entries, decode_request},
 };
 use bytes::Bytes;
 use futures::future::join_all;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use stator_environment::{BoxFuture, Handler};
 use stator_item::{NodeId, ReplicaId};
 use stator_mutants::Mutant;
@@ -22,194 +21,153 @@ use std::{
     time::Duration,
 };
 
+const STOPPED: &str = "the replica has stopped";
+/// Interval at which the target of a leadership transfer checks whether the leader's last entries have arrived.
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
 pub(crate) struct RaftHandler(pub(crate) Weak<Node>);
 
 impl Handler for RaftHandler {
-    fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
             return Box::pin(std::future::ready(Err("the node is shutting down".to_owned())));
         };
-        Box::pin(runtime::scope(node.environment.clone(), async move {
-            match heartbeats::split(body.clone()) {
-                Some(messages) => Ok(answer_batch(&node, from, messages).await),
-                None => Ok(encode(&answer(&node, from, body).await?)),
-            }
-        }))
+        Box::pin(async move {
+            let Some(messages) = batch::split(body.clone()) else { return answer(&node, body, false).await };
+            let answers = messages.into_iter().map(async |message| answer(&node, message, true).await);
+            let answers: Vec<Bytes> = join_all(answers).await.into_iter().map(Result::unwrap_or_default).collect();
+            Ok(batch::join(&answers))
+        })
     }
 }
 
-/// Handles a batch of heartbeats. A replica that is too slow gets an empty response, so that it does not delay the
-/// responses of the others.
-async fn answer_batch(node: &Node, from: NodeId, messages: Vec<Bytes>) -> Bytes {
-    let timeout = Duration::from_millis(node.settings.heartbeat_ms / 2);
-    let answers = messages.into_iter().map(|message| async {
-        match node.environment.timeout(timeout, answer(node, from, message)).await {
-            Some(Ok(response)) => encode(&response),
-            Some(Err(_)) | None => Bytes::new(),
-        }
-    });
-    heartbeats::join(&join_all(answers).await)
-}
-
-async fn answer(node: &Node, from: NodeId, body: Bytes) -> Result<Response, String> {
-    let (request, rest) = decode_request(&body).map_err(|error| error.to_string())?;
+async fn answer(node: &Node, message: Bytes, is_batched: bool) -> Result<Bytes, String> {
+    let (request, rest) = decode_request(&message).map_err(|error| error.to_string())?;
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
         return Err(format!("replica {} is not open on this node", request.to));
     };
-    if replica.is_installing() {
-        return snapshot::answer_installing(&replica, &request).await;
-    }
-    if let RequestBody::Inquire { last } = request.body {
-        // A replica that has dropped its openraft instance is never the leader, so it can respond without starting a
-        // new instance.
-        let running = replica.running();
-        let answer = running.map(|running| leader_search::answer(&replica, &running, request.vote, last));
-        return Ok(answer.unwrap_or(Response::NotLeading));
-    }
-    let running = replica.ensure_core().await.map_err(|error| error.to_string())?;
-    if let RequestBody::Append { committed, entries_count, .. } = request.body {
-        let is_stalled = node.unsynced.is_stalled();
-        record_leader_contact(&replica, (request.vote, from), committed, is_stalled);
-        if entries_count > 0 && (is_stalled || node.unsynced.is_full()) {
-            return Err(
-                "the append was rejected because the disk is stalled or too many log writes are pending".to_owned()
-            );
+    // A heartbeat that waits for the disk must not delay the other responses of its batch. Any other message needs a
+    // timeout too, because waiting messages would use up the transport's capacity while the disk hangs.
+    let timeout = match is_batched && rest.is_empty() {
+        true => Duration::from_millis(node.settings.heartbeat_ms / 2),
+        false => 2 * node.settings.message_timeout(),
+    };
+    let response = async {
+        if replica.is_installing() {
+            return Box::pin(snapshot::answer_installing(&replica, &request)).await;
         }
-    }
-    // Use a timeout, because a Raft core that is blocked on the disk never responds, and the waiting messages would use
-    // up the capacity for other messages.
-    let answer = answer_running(&replica, &running, request, rest);
-    let answer = node.environment.timeout(2 * node.settings.message_timeout(), answer).await;
-    answer.unwrap_or_else(|| Err("the replica did not respond in time".to_owned()))
+        let Reply { response, durable } = answer_running(&replica, &request, rest).await?;
+        if let Some(durable) = durable {
+            durable.await.map_err(|_| STOPPED)?;
+        }
+        Ok(response)
+    };
+    let response = node.environment.timeout(timeout, response).await.ok_or("the replica did not respond in time")??;
+    Ok(encode(&response))
 }
 
-/// Records the leader and commit index from an append request, without waiting for the Raft core.
-fn record_leader_contact(
-    replica: &Replica,
-    (vote, from): (VoteRecord, NodeId),
-    committed: Option<LogPosition>,
-    is_stalled: bool,
-) {
-    let known_term = replica.leadership.borrow().term;
-    // Use the leader's commit index only once it points to an entry of the leader's own term. Until then, a new leader
-    // does not know which entries are committed.
-    if let Some(committed) = committed.filter(|committed| committed.term == vote.term && vote.term >= known_term) {
-        let applied = replica.applied_index();
-        replica.catch_up.lock().record_commit_index(committed.index, applied, replica.node.now());
-    }
-    // If the disk is stalled, publish the new leader directly. The Raft core reports a new leader only after saving the
-    // vote, and until then commands would go to the old leader.
-    if is_stalled && vote.term > known_term {
-        replica.publish(Leadership { term: vote.term, leader: Some((ReplicaId(vote.candidate), from)), leads: false });
-    }
-}
-
-async fn answer_running(
-    replica: &Arc<Replica>,
-    running: &Running,
-    request: Request,
-    rest: Bytes,
-) -> Result<Response, String> {
-    let vote = request.vote.vote();
-    match request.body {
+async fn answer_running(replica: &Arc<Replica>, request: &Request, rest: Bytes) -> Result<Reply, String> {
+    let vote = request.vote;
+    let response = match request.body {
         RequestBody::Append { previous, committed, entries_count } => {
             let entries = decode_entries(previous, entries_count, rest).map_err(|error| error.to_string())?;
-            let answer = append(
-                running,
-                AppendEntriesRequest {
-                    vote,
-                    prev_log_id: previous.map(log_id),
-                    entries,
-                    leader_commit: committed.map(log_id),
-                },
-            )
-            .await?;
-            // Wake the replica only after the Raft core has processed the append. An earlier tick would see an expired
-            // election timeout and start an election.
-            if !matches!(answer, Response::HigherVote(_)) {
-                quiescence::received_append(
-                    replica,
-                    running,
-                    AppendHeader { vote: request.vote, committed, entries_count },
-                );
-            }
-            Ok(answer)
+            return append(replica, AppendHeader { vote, committed, entries_count }, previous, &entries);
         }
         RequestBody::Vote { last, for_transfer } => {
             // A restarted replica refuses to vote for a while, even for a leadership transfer, because before the
             // restart it may have acknowledged a different leader whose lease is still valid.
-            refuse_early_votes(replica)?;
-            let request = VoteRequest { vote, last_log_id: last.map(log_id), leadership_transfer: for_transfer };
-            answer_vote(replica, running, request).await
+            // Check this under the replica's lock, because the replica may be starting right now.
+            let vote = |raft: &mut Raft, now| {
+                refuse_early_votes(replica).map(|()| raft.on_vote(vote, last, for_transfer, now))
+            };
+            let reply = replica.update(vote).ok_or(STOPPED)??;
+            // The vote request may have deposed the group's leader, and the candidate may still lose the election. This
+            // replica must therefore search for a leader itself.
+            if replica.quiescence.is_quiescent() {
+                leader_search::forget_leader(replica);
+            }
+            return Ok(reply);
         }
         RequestBody::PreVote { last } => {
             refuse_early_votes(replica)?;
-            let request = VoteRequest::new(vote, last.map(log_id));
-            running.raft.pre_vote(request).await.map(voted).map_err(|error| error.to_string())
+            let now = replica.node.now();
+            replica.read(|raft| raft.on_pre_vote(vote, last, now))
         }
         RequestBody::MayCampaign { last } => {
             refuse_early_votes(replica)?;
-            wake_successor(replica, running);
-            // openraft rejects a leadership transfer unless the running openraft instance wrote the last log entry
-            // itself. Entries written before that instance started do not count.
-            let written = running.raft.watch_log_progress().get().and_then(|point| point.last_log_id);
-            let is_ready = written.as_ref().map(position) >= last;
-            Ok(if is_ready { Response::MayCampaign } else { Response::TransferRefused })
+            wake_successor(replica);
+            let own = replica.read(Raft::last);
+            own.map(|own| if own >= last { Response::MayCampaign } else { Response::TransferRefused })
         }
-        RequestBody::Transfer { target, last } => {
-            refuse_early_votes(replica)?;
-            if target == replica.id.0 {
-                wake_successor(replica, running);
-            }
-            let request = TransferLeaderRequest::new(vote, target, last.map(log_id));
-            match running.raft.handle_transfer_leader(request).await {
-                Ok(Ok(())) => Ok(Response::Transferring),
-                Ok(Err(_)) => Ok(Response::TransferRefused),
-                Err(error) => Err(error.to_string()),
-            }
-        }
-        RequestBody::Quiesce { last } => Ok(quiescence::quiesce(replica, running, request.vote, last)),
-        RequestBody::Inquire { last } => Ok(leader_search::answer(replica, running, request.vote, last)),
-    }
+        RequestBody::Transfer { target, last } => Some(Box::pin(answer_transfer(replica, vote, target, last)).await?),
+        RequestBody::Quiesce { last } => Some(quiescence::quiesce(replica, vote, last)),
+        RequestBody::Inquire { last } => leader_search::answer(replica, vote, last),
+    };
+    Ok(Reply { response: response.ok_or(STOPPED)?, durable: None })
 }
 
-async fn answer_vote(
+fn append(
     replica: &Arc<Replica>,
-    running: &Running,
-    request: VoteRequest<crate::raft_types::Types>,
-) -> Result<Response, String> {
-    let answer = running.raft.vote(request).await.map(voted).map_err(|error| error.to_string())?;
-    // The vote request may have deposed the group's leader, and the candidate may still lose the election. This replica
-    // must therefore search for a leader itself.
-    if replica.quiescence.is_quiescent() {
-        leader_search::forget_leader(replica);
+    header: AppendHeader,
+    previous: Option<LogPosition>,
+    entries: &[Entry],
+) -> Result<Reply, String> {
+    let AppendHeader { vote, committed, .. } = header;
+    if !vote.elected {
+        return Err("the sender of the append is not an elected leader".to_owned());
     }
-    Ok(answer)
+    // Refused entries still count as a heartbeat, so that this replica knows where to send commands.
+    let unsynced = &replica.node.unsynced;
+    let is_refused = !entries.is_empty() && (unsynced.is_stalled() || unsynced.is_full());
+    let entries = if is_refused { &[] } else { entries };
+    let append =
+        |raft: &mut Raft, now| (raft.on_append(vote, (previous, entries), committed, now), raft.applied(), now);
+    let (reply, applied, now) = replica.update(append).ok_or(STOPPED)?;
+    let reply = reply.map_err(|error| error.to_string()).inspect_err(|reason| replica.fail(reason.clone()))?;
+    if !matches!(reply.response, Response::HigherVote(_)) {
+        // Use the leader's commit index only once it points to an entry of the leader's own term. Until then, a new
+        // leader does not know which entries are committed.
+        if let Some(committed) = committed.filter(|committed| committed.term == vote.term) {
+            let applied = applied.map_or(0, |applied| applied.index);
+            replica.catch_up.lock().record_commit_index(committed.index, applied, now);
+        }
+        quiescence::received_append(replica, &header);
+    }
+    if is_refused && reply.response == Response::Appended {
+        return Err("the append was rejected because the disk is stalled or too many log writes are pending".to_owned());
+    }
+    Ok(reply)
 }
 
-/// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats and never starts an election.
-/// So the target's Raft timers must run, in case a message of the transfer is lost.
-fn wake_successor(replica: &Replica, running: &Running) {
+async fn answer_transfer(
+    replica: &Arc<Replica>,
+    leader: VoteRecord,
+    target: u64,
+    last: Option<LogPosition>,
+) -> Result<Response, String> {
+    refuse_early_votes(replica)?;
+    if target == replica.id.0 {
+        wake_successor(replica);
+    }
+    let node = &replica.node;
+    let deadline = node.now() + Duration::from_millis(node.settings.election_ms_min);
+    while node.now() < deadline {
+        let transfer =
+            |raft: &mut Raft, now| refuse_early_votes(replica).map(|()| raft.on_transfer(leader, target, last, now));
+        if let Some(response) = replica.update(transfer).ok_or(STOPPED)?? {
+            return Ok(response);
+        }
+        node.environment.sleep(TRANSFER_POLL_INTERVAL).await;
+    }
+    Ok(Response::TransferRefused)
+}
+
+/// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats, so the target's Raft timers
+/// must run, in case a message of the transfer is lost.
+fn wake_successor(replica: &Arc<Replica>) {
     if !stator_mutants::is(Mutant::SuccessorStaysQuiescent) {
-        quiescence::wake(replica, running);
+        quiescence::wake(replica);
     }
-}
-
-async fn append(
-    running: &Running,
-    request: AppendEntriesRequest<crate::raft_types::Types>,
-) -> Result<Response, String> {
-    match running.raft.append_entries(request).await.map_err(|error| error.to_string())? {
-        AppendEntriesResponse::Success => Ok(Response::Appended),
-        AppendEntriesResponse::Conflict => Ok(Response::Conflict),
-        AppendEntriesResponse::HigherVote(vote) => Ok(Response::HigherVote(VoteRecord::of(&vote))),
-        AppendEntriesResponse::PartialSuccess(_) => Err("only some of the entries were appended".to_owned()),
-    }
-}
-
-fn voted(response: VoteResponse<crate::raft_types::Types>) -> Response {
-    let last: Option<LogPosition> = response.last_log_id.as_ref().map(position);
-    Response::Voted { vote: VoteRecord::of(&response.vote), granted: response.vote_granted, last }
 }
 
 pub(crate) fn refuse_early_votes(replica: &Replica) -> Result<(), String> {

@@ -3,15 +3,13 @@
 
 use crate::{
     ConsensusError, Group, Groups, LogPosition,
-    encoding::VoteRecord,
-    raft_types::{Entry, RaftMembership, entry_payload, log_id},
+    encoding::{Entry, Payload, VoteRecord},
+    raft::MembershipRecord,
     replica::Core,
 };
 use bytes::Bytes;
-use openraft::EntryPayload;
 use stator_environment::DiskError;
 use stator_item::ReplicaId;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of terms to skip in a recovery. The lost members may have held elections unknown to this replica, and their
 /// terms must not be reused.
@@ -31,7 +29,8 @@ impl Group {
     /// would apply all of them.
     pub fn proposals_after(&self, position: Option<LogPosition>) -> Result<Vec<Bytes>, DiskError> {
         let entries = self.0.log().read_all(position.map_or(0, |position| position.index + 1), u64::MAX)?;
-        Ok(entries.iter().filter_map(entry_payload).collect())
+        let proposal = |entry: Entry| if let Payload::Normal(bytes) = entry.payload { Some(bytes) } else { None };
+        Ok(entries.into_iter().filter_map(proposal).collect())
     }
 
     /// Forces this replica to become the group's only member, without consulting the others. It then elects itself and
@@ -39,16 +38,13 @@ impl Group {
     pub async fn restart_alone(&self) -> Result<(), ConsensusError> {
         let (replica, log) = (&self.0, self.0.log());
         let _guard = replica.incoming.lock().await;
-        replica.with_metrics(|_| ()).ok_or(ConsensusError::Stopped)?;
-        let (id, node) = (replica.id.0, replica.node.id.0);
-        let alone = RaftMembership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, node)]))
-            .map_err(|error| ConsensusError::Refused(error.to_string()))?;
-        replica.stop(Core::Closed).await;
+        replica.read(|_| ()).ok_or(ConsensusError::Stopped)?;
+        replica.stop(Core::Closed);
         let term = log.summary()?.vote.map_or(0, |vote| vote.term) + TERMS_SKIPPED;
         let index = log.last()?.map_or(0, |last| last.index + 1);
-        log.save_vote_record(VoteRecord { term, candidate: id, elected: false }).await?;
-        let entry = Entry { log_id: log_id(LogPosition { term, index }), payload: EntryPayload::Membership(alone) };
-        log.append_durably(vec![entry]).await?;
-        replica.start().await
+        log.save_vote_durably(VoteRecord { term, candidate: replica.id.0, elected: false }).await?;
+        let payload = Payload::Membership(MembershipRecord::new(&[(replica.id, replica.node.id)], &[]));
+        log.append_durably(&[Entry { position: LogPosition { term, index }, payload }]).await?;
+        replica.start()
     }
 }

@@ -24,10 +24,6 @@ pub struct Settings {
     pub proposals_max: usize,
     /// Idle time after which a group quiesces, in milliseconds. `None` disables quiescence.
     pub quiesce_after_ms: Option<u64>,
-    /// Time of quiescence after which a follower drops its openraft instance to free most of its memory, in
-    /// milliseconds. `None` disables this. Must be at least twice `election_ms_max`, because a new instance does not
-    /// know the time of the last leader contact.
-    pub unload_after_ms: Option<u64>,
     /// Replicas that do not know their leader normally start searching for it in batches. Once the node has this many
     /// active (not quiescent) replicas, they start one at a time.
     pub active_for_searches_max: usize,
@@ -66,7 +62,6 @@ impl Default for Settings {
             entry_bytes_max: 2 << 20,
             proposals_max: 256,
             quiesce_after_ms: Some(10_000),
-            unload_after_ms: Some(60_000),
             active_for_searches_max: 128,
             log_bytes_max: 4 << 30,
             snapshot_log_bytes_max: 4 << 30,
@@ -95,9 +90,6 @@ impl Settings {
         }
         if self.lease_ms > self.election_ms_max / 2 {
             return Err("lease_ms must be at most half of the no-vote period (election_ms_max)".to_owned());
-        }
-        if self.unload_after_ms.is_some_and(|after| after < 2 * self.election_ms_max) {
-            return Err("unload_after_ms must be at least twice the no-vote period (election_ms_max)".to_owned());
         }
         if self.entry_bytes_max == 0 || self.proposals_max == 0 || self.snapshot_chunk_bytes == 0 {
             return Err("entry_bytes_max, proposals_max and snapshot_chunk_bytes must be above zero".to_owned());

@@ -1,8 +1,8 @@
 //! Snapshot transfer: sends a replica's whole state to another replica in chunks.
 //!
-//! The receiver wipes its state first, so its Raft core is stopped during the installation, and the `installing` module
-//! responds and votes in its place. A marker in the log is made durable before the state is touched. It keeps the core
-//! stopped, even across a crash, until a snapshot from any leader is complete. The receiver can safely discard its
+//! The receiver wipes its state first, so its Raft instance is stopped during the installation, and the `installing`
+//! module responds and votes in its place. A marker in the log is made durable before the state is touched. It keeps
+//! Raft stopped, even across a crash, until a snapshot from any leader is complete. The receiver can safely discard its
 //! entries: the leader had already purged them, so a quorum without this replica has committed them.
 //!
 //! Entries written during the transfer are sent between the chunks, and the leader retains those that the receiver

@@ -35,7 +35,7 @@ pub struct Committed {
 /// The state to which a group's log is applied. Calls are serialized and may block for microseconds, like a cached
 /// read.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Returns the applied position and the membership. Called whenever the replica starts a Raft core.
+    /// Returns the applied position and the membership. Called whenever the replica starts.
     fn applied(&self) -> Result<Applied, DiskError>;
 
     /// Applies entries in order and without gaps. Each batch must be written atomically with the new applied position.

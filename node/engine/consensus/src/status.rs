@@ -47,8 +47,6 @@ pub struct Members {
 pub enum Activity {
     Active,
     Quiescent,
-    /// The replica has been quiescent for so long that it dropped its Raft core. The next message starts a new one.
-    Unloaded,
 }
 
 /// The leadership, activity and log positions of one replica.
@@ -68,7 +66,7 @@ pub struct Status {
     pub followers: BTreeMap<ReplicaId, Option<LogPosition>>,
 }
 
-/// A fatal failure of a replica's Raft core. The node must stop, because its other replicas may have hit the same
+/// A fatal failure of a replica. The node must stop, because its other replicas may have hit the same
 /// error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {

@@ -19,19 +19,19 @@ mod members;
 mod purging;
 mod quiescence;
 mod receiving;
+mod replication;
 mod searching;
 mod stored;
 
 use crate::{
     Activity, ConsensusError, Leadership, LogPosition, ProposeError, Settings,
-    encoding::{VoteRecord, encode},
-    raft_types::{Entry, MembershipRecord, Payload, RaftMembership, log_id},
+    encoding::{Entry, Payload, VoteRecord, encode, encode_entry},
+    raft::MembershipRecord,
     wire::{RequestBody, Response},
 };
 use bytes::Bytes;
 use fixture::{ALL, APPENDS, Fixture, Kind, LAST, LEADER, Reaction, respond};
 use harness::{DEADLINE, TestCluster, members, node, payload, replica, settings, wait};
-use openraft::EntryPayload;
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::Instant;
 
@@ -79,21 +79,24 @@ fn led_by(term: u64, number: u64) -> Leadership {
     Leadership { term, leader: Some((replica(number), node(number))), leads: number == 1 }
 }
 
-fn membership(voters: &[&[u64]], learners: &[u64]) -> RaftMembership {
+fn membership(voters: &[&[u64]], learners: &[u64]) -> MembershipRecord {
     let sets = voters.iter().map(|set| set.iter().map(|number| replica(*number).0).collect()).collect();
     let nodes = voters.iter().copied().flatten().chain(learners).map(|number| (replica(*number).0, *number));
-    RaftMembership::new(sets, nodes.collect::<std::collections::BTreeMap<_, _>>()).expect("valid members")
+    MembershipRecord { position: None, voters: sets, nodes: nodes.collect() }
 }
 
 fn members_entry(position: LogPosition, voters: &[u64], learners: &[u64]) -> Entry {
-    Entry { log_id: log_id(position), payload: EntryPayload::Membership(membership(&[voters], learners)) }
+    Entry { position, payload: Payload::Membership(membership(&[voters], learners)) }
 }
 
 /// Returns log entries of `term` for `indexes`. The payload of each entry is its index.
 fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
-    let entry =
-        |index| Entry { log_id: log_id(at(term, index)), payload: EntryPayload::Normal(Payload(payload(index))) };
+    let entry = |index| Entry { position: at(term, index), payload: Payload::Normal(payload(index)) };
     indexes.map(entry).collect()
+}
+
+fn encoded(entries: &[Entry]) -> Vec<Bytes> {
+    entries.iter().map(encode_entry).collect()
 }
 
 fn payloads(indexes: RangeInclusive<u64>) -> Vec<Bytes> {
@@ -105,7 +108,7 @@ fn vote_for(last: LogPosition) -> RequestBody {
 }
 
 fn quiescing() -> Settings {
-    Settings { quiesce_after_ms: Some(1_000), unload_after_ms: Some(5_000), ..settings() }
+    Settings { quiesce_after_ms: Some(1_000), ..settings() }
 }
 
 #[track_caller]

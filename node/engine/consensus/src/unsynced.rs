@@ -6,6 +6,7 @@
 use crate::Settings;
 use parking_lot::Mutex;
 use stator_environment::{BackgroundBudget, Clock, DoneCallback, Environment};
+use stator_item::ReplicaId;
 use stator_mutants::Mutant;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -19,8 +20,8 @@ pub(crate) struct UnsyncedWrites {
 
 #[derive(Default)]
 struct PendingWrites {
-    /// Start time of each pending write, oldest first. The log completes writes in this order.
-    start_times: VecDeque<Duration>,
+    /// The replica and the start time of each pending write, oldest first. The log completes writes in this order.
+    writes: VecDeque<(ReplicaId, Duration)>,
     bytes: usize,
 }
 
@@ -37,18 +38,18 @@ impl UnsyncedWrites {
     }
 
     /// Tracks a write of `bytes` bytes as pending until the log calls the returned callback, which wraps `done`.
-    pub(crate) fn track(self: &Arc<Self>, bytes: usize, done: DoneCallback) -> DoneCallback {
+    pub(crate) fn track(self: &Arc<Self>, replica: ReplicaId, bytes: usize, done: DoneCallback) -> DoneCallback {
         if stator_mutants::is(Mutant::IgnoreStall) {
             return done;
         }
         let mut waiting = self.waiting.lock();
         let now = self.clock.elapsed();
-        waiting.start_times.push_back(now);
+        waiting.writes.push_back((replica, now));
         waiting.bytes += bytes;
         let unsynced = self.clone();
         Box::new(move |result| {
             let mut waiting = unsynced.waiting.lock();
-            waiting.start_times.pop_front();
+            waiting.writes.pop_front();
             waiting.bytes -= bytes;
             drop(waiting);
             let synced_at = unsynced.clock.elapsed();
@@ -62,7 +63,12 @@ impl UnsyncedWrites {
     }
 
     pub(crate) fn has_waited(&self, time: Duration) -> bool {
-        self.waiting.lock().start_times.front().is_some_and(|oldest| self.clock.elapsed() >= *oldest + time)
+        self.waiting.lock().writes.front().is_some_and(|(_, oldest)| self.clock.elapsed() >= *oldest + time)
+    }
+
+    /// Returns whether a write of `replica` is pending.
+    pub(crate) fn includes(&self, replica: ReplicaId) -> bool {
+        self.waiting.lock().writes.iter().any(|(writer, _)| *writer == replica)
     }
 
     pub(crate) fn is_full(&self) -> bool {

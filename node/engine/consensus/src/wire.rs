@@ -1,9 +1,8 @@
 //! Wire format of the messages between replicas: a small header, followed by entries in the log's encoding.
 
 use crate::{
-    LogPosition,
-    encoding::{VoteRecord, damaged, decode_entry, encode, encode_entry},
-    raft_types::{Entry, MembershipRecord},
+    LogPosition, batch,
+    encoding::{Entry, VoteRecord, damaged, decode_entry, decode_membership, encode},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -125,16 +124,16 @@ pub(crate) enum SnapshotResponse {
 
 /// Returns whether the snapshot header has a valid membership. The receiver checks this before it wipes its state.
 pub(crate) fn head_is_valid(head: &SnapshotHead) -> bool {
-    stator_format::decode::<MembershipRecord>(&head.membership).is_ok_and(|record| record.stored().is_some())
+    decode_membership(&head.membership).is_ok()
 }
 
-pub(crate) fn encode_append(request: &impl Record, entries: &[Entry]) -> Bytes {
+/// Encodes a request header, followed by `entries` in the log's encoding.
+pub(crate) fn encode_append(request: &impl Record, entries: &[Bytes]) -> Bytes {
     let header = encode(request);
-    let encoded: Vec<Bytes> = entries.iter().map(encode_entry).collect();
-    let entries_bytes: usize = encoded.iter().map(|entry| 4 + entry.len()).sum();
+    let entries_bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
     let mut message = BytesMut::with_capacity(header.len() + entries_bytes);
     message.put_slice(&header);
-    for entry in &encoded {
+    for entry in entries {
         // The cast is safe, because `entry_bytes_max` keeps entries far below 4 GiB.
         message.put_u32_le(entry.len() as u32);
         message.put_slice(entry);
@@ -148,11 +147,13 @@ pub(crate) fn decode_request(message: &Bytes) -> Result<(Request, Bytes), Format
     Ok((request, message.slice_ref(rest)))
 }
 
-/// Returns the destination replica of a [`Service::Raft`](stator_environment::Service) message that carries log
-/// entries, or `None` for any other message. The simulation uses this to slow down individual partitions.
-pub fn append_receiver(message: &Bytes) -> Option<ReplicaId> {
-    let (request, _) = decode_request(message).ok()?;
-    matches!(request.body, RequestBody::Append { entries_count: 1.., .. }).then_some(ReplicaId(request.to))
+/// Returns the replicas for which a [`Service::Raft`](stator_environment::Service) message carries log entries. The
+/// simulation uses this to slow down individual partitions.
+pub fn append_receivers(message: &Bytes) -> impl Iterator<Item = ReplicaId> {
+    batch::split(message.clone()).unwrap_or_else(|| vec![message.clone()]).into_iter().filter_map(|message| {
+        let (request, _) = decode_request(&message).ok()?;
+        matches!(request.body, RequestBody::Append { entries_count: 1.., .. }).then_some(ReplicaId(request.to))
+    })
 }
 
 /// Decodes `count` entries after `previous`. Their payloads are slices of the message.

@@ -103,7 +103,6 @@ pub(super) fn leadership_transfer(seed: u64) -> ScenarioResult {
 pub(super) fn quiescent_group(seed: u64) -> ScenarioResult {
     let mut settings = never_quiescent();
     settings.consensus.quiesce_after_ms = Some(500);
-    settings.consensus.unload_after_ms = None;
     run_scenario(seed, settings, async |ctx| {
         let mut result = ScenarioResult::default();
         let partition = ctx.partition_of(PK);

@@ -1,4 +1,4 @@
-//! Handles Raft messages for a replica that has no Raft core because its snapshot is incomplete.
+//! Handles Raft messages for a replica that has no Raft instance because its snapshot is incomplete.
 
 use super::IncomingSnapshot;
 use crate::{
@@ -16,10 +16,10 @@ fn busy() -> String {
 
 /// Handles a Raft request during a snapshot installation. Returning an error is harmless, because senders retry.
 pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> Result<Response, String> {
-    // Holding this lock prevents a Raft core from starting.
+    // Holding this lock prevents a Raft instance from starting.
     let mut incoming = replica.incoming.try_lock().ok().filter(|_| replica.is_installing()).ok_or_else(busy)?;
     let summary = replica.log().summary().map_err(|error| error.to_string())?;
-    let own = summary.vote.unwrap_or(VoteRecord { term: 0, candidate: 0, elected: false });
+    let own = summary.vote.unwrap_or_default();
     match (&request.body, summary.purged) {
         (RequestBody::Append { .. }, _) if own.term > request.vote.term => Ok(Response::HigherVote(own)),
         (RequestBody::Append { previous, .. }, _) => {
@@ -47,7 +47,7 @@ pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> R
 /// Returns whether to grant a vote under Raft's rule: one vote per term, and only for a candidate whose log is at least
 /// as up to date.
 fn grants_vote((own, end): (VoteRecord, LogPosition), (requested, last): (VoteRecord, Option<LogPosition>)) -> bool {
-    (requested.term > own.term || requested == own) && last >= Some(end)
+    !requested.elected && requested.supersedes(own) && last >= Some(end)
 }
 
 async fn cast_vote(
@@ -57,7 +57,7 @@ async fn cast_vote(
 ) -> Result<VoteRecord, String> {
     // Abandon the incoming snapshot, because this vote deposes the leader that sends it.
     *incoming = None;
-    replica.log().save_vote_record(vote).await.map_err(|error| error.to_string())?;
+    replica.log().save_vote_durably(vote).await.map_err(|error| error.to_string())?;
     Ok(vote)
 }
 

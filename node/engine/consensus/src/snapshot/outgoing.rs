@@ -1,5 +1,4 @@
-//! Tracks the progress of a leader's snapshot receivers. openraft is unaware of this progress and would purge the
-//! entries that they need next.
+//! Tracks the progress of a leader's snapshot receivers, so that the entries that they need next are not purged.
 
 use crate::LogPosition;
 use parking_lot::Mutex;
@@ -15,8 +14,6 @@ pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<ReplicaId, (Progress, Duratio
 
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
-    /// The leader's term.
-    pub term: u64,
     /// Position of the last entry that the receiver has, either in the snapshot or in its log.
     pub last: LogPosition,
     /// Whether the receiver has all chunks of the snapshot.
@@ -28,10 +25,6 @@ pub(super) struct Progress {
 impl OutgoingSnapshots {
     pub(super) fn record(&self, receiver: ReplicaId, progress: Progress, now: Duration) {
         self.0.lock().insert(receiver, (progress, now + PROGRESS_TTL));
-    }
-
-    pub(super) fn progress(&self, receiver: ReplicaId) -> Option<Progress> {
-        self.0.lock().get(&receiver).map(|(progress, _)| *progress)
     }
 
     /// Returns the last log index that the slowest snapshot receiver has. Later entries must be retained.
@@ -57,8 +50,7 @@ mod tests {
     #[test]
     fn log_is_kept_for_the_slowest_snapshot_receiver_until_it_stops_responding() {
         let (outgoing, second) = (OutgoingSnapshots::default(), Duration::from_secs(1));
-        let progress =
-            |index, is_installed| Progress { term: 1, last: LogPosition { term: 1, index }, is_installed, bytes: 0 };
+        let progress = |index, is_installed| Progress { last: LogPosition { term: 1, index }, is_installed, bytes: 0 };
         let seen = |now| (outgoing.is_sending(now), outgoing.needs_after(now));
         outgoing.record(ReplicaId(1), progress(10, false), Duration::ZERO);
         outgoing.record(ReplicaId(1), progress(20, false), second);

@@ -5,8 +5,8 @@ use crate::{
     Applied, ConsensusError, LogPosition, SnapshotSink,
     encoding::{VoteRecord, encode},
     node::Node,
-    raft_types::position,
-    replica::{Core, Replica, applied_of},
+    raft::Raft,
+    replica::Replica,
     wire::{
         ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries,
         decode_snapshot_request, head_is_valid, split_chunk,
@@ -143,14 +143,14 @@ fn check_offer(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Re
             Ok(SnapshotResponse::Continue)
         };
     }
-    match replica.with_metrics(applied_of) {
+    match replica.read(Raft::applied) {
         Some(applied) if applied >= Some(position) => Ok(SnapshotResponse::UpToDate),
         Some(_) => Ok(SnapshotResponse::Continue),
         None => Err("the replica is closed".to_owned()),
     }
 }
 
-/// Starts a snapshot installation: stops the Raft core and wipes the log and the state.
+/// Starts a snapshot installation: stops the Raft instance and wipes the log and the state.
 async fn start_install(
     replica: &Arc<Replica>,
     vote: VoteRecord,
@@ -160,11 +160,12 @@ async fn start_install(
     if !head_is_valid(&head) {
         return Err("the snapshot has an invalid membership record".to_owned());
     }
-    if !replica.is_installing() {
-        replica.stop(Core::Installing).await;
-    }
-    // Delay voting as after a restart, because the stopped Raft core may have acknowledged a leader's lease.
+    // Delay voting as after a restart, because the Raft instance may have acknowledged a leader's lease.
     replica.start_no_vote_period();
+    // Stop only if the snapshot is still wanted: the replica may have voted or applied entries since the offer's check.
+    if !replica.stop_to_install(|raft| raft.vote().term <= vote.term && raft.applied() < Some(head.position)) {
+        return Err("the snapshot has become outdated".to_owned());
+    }
     let log = replica.log();
     let started = async {
         let summary = log.summary()?;
@@ -172,7 +173,7 @@ async fn start_install(
         // Saving the vote syncs the log, which also persists the marker that flags the snapshot installation as
         // incomplete.
         let kept = summary.vote.filter(|own| own.term == vote.term && own.elected).unwrap_or(vote);
-        log.save_vote_record(kept).await
+        log.save_vote_durably(kept).await
     };
     started.await.map_err(|error| fail_replica(replica, &error))?;
     let state = replica.state.clone();
@@ -209,7 +210,7 @@ async fn write_chunk(
     })
 }
 
-/// Appends entries that follow the snapshot's position to the log, where the Raft core finds them after the
+/// Appends entries that follow the snapshot's position to the log, where the Raft instance finds them after the
 /// installation.
 async fn append_entries(
     replica: &Replica,
@@ -218,7 +219,7 @@ async fn append_entries(
     entries: Bytes,
 ) -> Result<(), String> {
     let entries = decode_entries(Some(previous), count, entries).map_err(|error| error.to_string())?;
-    let last = entries.last().map_or(previous, |entry| position(&entry.log_id));
+    let last = entries.last().map_or(previous, |entry| entry.position);
     current.last_received_at = replica.node.now();
     // These entries are a retry, because the response to them was lost.
     if last <= current.last {
@@ -228,18 +229,23 @@ async fn append_entries(
         return Err(OUT_OF_ORDER.to_owned());
     }
     current.last = last;
-    replica.log().append_durably(entries).await.map_err(|error| fail_replica(replica, &error))
+    replica.log().append_durably(&entries).await.map_err(|error| fail_replica(replica, &error))
 }
 
-/// Completes the installation: makes the new state durable and starts a Raft core on it.
+/// Completes the installation: makes the new state durable and starts a Raft instance on it.
 async fn finish(replica: &Arc<Replica>, snapshot: IncomingSnapshot) -> Result<(), String> {
     let Some(position) = snapshot.applied.position else { return Err("the snapshot has no position".to_owned()) };
     snapshot.sink.validate().map_err(|error| error.to_string())?;
     if let Err(error) = blocking(replica, move || snapshot.sink.finish(snapshot.applied)).await {
         return Err(fail_installation(replica, &error));
     }
-    replica.log().purge_applied(position);
-    match replica.start().await {
+    let log = replica.log();
+    log.purge_applied(position);
+    // Saving the vote syncs the removal of the marker. A replica that restarted with the marker would vote as if it
+    // lacked the entries after the snapshot, so it must not acknowledge them before.
+    let synced = async { log.save_vote_durably(log.summary()?.vote.unwrap_or_default()).await };
+    synced.await.map_err(|error| fail_replica(replica, &error))?;
+    match replica.start() {
         Ok(()) => {
             replica.node.metrics.snapshots_received.inc();
             Ok(())

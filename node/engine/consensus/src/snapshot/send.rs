@@ -2,27 +2,18 @@
 
 use super::{CHUNK_TIMEOUT, outgoing::Progress};
 use crate::{
-    LogPosition, SnapshotSource,
-    encoding::{VoteRecord, encode},
-    link::Link,
-    raft_types::{Entry, MembershipRecord, Types, position},
+    LogPosition, Member, SnapshotSource,
+    encoding::{VoteRecord, encode, entry_term},
+    log_store::damaged,
+    raft::{Raft, Snapshot},
     replica::Replica,
-    state::LockedStateMachine,
-    wire::{
-        ChunkKind, Request, RequestBody, Response, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse,
-        encode_append, encode_chunk,
-    },
+    wire::{ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, encode_append, encode_chunk},
 };
 use bytes::Bytes;
-use openraft::{
-    StorageError,
-    errors::{StreamingError, Unreachable},
-    type_config::alias::SnapshotOf,
-};
 use stator_environment::{DiskError, NetworkError, Priority, Service};
 use stator_format::decode;
 use stator_mutants::Mutant;
-use std::{io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 /// Log entries are sent between two snapshot chunks only if at least this many are pending.
 const ENTRIES_MIN: u64 = 64;
@@ -34,49 +25,60 @@ const HEALTHY_VOTERS_MIN: usize = 3;
 /// A voter counts as responding for this long after its last response.
 const RESPONDING_FOR: Duration = Duration::from_secs(5);
 
-type SendResult<T> = Result<T, StreamingError<Types>>;
-
-fn unreachable(reason: impl ToString) -> StreamingError<Types> {
-    StreamingError::Unreachable(Unreachable::from_string(reason))
+/// The result of a snapshot transfer that has not failed.
+enum Sent {
+    /// The receiver's state has reached `position`, and it was sent the log entries from there to `last`.
+    Installed {
+        position: LogPosition,
+        last: LogPosition,
+    },
+    HigherVote(VoteRecord),
 }
 
-fn disk(error: DiskError) -> StreamingError<Types> {
-    let error = io::Error::other(error);
-    StreamingError::StorageError(StorageError::from_io_error(
-        openraft::ErrorSubject::Snapshot(None),
-        openraft::ErrorVerb::Read,
-        error,
-    ))
+enum SendError {
+    /// The transfer may be retried.
+    Failed(String),
+    Disk(DiskError),
 }
 
-/// Sends a snapshot, so that the receiver's state reaches at least the log position of `snapshot`. Returns the
-/// receiver's Raft vote.
-pub(crate) async fn send(
-    link: &Link,
-    vote: VoteRecord,
-    snapshot: SnapshotOf<Types, Arc<LockedStateMachine>>,
-) -> SendResult<VoteRecord> {
-    let node = link.node().map_err(unreachable)?;
-    let replica = node.replica(link.from).ok_or_else(|| unreachable("the replica is closed"))?;
-    let offered = snapshot.meta.last_log_id.as_ref().map(position).ok_or_else(no_snapshot_error)?;
-    let mut sender = Sender { link, replica, vote, transfer: node.environment.random.next_u64(), bytes: 0 };
-    let offer = encode(&sender.request(SnapshotBody::Offer { position: offered }));
-    let answer = node.call(link.to_node, Service::Snapshot, offer, CHUNK_TIMEOUT).await;
-    match decode(&answer.map_err(unreachable)?).map_err(unreachable)? {
-        SnapshotResponse::HigherVote(higher) => Ok(higher),
-        SnapshotResponse::UpToDate => Ok(vote),
-        SnapshotResponse::Continue if sender.append_up_to(offered).await? => Ok(vote),
-        SnapshotResponse::Continue => sender.send_state(snapshot.snapshot.pin().map_err(disk)?).await,
-    }
+type SendResult<T> = Result<T, SendError>;
+
+fn failed(reason: impl ToString) -> SendError {
+    SendError::Failed(reason.to_string())
 }
 
-fn no_snapshot_error() -> StreamingError<Types> {
-    unreachable("there is no snapshot to send, because no entry has been applied yet")
+/// Sends a snapshot, and reports the result to the leader.
+pub(crate) async fn send(replica: Arc<Replica>, Snapshot { to, vote, cancelled }: Snapshot) {
+    let Some(instance) = replica.read(Raft::instance) else { return };
+    let transfer = replica.node.environment.random.next_u64();
+    let mut sender = Sender { replica: &replica, to, vote, transfer, bytes: 0 };
+    let sent = tokio::select! {
+        biased;
+        _ = cancelled => return,
+        sent = sender.offer() => sent,
+    };
+    let installed = match sent {
+        Ok(Sent::Installed { position, last }) => Some((position, last)),
+        Ok(Sent::HigherVote(higher)) => {
+            replica.update(|raft, now| raft.observe(higher, now));
+            None
+        }
+        Err(SendError::Disk(error)) => return replica.fail_instance(instance, error.to_string()),
+        Err(SendError::Failed(reason)) => {
+            tracing::debug!(replica = replica.id.0, to = to.0.0, reason, "failed to send a snapshot; will retry");
+            None
+        }
+    };
+    _ = replica.lead(|leading, _| leading.on_snapshot_result(to.0.0, vote, installed));
+}
+
+fn no_snapshot_error() -> SendError {
+    failed("there is no snapshot to send, because no entry has been applied yet")
 }
 
 struct Sender<'a> {
-    link: &'a Link,
-    replica: Arc<Replica>,
+    replica: &'a Replica,
+    to: Member,
     vote: VoteRecord,
     transfer: u64,
     /// Total size of the chunks that the receiver has acknowledged, in bytes.
@@ -84,10 +86,23 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    async fn send_state(&mut self, source: Arc<dyn SnapshotSource>) -> SendResult<VoteRecord> {
+    /// Offers a snapshot, and takes one only if the receiver accepts, because a receiver may be unreachable for long.
+    async fn offer(&mut self) -> SendResult<Sent> {
+        let position = self.replica.read(Raft::applied).flatten().ok_or_else(no_snapshot_error)?;
+        let offer = encode(&self.request(SnapshotBody::Offer { position }));
+        let answer = self.replica.node.call(self.to.1, Service::Snapshot, offer, CHUNK_TIMEOUT).await;
+        match decode(&answer.map_err(failed)?).map_err(failed)? {
+            SnapshotResponse::HigherVote(higher) => Ok(Sent::HigherVote(higher)),
+            SnapshotResponse::UpToDate => Ok(Sent::Installed { position, last: position }),
+            SnapshotResponse::Continue => self.send_state(self.replica.gate.pin().map_err(SendError::Disk)?).await,
+        }
+    }
+
+    async fn send_state(&mut self, source: Arc<dyn SnapshotSource>) -> SendResult<Sent> {
         let (node, applied) = (&self.replica.node, source.applied());
-        let mut last = applied.position.ok_or_else(no_snapshot_error)?;
-        let mut chunk_kind = ChunkKind::First(SnapshotHead { position: last, membership: applied.membership });
+        let position = applied.position.ok_or_else(no_snapshot_error)?;
+        let mut last = position;
+        let mut chunk_kind = ChunkKind::First(SnapshotHead { position, membership: applied.membership });
         let mut cursor: Option<Bytes> = None;
         let mut accepts_entries = !stator_mutants::is(Mutant::PurgeDuringSnapshot);
         for number in 0.. {
@@ -100,35 +115,34 @@ impl Sender<'_> {
             }
             let (source, from, bytes_max) = (source.clone(), cursor.take(), node.settings.snapshot_chunk_bytes);
             let read = move || if is_end { Ok((source.empty_chunk(), None)) } else { source.chunk(from, bytes_max) };
-            let read =
-                node.environment.blocking(read).await.ok_or_else(|| unreachable("this node is shutting down"))?;
-            let (chunk, next) = read.map_err(disk)?;
+            let read = node.environment.blocking(read).await.ok_or_else(|| failed("this node is shutting down"))?;
+            let (chunk, next) = read.map_err(SendError::Disk)?;
             node.environment.throttle(chunk.len(), self.priority()).await;
             node.metrics.snapshot_sent_bytes.inc_by(chunk.len() as u64);
             let chunk_kind = std::mem::replace(&mut chunk_kind, ChunkKind::Middle);
             let request = self.request(SnapshotBody::Chunk { transfer: self.transfer, number, chunk_kind });
-            let answer = self.call(encode_chunk(&request, is_end, &chunk)).await.map_err(unreachable)?;
+            let answer = self.call(encode_chunk(&request, is_end, &chunk)).await.map_err(failed)?;
             self.bytes += chunk.len() as u64;
-            match (decode(&answer).map_err(unreachable)?, is_end) {
-                (SnapshotResponse::HigherVote(higher), _) => return Ok(higher),
+            match (decode(&answer).map_err(failed)?, is_end) {
+                (SnapshotResponse::HigherVote(higher), _) => return Ok(Sent::HigherVote(higher)),
                 (SnapshotResponse::UpToDate, true) => break,
                 (SnapshotResponse::Continue, false) => cursor = next,
-                (answer, _) => return Err(unreachable(format!("unexpected response {answer:?}"))),
+                (answer, _) => return Err(failed(format!("unexpected response {answer:?}"))),
             }
         }
         self.record_progress(last, true);
         node.metrics.snapshots_sent.inc();
-        Ok(self.vote)
+        Ok(Sent::Installed { position, last })
     }
 
     /// Returns `Repair` if the group lacks a working voter, and `Normal` if the snapshot only moves a replica.
     fn priority(&self) -> Priority {
         let now = self.replica.node.now();
-        let healthy_voters = self.replica.with_metrics(|metrics| {
-            let responded_at = |voter: u64| metrics.heartbeat.as_ref()?.get(&voter).copied().flatten();
-            let is_responding = |voter| responded_at(voter).is_some_and(|at| now < at.into_inner().0 + RESPONDING_FOR);
-            let voters = MembershipRecord::of(&metrics.membership_config).members().voters.into_keys();
-            voters.filter(|id| *id == self.replica.id || (*id != self.link.to && is_responding(id.0))).count()
+        let healthy_voters = self.replica.read(|raft| {
+            let is_recent = |at: Duration| now < at + RESPONDING_FOR;
+            let responding = raft.followers().filter(|(_, follower)| follower.acknowledged_at.is_some_and(is_recent));
+            let others = responding.map(|(id, _)| *id).filter(|id| *id != self.to.0.0);
+            others.chain([self.replica.id.0]).filter(|id| raft.membership().is_voter(*id)).count()
         });
         if healthy_voters < Some(HEALTHY_VOTERS_MIN) { Priority::Repair } else { Priority::Normal }
     }
@@ -136,83 +150,48 @@ impl Sender<'_> {
     /// Sends the log entries after `last`, until fewer than `at_least` remain. Returns `false` if the receiver refuses
     /// entries during a snapshot, as releases with cluster format 2 do.
     async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> SendResult<bool> {
-        // `log().last()` returns the log's end position even if all entries have been purged.
-        let end = self.replica.log().last().map_err(disk)?.map_or(0, |end| end.index);
+        let end = self.replica.read(Raft::last).flatten().ok_or_else(|| failed("the replica has stopped"))?.index;
         while last.index + at_least <= end {
             let entries = self.entries_after(*last)?;
-            let sent = entries.last().ok_or_else(|| {
-                unreachable("entries written during the snapshot were purged before they could be sent")
-            })?;
+            let sent = entries
+                .last()
+                .ok_or_else(|| failed("entries written during the snapshot were purged before they could be sent"))?;
+            let term = entry_term(sent).map_err(damaged).map_err(SendError::Disk)?;
             let body = SnapshotBody::Entries { transfer: self.transfer, previous: *last, count: entries.len() as u32 };
             match self.call(encode_append(&self.request(body), &entries)).await {
-                Ok(_) => *last = position(&sent.log_id),
+                Ok(_) => *last = LogPosition { term, index: last.index + entries.len() as u64 },
                 Err(NetworkError::Refused(..)) => return Ok(false),
-                Err(error) => return Err(unreachable(error)),
+                Err(error) => return Err(failed(error)),
             }
             self.record_progress(*last, false);
         }
         Ok(true)
     }
 
-    /// Tries to bring the receiver to `goal` with appends instead of another snapshot. Returns `false` if a snapshot is
-    /// needed.
-    ///
-    /// This works around openraft, which resumes replication at the position of the previous snapshot. If that position
-    /// has been purged, openraft requests a new snapshot, even though the receiver's log is already further ahead.
-    async fn append_up_to(&self, goal: LogPosition) -> SendResult<bool> {
-        let progress = self.replica.outgoing.progress(self.link.to);
-        let Some(Progress { mut last, .. }) =
-            progress.filter(|known| known.is_installed && known.term == self.vote.term)
-        else {
-            return Ok(false);
-        };
-        loop {
-            let entries = self.entries_after(last)?;
-            if entries.is_empty() && last < goal {
-                return Ok(false);
-            }
-            let body = RequestBody::Append {
-                previous: Some(last),
-                committed: Some(goal),
-                entries_count: entries.len() as u32,
-            };
-            let message = encode_append(&Request { to: self.link.to.0, vote: self.vote, body }, &entries);
-            let answer = self.replica.node.call(self.link.to_node, Service::Raft, message, CHUNK_TIMEOUT).await;
-            if decode(&answer.map_err(unreachable)?) != Ok(Response::Appended) {
-                return Ok(false);
-            }
-            last = entries.last().map_or(last, |sent| position(&sent.log_id));
-            self.record_progress(last, true);
-            if last >= goal {
-                return Ok(true);
-            }
-        }
-    }
-
-    /// Returns the entries after `last` in this leader's log, or an empty list if they have been purged.
-    fn entries_after(&self, last: LogPosition) -> SendResult<Vec<Entry>> {
+    /// Returns the encoded entries after `last` in this leader's log, or an empty list if they have been purged.
+    fn entries_after(&self, last: LogPosition) -> SendResult<Vec<Bytes>> {
         let log = self.replica.log();
-        let entries = log.read(last.index + 1, u64::MAX).map_err(disk)?;
+        let entries = log.read_encoded(last.index + 1, u64::MAX).map_err(SendError::Disk)?;
         // Check the term after reading the entries. A new leader's vote is saved before its entries, so an unchanged
         // term proves that the entries are from this leader's log.
-        match log.summary().map_err(disk)?.vote {
+        match log.summary().map_err(SendError::Disk)?.vote {
             Some(vote) if vote.term == self.vote.term => Ok(entries),
-            _ => Err(unreachable("another replica has become the leader")),
+            _ => Err(failed("another replica has become the leader")),
         }
     }
 
     fn record_progress(&self, last: LogPosition, is_installed: bool) {
-        let progress = Progress { term: self.vote.term, last, is_installed, bytes: self.bytes };
-        self.replica.outgoing.record(self.link.to, progress, self.replica.node.now());
+        let progress = Progress { last, is_installed, bytes: self.bytes };
+        self.replica.outgoing.record(self.to.0, progress, self.replica.node.now());
     }
 
     fn request(&self, body: SnapshotBody) -> SnapshotRequest {
-        SnapshotRequest { to: self.link.to.0, vote: self.vote, body }
+        SnapshotRequest { to: self.to.0.0, vote: self.vote, body }
     }
 
     async fn call(&self, message: Bytes) -> Result<Bytes, NetworkError> {
         let node = &self.replica.node;
-        let attempt = || node.call(self.link.to_node, Service::Snapshot, message.clone(), CHUNK_TIMEOUT);
+        let attempt = || node.call(self.to.1, Service::Snapshot, message.clone(), CHUNK_TIMEOUT);
         for _ in 1..ATTEMPTS_MAX {
             match attempt().await {
                 answer @ (Ok(_) | Err(NetworkError::Refused(..))) => return answer,

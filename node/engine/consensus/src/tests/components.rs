@@ -1,30 +1,18 @@
-//! Tests of small components in isolation: settings, encodings, write tracking, throttling and heartbeat batching.
+//! Tests of small components in isolation: settings, encodings, write tracking and throttling.
 
 use super::*;
-use crate::{
-    Members,
-    encoding::{decode_entry, encode_entry},
-    heartbeats,
-    members::leads_alone,
-    raft_types::{StoredRaftMembership, Types},
-    wire::decode_entries,
-};
-use futures::future::join_all;
-use openraft::{RaftMetrics, ServerState};
-use stator_environment::{BoxFuture, Handler, Priority, Service};
+use crate::{Members, encoding::decode_entry, wire::decode_entries};
+use stator_environment::Priority;
 use stator_format::FormatError;
-use stator_item::NodeId;
-use std::sync::Arc;
 
 #[test]
 fn raft_settings_are_accepted_at_each_limit_and_rejected_just_beyond_it() {
     type Set = fn(&mut Settings, u64);
-    let bounds: [(Set, u64, u64); 8] = [
+    let bounds: [(Set, u64, u64); 7] = [
         (|settings, value| settings.heartbeat_ms = value, 1, 0),
         (|settings, value| settings.election_ms_min = value, 501, 500),
         (|settings, value| settings.election_ms_min = value, 1_249, 1_250),
         (|settings, value| settings.lease_ms = value, 625, 626),
-        (|settings, value| settings.unload_after_ms = Some(value), 2_500, 2_499),
         (|settings, value| settings.entry_bytes_max = value as usize, 1, 0),
         (|settings, value| settings.proposals_max = value as usize, 1, 0),
         (|settings, value| settings.snapshot_chunk_bytes = value as usize, 1, 0),
@@ -46,28 +34,10 @@ fn append_timeout_grows_with_the_size_of_the_message() {
 }
 
 #[test]
-fn leader_is_not_the_sole_voter_until_removal_of_the_other_voters_is_committed() {
-    let stored = |voters: &[&[u64]]| Arc::new(StoredRaftMembership::new(None, membership(voters, &[4])));
-    let cases: [&[&[u64]]; 5] = [&[&[1]], &[&[2]], &[&[1, 2]], &[&[1], &[1, 2]], &[&[1, 2], &[1]]];
-    for voters in cases {
-        let is_alone = voters == cases[0];
-        assert_eq!(MembershipRecord::of(&stored(voters)).is_sole_voter(replica(1)), is_alone, "{voters:?}");
-        for (last, committed) in [(voters, cases[0]), (cases[0], voters)] {
-            let mut metrics = RaftMetrics::<Types>::new_initial(replica(1).0);
-            (metrics.membership_config, metrics.committed_membership_config) = (stored(last), stored(committed));
-            assert!(!leads_alone(replica(1), &metrics));
-            metrics.state = ServerState::Leader;
-            assert_eq!(leads_alone(replica(1), &metrics), is_alone, "{last:?} {committed:?}");
-        }
-    }
-}
-
-#[test]
 fn joint_membership_lists_both_old_and_new_voters() {
-    let record = MembershipRecord::new(Some(LAST), &membership(&[&[1, 2], &[2, 3]], &[4]));
+    let record = membership(&[&[1, 2], &[2, 3]], &[4]).at(LAST);
     let (voters, learners) = (members(1..=3).into_iter().collect(), members([4]).into_iter().collect());
     assert_eq!(record.members(), Members { voters, learners, position: Some(LAST), changing: true });
-    assert_eq!(MembershipRecord::of(&record.stored().expect("valid")), record);
 }
 
 #[test]
@@ -143,39 +113,6 @@ fn snapshot_transfer_is_rate_limited() {
         assert!(
             start.elapsed() >= ms(3_000),
             "three 8-byte chunks at 8 bytes per second should take at least 3 seconds"
-        );
-    });
-}
-
-struct Echo;
-
-impl Handler for Echo {
-    fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let answer = heartbeats::split(body).map(|messages| heartbeats::join(&messages));
-        Box::pin(std::future::ready(answer.ok_or_else(|| "the heartbeat batch is too large".to_owned())))
-    }
-}
-
-#[test]
-fn heartbeats_are_batched_and_each_gets_its_own_response() {
-    run(async {
-        let mut cluster = TestCluster::new(1, settings());
-        let sender = cluster.boot(1).0.clone();
-        cluster.port(2).serve(Service::Raft, Arc::new(Echo));
-        for count in [2_500, 1, 3] {
-            let before = cluster.messages();
-            let answers = join_all((1..=count).map(|number| heartbeats::send(&sender, node(2), payload(number)))).await;
-            assert_eq!(answers.into_iter().flatten().collect::<Vec<_>>(), payloads(1..=count));
-            assert!(cluster.messages() - before < 20);
-            pause(100).await;
-        }
-        assert!(
-            heartbeats::send(&sender, node(2), Bytes::new()).await.is_err(),
-            "an empty response should count as a missing response"
-        );
-        assert!(
-            heartbeats::send(&sender, node(3), payload(1)).await.is_err(),
-            "a heartbeat to a node without a handler should fail"
         );
     });
 }

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::{
-    Group, Status, heartbeats,
+    Group, Status, batch,
     log_store::LogStore,
     node::Node,
     wire::{
@@ -186,12 +186,12 @@ impl MockHandler {
 
 impl Handler for MockHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (answer, delay) = match heartbeats::split(body.clone()) {
+        let (answer, delay) = match batch::split(body.clone()) {
             Some(messages) => {
                 let (answers, times): (Vec<_>, Vec<_>) =
                     messages.iter().map(|message| self.handle_request(message)).unzip();
                 let answers: Vec<Bytes> = answers.into_iter().map(Option::unwrap_or_default).collect();
-                (Some(heartbeats::join(&answers)), times.into_iter().max().unwrap_or_default())
+                (Some(batch::join(&answers)), times.into_iter().max().unwrap_or_default())
             }
             None => self.handle_request(&body),
         };
@@ -214,7 +214,7 @@ impl Peer {
     }
 
     async fn send(&self, body: RequestBody, entries: &[Entry]) -> Option<Response> {
-        let message = encode_append(&Request { to: replica(1).0, vote: self.vote, body }, entries);
+        let message = encode_append(&Request { to: replica(1).0, vote: self.vote, body }, &encoded(entries));
         Some(decode(&self.call(Service::Raft, message).await?).expect("the response should decode"))
     }
 
@@ -367,7 +367,7 @@ impl Fixture {
 
     /// Simulates a log write of another group that waits for the disk until the returned callback is called.
     pub fn pending_write(&self, bytes: usize) -> DoneCallback {
-        self.node().unsynced.track(bytes, Box::new(drop))
+        self.node().unsynced.track(replica(99), bytes, Box::new(drop))
     }
 
     pub fn group(&self) -> Group {

@@ -1,7 +1,7 @@
 //! Tests of how a follower responds to Raft messages.
 
 use super::{fixture::Message, log::Fault, *};
-use crate::{heartbeats, wire::Request};
+use crate::{batch, wire::Request};
 use stator_environment::Service;
 use stator_item::PartitionId;
 
@@ -63,8 +63,8 @@ fn follower_with_stalled_disk_still_reports_the_latest_leader() {
         let fixture = Fixture::follower(settings()).await;
         let _write = fixture.pending_write(0);
         pause(1_000).await;
-        for vote in [leader(4, 3), leader(3, 2)] {
-            assert_eq!(fixture.peer(vote).append(LAST, &entries(vote.term, 6..=6), LAST).await, None);
+        for (vote, response) in [(leader(4, 3), None), (leader(3, 2), Some(Response::HigherVote(leader(4, 3))))] {
+            assert_eq!(fixture.peer(vote).append(LAST, &entries(vote.term, 6..=6), LAST).await, response);
             assert_eq!(fixture.leadership(), led_by(4, 3));
         }
     });
@@ -134,7 +134,7 @@ fn follower_that_was_quiescent_for_long_counts_as_isolated_until_it_reaches_its_
                 pause(5 * NO_VOTE_MS).await;
                 assert!(group.is_isolated());
                 assert_eq!(group.confirm_leadership(DEADLINE).await.is_ok(), confirms);
-                assert_eq!((group.is_isolated(), fixture.activity()), (!confirms, Activity::Unloaded));
+                assert_eq!((group.is_isolated(), fixture.activity()), (!confirms, Activity::Quiescent));
             }
         });
     }
@@ -227,8 +227,7 @@ fn batched_heartbeats_are_answered_independently() {
         };
         let sent = [heartbeat(7, None), heartbeat(1, Some(LAST)), heartbeat(8, None), heartbeat(1, Some(at(2, 9)))];
         let start = Instant::now();
-        let answers =
-            fixture.peer(LEADER).call(Service::Raft, heartbeats::join(&sent)).await.and_then(heartbeats::split);
+        let answers = fixture.peer(LEADER).call(Service::Raft, batch::join(&sent)).await.and_then(batch::split);
         assert_eq!(
             answers,
             Some(vec![Bytes::new(), encode(&Response::Appended), Bytes::new(), encode(&Response::Conflict)])

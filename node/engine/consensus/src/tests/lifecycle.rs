@@ -55,32 +55,6 @@ fn new_raft_group_elects_a_leader_even_if_its_first_election_fails() {
 }
 
 #[test]
-fn bootstrap_writes_no_initial_log_entry_if_a_leader_appears_or_the_replica_closes() {
-    for is_closed in [false, true] {
-        run(async {
-            let fixture = Fixture::new(settings()).await;
-            fixture.peer(candidate(2, 2)).ask(vote_for(at(0, 0))).await.expect("the vote request should be answered");
-            let (group, voters) = (fixture.group(), members(1..=3));
-            // Holding this lock blocks the bootstrap just after it has decided to write the first entry.
-            let guard = group.0.incoming.lock().await;
-            let closing = async {
-                if is_closed {
-                    group.close().await;
-                }
-            };
-            let leading = async {
-                pause(1_000).await;
-                fixture.peer(LEADER).bootstrap(&[1, 2, 3], &[]).await;
-                drop(guard);
-            };
-            let (outcome, (), ()) = tokio::join!(group.initialize(&voters, ms(2_000)), closing, leading);
-            assert_eq!((group.status().is_err(), group.failed()), (is_closed, None), "{outcome:?}");
-            assert_eq!(fixture.log().last().expect("the log should be readable"), Some(LAST));
-        });
-    }
-}
-
-#[test]
 fn restarted_voter_neither_votes_nor_campaigns_until_earlier_leader_leases_have_expired() {
     run(async {
         let mut fixture = Fixture::follower(settings()).await;
@@ -114,9 +88,9 @@ fn restarted_replica_delays_voting_unless_it_has_no_stored_state() {
         run(async {
             let mut fixture = Fixture::new(settings()).await;
             match has {
-                "a vote" => fixture.log().save_vote_record(LEADER).await.expect("the vote should be saved"),
+                "a vote" => fixture.log().save_vote_durably(LEADER).await.expect("the vote should be saved"),
                 "an entry" => {
-                    fixture.log().append_durably(entries(0, 0..=0)).await.expect("the entries should be written")
+                    fixture.log().append_durably(&entries(0, 0..=0)).await.expect("the entries should be written")
                 }
                 "a state" => apply(&fixture, 0, 0..=0),
                 _ => {}
@@ -165,7 +139,7 @@ fn restart_discards_the_raft_log_if_it_conflicts_with_the_applied_state() {
             fixture.peer(LEADER).append(LAST, &entries(2, 6..=8), LAST).await;
             apply(&fixture, applied.term, 6..=applied.index);
             purged.into_iter().for_each(|purged| fixture.log().purge_applied(purged));
-            fixture.log().save_vote_record(leader(3, 3)).await.expect("the vote should be saved");
+            fixture.log().save_vote_durably(leader(3, 3)).await.expect("the vote should be saved");
             fixture.restart().await;
             assert_eq!(
                 fixture.cluster.groups(1).log_end(replica(1)).expect("the log should be readable"),
@@ -186,7 +160,7 @@ fn open_fails_if_the_state_is_behind_the_purged_log_position() {
                 fixture.cluster.state(1).flush();
             }
             fixture.log().purge_applied(at(2, 6));
-            fixture.log().save_vote_record(LEADER).await.expect("the vote should be saved");
+            fixture.log().save_vote_durably(LEADER).await.expect("the vote should be saved");
             fixture.cluster.crash(1);
             fixture.cluster.boot(1);
             assert!(matches!(fixture.cluster.opening(1).await, Err(ConsensusError::Disk(DiskError::Damaged(_)))));
@@ -255,7 +229,32 @@ fn follower_fails_without_counting_entries_as_applied_if_its_log_did_not_store_t
         fixture.peer(LEADER).append(LAST, &entries(2, 6..=7), at(2, 7)).await;
         let failure = wait("a failure", || group.failed()).await;
         assert!(failure.reason.contains("committed entry 6 is missing"), "{failure:?}");
-        assert_eq!(group.0.applied_index(), LAST.index);
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=5));
+    });
+}
+
+#[test]
+fn follower_fails_instead_of_applying_an_entry_that_its_failed_log_did_not_replace() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        let (group, new) = (fixture.group(), fixture.peer(leader(3, 3)));
+        fixture.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await;
+        new.heartbeat(LAST).await;
+        fixture.cluster.log(1).lose_changes_after(0);
+        new.append(LAST, &entries(3, 6..=6), at(3, 6)).await;
+        wait("a failure", || group.failed()).await;
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=5));
+    });
+}
+
+#[test]
+fn restarted_sole_voter_that_followed_another_leader_waits_for_its_lease_to_expire() {
+    run(async {
+        let mut fixture = Fixture::follower_among(settings(), &[1], &[2]).await;
+        fixture.restart().await;
+        pause(NO_VOTE_MS - 50).await;
+        assert!(!fixture.leadership().leads);
+        fixture.cluster.leader([1]).await;
     });
 }
 
@@ -272,7 +271,7 @@ fn replica_forced_to_restart_as_the_only_member_commits_every_entry_in_its_log()
         assert_eq!((alone.voters, alone.learners.len()), (members([1]).into_iter().collect(), 0));
         let position = alone.position.expect("the membership should have a log position");
         assert!(position.term > 21_000 && position.index == 9, "{position:?}");
-        assert!(!fixture.campaigns().await, "the old Raft core should have stopped campaigning");
+        assert!(!fixture.campaigns().await, "the old Raft instance should have stopped campaigning");
         fixture.restart().await;
         fixture.cluster.leader([1]).await;
         assert!(fixture.leadership().term > position.term);

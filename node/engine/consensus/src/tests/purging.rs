@@ -58,7 +58,7 @@ fn adding_a_member_purges_the_first_entry_only_of_a_large_log_with_a_flushed_sta
 
 #[test]
 fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
-    for (cause, end) in [("silence", 32), ("space", 40), ("it asks for a snapshot", 40)] {
+    for (cause, end) in [("silence", 32), ("space", 40)] {
         run(async {
             let fixture = Fixture::leader(purging()).await;
             fixture.write(9).await;
@@ -73,11 +73,8 @@ fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
                     assert_eq!(purged(&fixture).await, Some(10));
                     pause(5_000).await;
                 }
-                "space" => fixture.cluster.groups(1).set_short_of_space(true),
-                _ => fixture.on(&[3], &[Kind::Entries], respond(Response::NeedsSnapshot)),
+                _ => fixture.cluster.groups(1).set_short_of_space(true),
             }
-            // Give openraft time to retry replication to the follower.
-            pause(1_000).await;
             assert_eq!(purged(&fixture).await, Some(end), "{cause}");
             fixture.on(&[3], ALL, Reaction::Accept);
             fixture.cluster.groups(1).set_short_of_space(false);
@@ -92,18 +89,14 @@ fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
 }
 
 #[test]
-fn idle_follower_unloaded_from_memory_is_reloaded_to_purge_its_log_only_if_disk_space_is_low() {
+fn quiescent_follower_purges_its_log_only_if_disk_space_is_low() {
     run(async {
         let fixture = Fixture::quiescent_follower().await;
         fixture.cluster.state(1).flush();
-        for (is_short, end, activity) in [
-            (false, None, Activity::Unloaded),
-            (true, Some(LAST), Activity::Quiescent),
-            (true, Some(LAST), Activity::Unloaded),
-        ] {
+        for (is_short, end) in [(false, None), (true, Some(LAST))] {
             fixture.cluster.groups(1).set_short_of_space(is_short);
             pause(fixture.cluster.settings.purge_interval_ms + 100).await;
-            assert_eq!((fixture.status().purged, fixture.activity()), (end, activity));
+            assert_eq!((fixture.status().purged, fixture.activity()), (end, Activity::Quiescent));
         }
     });
 }
@@ -209,6 +202,7 @@ fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
                     _ => Vec::new(),
                 });
             assert_eq!(sent.collect::<Vec<_>>(), entries(1, 7..=17));
+            wait_until("a purge", || fixture.status().purged == Some(at(1, 17))).await;
             write_durably(&fixture, 11).await;
             assert_eq!(purged(&fixture).await, Some(17));
             if fault == "the receiver loses it" {
@@ -220,7 +214,7 @@ fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
                 (chunk_numbers(&fixture).len() > 6, fixture.group().is_sending_snapshot()),
                 (fault != "none", false)
             );
-            assert_eq!((fixture.end_of(3), purged(&fixture).await), (Some(28), Some(28)));
+            assert_eq!(fixture.end_of(3), Some(28));
         });
     }
 }

@@ -142,28 +142,9 @@ fn quiescent_follower_wakes_on_an_append_but_not_on_a_delayed_or_stale_heartbeat
             let case = format!("{after_ms} {vote:?} {new:?} {committed:?}");
             assert_eq!((fixture.activity() == Activity::Active, fixture.campaigns().await), (wakes, wakes), "{case}");
             pause(2_500).await;
-            assert_eq!(fixture.activity(), if wakes { Activity::Active } else { Activity::Unloaded }, "{case}");
+            assert_eq!(fixture.activity(), if wakes { Activity::Active } else { Activity::Quiescent }, "{case}");
         });
     }
-}
-
-#[test]
-fn quiescent_follower_is_unloaded_after_a_long_idle_time() {
-    run(async {
-        let fixture = Fixture::quiescent_follower().await;
-        let (loaded_status, rival) = (fixture.status(), fixture.peer(candidate(3, 3)));
-        for _ in 0..2 {
-            pause(4_900).await;
-            assert_eq!(fixture.status(), loaded_status);
-            pause(500).await;
-            assert_eq!(rival.ask(RequestBody::Inquire { last: LAST }).await, Some(Response::NotLeading));
-            assert_eq!(fixture.status(), crate::Status { activity: Activity::Unloaded, ..loaded_status.clone() });
-            assert_eq!((fixture.leadership(), fixture.group().failed()), (led_by(2, 2), None));
-            let answer = rival.ask(RequestBody::PreVote { last: Some(LAST) }).await;
-            assert_eq!(answer, Some(Response::Voted { vote: LEADER, granted: true, last: Some(LAST) }));
-        }
-        assert!(fixture.recorded(ALL).is_empty());
-    });
 }
 
 #[test]
@@ -176,47 +157,5 @@ fn follower_woken_from_quiescence_refuses_votes_while_its_leader_sends_heartbeat
             let answer = fixture.peer(candidate(3, 3)).ask(vote_for(LAST)).await;
             assert_eq!(answer, Some(Response::Voted { vote: LEADER, granted: false, last: Some(LAST) }));
         }
-    });
-}
-
-#[test]
-fn replica_is_not_unloaded_from_memory_while_it_leads_or_searches_for_its_leader() {
-    run(async {
-        let fixture = Fixture::quiescent_follower().await;
-        fixture.on(&[2, 3], ALL, Reaction::Refuse);
-        fixture.cluster.groups(1).node_is_dead(node(2));
-        for _ in 0..2 {
-            pause(6_000).await;
-            assert_eq!(fixture.activity(), Activity::Quiescent);
-            fixture.on(&[2, 3], ALL, Reaction::Accept);
-        }
-        assert_eq!(fixture.leadership(), led_by(3, 1));
-    });
-}
-
-#[test]
-fn follower_can_still_start_an_election_if_woken_while_being_unloaded_from_memory() {
-    run(async {
-        let fixture = Fixture::quiescent_follower().await;
-        let replica = fixture.group().0;
-        let running = replica.running().expect("the replica should have a running Raft core");
-        replica.drop_core().await;
-        assert!(
-            running.with_metrics(|metrics| metrics.running_state.is_err()),
-            "the dropped Raft core should have stopped"
-        );
-        crate::quiescence::wake(&replica, &running);
-        assert!(fixture.campaigns().await);
-    });
-}
-
-#[test]
-fn failure_to_reload_an_unloaded_follower_stops_the_node() {
-    run(async {
-        let fixture = Fixture::quiescent_follower().await;
-        fixture.becomes(Activity::Unloaded).await;
-        fixture.node().log.save_vote(replica(1), Bytes::from_static(b"?"), Box::new(drop));
-        assert_eq!(fixture.peer(LEADER).heartbeat(LAST).await, None);
-        assert!(fixture.group().failed().is_some());
     });
 }

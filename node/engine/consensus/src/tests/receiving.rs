@@ -14,10 +14,7 @@ use stator_environment::Service;
 const SNAPSHOT: LogPosition = at(2, 20);
 
 fn head(position: LogPosition) -> SnapshotHead {
-    SnapshotHead {
-        position,
-        membership: encode(&MembershipRecord::new(Some(at(2, 2)), &membership(&[&[1, 2, 3]], &[4]))),
-    }
+    SnapshotHead { position, membership: encode(&membership(&[&[1, 2, 3]], &[4]).at(at(2, 2))) }
 }
 
 /// Sends the messages of one snapshot transfer. The second field is the transfer's ID. As test data, each snapshot
@@ -56,7 +53,7 @@ impl Sender {
     async fn entries(&self, indexes: RangeInclusive<u64>) -> Option<SnapshotResponse> {
         let (previous, entries) = (at(2, indexes.start() - 1), entries(2, indexes));
         let body = SnapshotBody::Entries { transfer: self.1, previous, count: entries.len() as u32 };
-        self.send(body, |request| encode_append(request, &entries)).await
+        self.send(body, |request| encode_append(request, &encoded(&entries))).await
     }
 }
 

@@ -34,6 +34,18 @@ fn replica_searching_for_a_leader_campaigns_only_if_a_majority_responds_and_none
 }
 
 #[test]
+fn replica_searching_for_a_leader_is_elected_although_votes_take_longer_than_its_retries() {
+    run(async {
+        let mut fixture = Fixture::follower(settings()).await;
+        fixture.on(&[2, 3], ALL, Reaction::Accept);
+        fixture.on(&[2, 3], &[Kind::Vote], Reaction::AcceptAfter(745));
+        fixture.restart().await;
+        fixture.cluster.leader([1]).await;
+        assert_eq!(fixture.leadership(), led_by(3, 1));
+    });
+}
+
+#[test]
 fn restarted_follower_becomes_quiescent_if_it_finds_that_its_leader_is_quiescent() {
     run(async {
         let mut fixture = Fixture::follower(quiescing()).await;
@@ -42,13 +54,13 @@ fn restarted_follower_becomes_quiescent_if_it_finds_that_its_leader_is_quiescent
         wait_until("the leader", || fixture.group().knows_leader()).await;
         assert_eq!((fixture.cluster.state(1).payloads(), fixture.group().has_caught_up()), (payloads(1..=5), true));
         assert!(!fixture.sends(ALL, 5_500).await);
-        assert_eq!(fixture.activity(), Activity::Unloaded);
+        assert_eq!(fixture.activity(), Activity::Quiescent);
         // Run more leader searches than may run concurrently, to check that each one releases its concurrency slot.
         for _ in 0..40 {
             fixture.cluster.groups(1).node_is_dead(node(2));
             assert!(!fixture.group().knows_leader());
             pause(150).await;
-            assert_eq!((fixture.group().knows_leader(), fixture.activity()), (true, Activity::Unloaded));
+            assert_eq!((fixture.group().knows_leader(), fixture.activity()), (true, Activity::Quiescent));
         }
     });
 }

@@ -1,74 +1,49 @@
-//! Tests of the log and state machine adapters for openraft, and of the offline log check.
+//! Tests of the stored log and state, and of the offline log check.
 
 use super::{log::MemoryLog, state::ListState, *};
 use crate::{
-    Digest, StateMachine, check_log,
-    encoding::{PurgeMark, encode_entry},
+    Digest, StateMachine, apply, check_log,
+    encoding::PurgeMark,
     log_store::LogStore,
-    raft_types::StoredRaftMembership,
-    state::{LockedStateMachine, State},
-};
-use futures::{TryStreamExt, stream};
-use openraft::{
-    RaftLogReader, RaftSnapshotBuilder,
-    storage::{RaftLogStorage, RaftStateMachine},
+    raft::{CommittedEntries, Raft},
 };
 use stator_environment::RaftLog;
-use std::{
-    ops::{Bound, RangeBounds},
-    sync::Arc,
-};
 
 /// Returns a log with entries 0 to 6 of term 2, whose read limit is two entries at a time.
 async fn filled_log() -> (TestCluster, LogStore) {
     let mut cluster = TestCluster::new(1, Settings { append_bytes_max: 40, ..settings() });
     let log = cluster.boot(1).0.log_of(replica(1));
-    log.append_durably(entries(2, 0..=6)).await.expect("the entries should be written");
+    log.append_durably(&entries(2, 0..=6)).await.expect("the entries should be written");
     (cluster, log)
 }
 
 #[test]
-fn reading_any_log_range_returns_all_its_entries() {
+fn reading_the_log_stops_at_the_size_limit_and_fails_at_a_damaged_entry() {
     run(async {
-        let (_cluster, mut log) = filled_log().await;
-        let bounds = |indexes: [u64; 3]| {
-            indexes
-                .into_iter()
-                .flat_map(|index| [Bound::Included(index), Bound::Excluded(index)])
-                .chain([Bound::Unbounded])
-        };
-        for range in bounds([0, 1, 3]).flat_map(|start| bounds([4, 6, 9]).map(move |end| (start, end))) {
-            let mut expected = entries(2, 0..=6);
-            expected.retain(|entry| range.contains(&entry.log_id.index));
-            assert_eq!(log.try_get_log_entries(range).await.expect("the read should succeed"), expected, "{range:?}");
-            let streamed = log.entries_stream(range).await.try_collect::<Vec<Entry>>().await;
-            let is_stored = !range.contains(&7);
-            assert_eq!(streamed.ok(), is_stored.then_some(expected), "{range:?}");
-        }
-        assert_eq!(log.limited_get_log_entries(1, 7).await.expect("the read should succeed"), entries(2, 1..=2));
+        let (_cluster, log) = filled_log().await;
+        assert_eq!(log.read_all(1, 9).expect("the read should succeed"), entries(2, 1..=6));
+        assert_eq!(log.read(1, 7).expect("the read should succeed"), entries(2, 1..=2));
         log.log.append(replica(1), vec![(7, Bytes::from_static(b"?"))], Box::new(drop));
-        assert!(log.entries_stream(..=7).await.try_collect::<Vec<_>>().await.is_err());
-        assert!(log.try_get_log_entries(..).await.is_err() && log.last().is_err());
+        assert!(log.read_all(0, 9).is_err() && log.last().is_err());
     });
 }
 
 #[test]
 fn log_end_is_the_last_entry_or_the_purged_position() {
     run(async {
-        let (_cluster, mut log) = filled_log().await;
-        assert!(log.truncate_after(None).await.is_err());
+        let (_cluster, log) = filled_log().await;
         for (purged, kept, last) in
             [(at(2, 1), 5, at(2, 5)), (at(2, 2), 3, at(2, 3)), (at(2, 2), 2, at(2, 2)), (at(3, 9), 9, at(3, 9))]
         {
-            log.purge(log_id(purged)).await.expect("purged");
-            log.truncate_after(Some(log_id(at(2, kept)))).await.expect("truncated");
-            let state = log.get_log_state().await.expect("the log should be readable");
-            assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(purged)), Some(log_id(last))));
+            log.purge_applied(purged);
+            log.log.truncate_after(replica(1), kept);
+            assert_eq!(log.last().expect("the log should be readable"), Some(last));
             assert_eq!(
                 log.read_all(purged.index + 1, 20).expect("the read should succeed"),
                 entries(2, purged.index + 1..=last.index)
             );
-            assert_eq!(log.term_at(purged.index).expect("the read should succeed"), None);
+            let position_at = |index| log.position_at(index).expect("the read should succeed");
+            assert_eq!([purged.index - 1, purged.index].map(position_at), [None, Some(purged)]);
         }
     });
 }
@@ -95,50 +70,19 @@ fn incomplete_snapshot_marker_written_by_an_older_release_is_recognized() {
 }
 
 #[test]
-fn state_machine_allows_purging_log_entries_only_after_their_changes_are_flushed() {
-    run(async {
-        let list = ListState::default();
-        let open =
-            || State::new(LockedStateMachine::new(Arc::new(list.clone()))).expect("the state machine should open");
-        let mut state = open();
-        let changes = vec![members_entry(at(0, 0), &[1], &[]), members_entry(at(1, 1), &[1, 2], &[3])];
-        let members = StoredRaftMembership::new(Some(log_id(at(1, 1))), membership(&[&[1, 2]], &[3]));
-        for (batch, last, durable) in
-            [([changes, entries(1, 2..=3)].concat(), at(1, 3), None), (entries(2, 4..=600), at(2, 600), Some(at(1, 3)))]
-        {
-            state
-                .apply(stream::iter(batch.into_iter().map(|entry| Ok((entry, None)))))
-                .await
-                .expect("the entries should be applied");
-            for state in [&mut state, &mut open()] {
-                assert_eq!(
-                    state.applied_state().await.expect("the state should be readable"),
-                    (Some(log_id(last)), members.clone())
-                );
-                let current =
-                    state.get_current_snapshot().await.expect("the state should be readable").expect("a snapshot").meta;
-                assert_eq!((current.last_log_id, current.last_membership), (Some(log_id(last)), members.clone()));
-                let built = state.get_snapshot_builder().await.build_snapshot().await.ok();
-                assert_eq!(built.and_then(|built| built.meta.last_log_id), durable.map(log_id));
-            }
-            list.flush();
-        }
-        assert_eq!(list.payloads(), payloads(2..=600));
-    });
-}
-
-#[test]
 fn queued_entries_are_not_applied_after_the_replica_has_closed() {
     run(async {
         let fixture = Fixture::follower(settings()).await;
         let group = fixture.group();
-        // Stands in for openraft's task that applies entries, which outlives the Raft core.
-        let mut state = State::new(group.0.gate.clone()).expect("the state machine should open");
-        let queued = |index: u64| stream::iter(entries(2, index..=index).into_iter().map(|entry| Ok((entry, None))));
-        state.apply(queued(6)).await.expect("the entry should be applied");
+        fixture.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await;
+        apply::start(
+            &group.0,
+            group.0.read(Raft::instance).expect("the replica should be running"),
+            CommittedEntries { term: 2, indexes: 6..7 },
+        );
         group.close().await;
-        assert!(state.apply(queued(7)).await.is_err());
-        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=6));
+        pause(10).await;
+        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=5));
     });
 }
 
@@ -212,12 +156,12 @@ fn check_log_reports_invalid_entries_and_votes() {
         log.save_vote(replica(1), Bytes::from_static(b"?"), Box::new(drop));
         assert_eq!(check(&log, None).1, 1, "a damaged vote should be reported");
         // Each entry is large enough to need its own read, and the last entry has a lower term.
-        let (log, large) = (MemoryLog::default(), Payload(Bytes::from(vec![0; 3 << 20])));
+        let (log, large) = (MemoryLog::default(), Bytes::from(vec![0; 3 << 20]));
         for (index, term) in (0..).zip([2, 2, 1]) {
             add(
                 &log,
                 index,
-                encode_entry(&Entry { log_id: log_id(at(term, index)), payload: EntryPayload::Normal(large.clone()) }),
+                encode_entry(&Entry { position: at(term, index), payload: Payload::Normal(large.clone()) }),
             );
         }
         assert_eq!(

@@ -95,13 +95,8 @@ async fn inject_fault(cluster: &Shared, rng: &mut Rng) {
 }
 
 async fn run(seed: u64) -> (usize, u64) {
-    let settings = Settings {
-        purge_interval_ms: 300,
-        log_entries_kept: 20,
-        quiesce_after_ms: Some(1_500),
-        unload_after_ms: Some(2_500),
-        ..settings()
-    };
+    let settings =
+        Settings { purge_interval_ms: 300, log_entries_kept: 20, quiesce_after_ms: Some(1_500), ..settings() };
     let mut rng = Rng(seed);
     let mut cluster = TestCluster::new(seed, settings);
     for number in 1..=NODES {

@@ -84,6 +84,7 @@ fn leadership_transfer_waits_for_granted_cache_leases_to_expire() {
     simulate(11, async {
         let (cluster, leader) = TestCluster::cluster(11, settings(), 3).await;
         let to = (1..=3).find(|number| *number != leader).expect("the group should have another member");
+        tokio::time::sleep(Duration::from_millis(100)).await;
         let time = Duration::from_millis(cluster.settings.lease_ms / 2);
         let lease = wait("a lease that is long enough", || cluster.group(leader).grant_cache_lease(time)).await;
         assert!(lease.left >= time);

@@ -1,4 +1,4 @@
-//! Tests in whole Raft groups of quiescence, and of unloading idle replicas from memory.
+//! Tests in whole Raft groups of quiescence.
 
 use crate::harness::{DEADLINE, TestCluster, node, payload, replica, settings, simulate, wait};
 use stator_consensus::{Activity, ConsensusError, ProposeError, Settings};
@@ -82,9 +82,9 @@ fn a_dead_leader_of_a_quiescent_group_is_replaced() {
 #[test]
 fn follower_that_searches_for_a_lost_leader_starts_an_election_in_a_quiescent_group() {
     simulate(11, async {
-        let (mut cluster, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        let (mut cluster, leader) = TestCluster::cluster(11, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         cluster.crash(leader);
         cluster.boot(leader);
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -101,8 +101,8 @@ fn follower_that_searches_for_a_lost_leader_starts_an_election_in_a_quiescent_gr
 #[test]
 fn unreachable_quiescent_leader_is_replaced_when_a_follower_gets_a_read() {
     simulate(13, async {
-        let (mut cluster, leader) = TestCluster::cluster(13, fast_unloading(), 3).await;
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let (mut cluster, leader) = TestCluster::cluster(13, quiescing(), 3).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         cluster.crash(leader);
         let refused = cluster.group(followers[1]).read_index(DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::NotLeader { .. })), "{refused:?}");
@@ -113,16 +113,16 @@ fn unreachable_quiescent_leader_is_replaced_when_a_follower_gets_a_read() {
 #[test]
 fn leader_check_by_a_follower_does_not_wake_a_quiescent_leader() {
     simulate(12, async {
-        let (cluster, leader) = TestCluster::cluster(12, fast_unloading(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(12, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         let before = cluster.messages();
         for _ in 0..1_000 {
             followers.iter().for_each(|number| cluster.group(*number).search_for_leader());
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(cluster.messages() - before, 2 * 2, "each follower should send one request and get one response");
-        assert_eq!(wait_for_unloaded_followers(&cluster, leader).await, followers);
+        assert_eq!(quiescent_followers(&cluster, leader).await, followers);
         assert!(followers.iter().all(|number| cluster.group(*number).knows_leader()));
     });
 }
@@ -137,38 +137,30 @@ fn quiescent_sole_voter_keeps_its_lease_and_accepts_proposals() {
     });
 }
 
-/// Returns settings under which groups quiesce, and idle followers are unloaded from memory, within a few seconds.
-fn fast_unloading() -> Settings {
-    Settings { unload_after_ms: Some(5_000), ..quiescing() }
-}
-
-async fn wait_for_unloaded_followers(cluster: &TestCluster, leader: u64) -> Vec<u64> {
-    let followers: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-    wait("the followers to be unloaded", || {
-        followers.iter().all(|number| cluster.group(*number).activity() == Activity::Unloaded).then_some(())
-    })
-    .await;
-    assert_eq!(cluster.group(leader).activity(), Activity::Quiescent, "a leader must never be unloaded");
-    followers
+/// Waits until the group has been quiescent for longer than an election timeout, and returns its followers.
+async fn quiescent_followers(cluster: &TestCluster, leader: u64) -> Vec<u64> {
+    all_quiescent(cluster, 1..=3).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    (1..=3).filter(|number| *number != leader).collect()
 }
 
 #[test]
-fn append_wakes_an_idle_follower_that_was_unloaded_from_memory() {
+fn append_wakes_a_quiescent_follower() {
     simulate(5, async {
-        let (cluster, leader) = TestCluster::cluster(5, fast_unloading(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(5, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
         let before = cluster.leadership(leader);
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         for number in &followers {
-            let status = cluster.group(*number).status().expect("an unloaded replica should report its status");
+            let status = cluster.group(*number).status().expect("a quiescent replica should report its status");
             assert_eq!((status.leadership.leader, status.applied.map(|at| at.index)), (before.leader, status.last));
             assert!(cluster.group(*number).knows_leader());
             let refused = cluster.group(*number).propose(payload(9)).await;
             assert_eq!(refused, Err(ProposeError::NotLeader { leader: before.leader }));
             assert_eq!(
                 cluster.group(*number).activity(),
-                Activity::Unloaded,
-                "rejecting a proposal must not load the replica"
+                Activity::Quiescent,
+                "rejecting a proposal must not wake the replica"
             );
         }
         cluster.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
@@ -176,35 +168,26 @@ fn append_wakes_an_idle_follower_that_was_unloaded_from_memory() {
         cluster.applied(1..=3, 2).await;
         assert!(followers.iter().all(|number| cluster.group(*number).activity() == Activity::Active));
         assert_eq!(cluster.leadership(leader), before, "waking the group must not cause an election");
-        wait_for_unloaded_followers(&cluster, leader).await;
+        quiescent_followers(&cluster, leader).await;
     });
 }
 
 #[test]
-fn leadership_transfer_to_a_follower_unloaded_from_memory_is_refused_until_the_next_write() {
+fn leadership_transfer_to_a_quiescent_follower_succeeds() {
     simulate(11, async {
-        let (cluster, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(11, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let to = wait_for_unloaded_followers(&cluster, leader).await[0];
-        let refused = cluster.group(leader).transfer(replica(to), DEADLINE).await;
-        assert!(matches!(refused, Err(ConsensusError::Refused(_))), "{refused:?}");
-        cluster
-            .group(leader)
-            .read_index(DEADLINE)
-            .await
-            .expect("the leader should keep leading after a refused transfer");
-        cluster.group(leader).propose(payload(2)).await.expect("the proposal should commit");
-        cluster.applied([to], 2).await;
+        let to = quiescent_followers(&cluster, leader).await[0];
         cluster.group(leader).transfer(replica(to), DEADLINE).await.expect("the leadership transfer should succeed");
     });
 }
 
 #[test]
-fn followers_unloaded_from_memory_elect_a_new_leader_when_theirs_dies() {
+fn quiescent_followers_elect_a_new_leader_when_theirs_dies() {
     simulate(6, async {
-        let (mut cluster, leader) = TestCluster::cluster(6, fast_unloading(), 3).await;
+        let (mut cluster, leader) = TestCluster::cluster(6, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         cluster.crash(leader);
         // Only one follower is notified that the node is dead. Its vote request wakes the other follower.
         cluster.groups(followers[0]).node_is_dead(node(leader));
@@ -220,16 +203,16 @@ fn followers_unloaded_from_memory_elect_a_new_leader_when_theirs_dies() {
 #[test]
 fn false_report_of_a_dead_leader_node_causes_no_election() {
     simulate(7, async {
-        let (cluster, leader) = TestCluster::cluster(7, fast_unloading(), 3).await;
+        let (cluster, leader) = TestCluster::cluster(7, quiescing(), 3).await;
         let before = cluster.leadership(leader);
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         followers.iter().for_each(|number| cluster.groups(*number).node_is_dead(node(leader)));
         assert!(followers.iter().all(|number| !cluster.group(*number).knows_leader()));
         wait("the followers to find their leader", || {
             followers.iter().all(|number| cluster.group(*number).knows_leader()).then_some(())
         })
         .await;
-        assert_eq!(wait_for_unloaded_followers(&cluster, leader).await, followers);
+        assert_eq!(quiescent_followers(&cluster, leader).await, followers);
         assert_eq!(cluster.leadership(leader), before);
     });
 }
@@ -238,10 +221,10 @@ fn false_report_of_a_dead_leader_node_causes_no_election() {
 fn follower_restart_does_not_wake_a_quiescent_group() {
     for is_flushed in [true, false] {
         simulate(8, async move {
-            let (mut cluster, leader) = TestCluster::cluster(8, fast_unloading(), 3).await;
+            let (mut cluster, leader) = TestCluster::cluster(8, quiescing(), 3).await;
             cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
             let before = cluster.leadership(leader);
-            let followers = wait_for_unloaded_followers(&cluster, leader).await;
+            let followers = quiescent_followers(&cluster, leader).await;
             if is_flushed {
                 cluster.state(followers[0]).flush();
             }
@@ -253,8 +236,8 @@ fn follower_restart_does_not_wake_a_quiescent_group() {
             // The follower's log was complete, so it reapplies the unflushed entries without waking the other replicas.
             assert_eq!(cluster.state(followers[0]).payloads(), [payload(1)]);
             assert_eq!(cluster.group(leader).activity(), Activity::Quiescent);
-            assert_eq!(cluster.group(followers[1]).activity(), Activity::Unloaded);
-            wait_for_unloaded_followers(&cluster, leader).await;
+            assert_eq!(cluster.group(followers[1]).activity(), Activity::Quiescent);
+            quiescent_followers(&cluster, leader).await;
             assert_eq!(cluster.leadership(leader), before);
         });
     }
@@ -263,21 +246,21 @@ fn follower_restart_does_not_wake_a_quiescent_group() {
 #[test]
 fn restarted_follower_with_missing_entries_catches_up_in_a_quiescent_group() {
     simulate(9, async {
-        let (mut cluster, leader) = TestCluster::cluster(9, fast_unloading(), 3).await;
+        let (mut cluster, leader) = TestCluster::cluster(9, quiescing(), 3).await;
         cluster.group(leader).propose(payload(1)).await.expect("the proposal should commit");
-        let followers = wait_for_unloaded_followers(&cluster, leader).await;
+        let followers = quiescent_followers(&cluster, leader).await;
         let kept = cluster.log(followers[0]).copy();
         cluster.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
         cluster.group(leader).propose(payload(2)).await.expect("the proposal should commit");
         cluster.applied(1..=3, 2).await;
-        wait_for_unloaded_followers(&cluster, leader).await;
+        quiescent_followers(&cluster, leader).await;
         // Roll the follower's log back, as if it had been offline and never received the entry.
         cluster.crash(followers[0]);
         cluster.log(followers[0]).set_back(&kept);
         cluster.boot(followers[0]);
         cluster.open(followers[0]).await;
         cluster.applied(1..=3, 2).await;
-        wait_for_unloaded_followers(&cluster, leader).await;
+        quiescent_followers(&cluster, leader).await;
     });
 }
 
