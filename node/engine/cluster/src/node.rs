@@ -110,7 +110,7 @@ impl Node {
             rows: rows.clone(),
             environment: environment.clone(),
             meters: Meters::new(deps.replica_settings.throttling, replica_metrics.clone()),
-            flushes: Arc::default(),
+            rounds: Arc::default(),
             compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
             cluster_format: Arc::default(),
@@ -220,7 +220,7 @@ impl Node {
     }
 }
 
-/// Signals that the node must stop when the Raft core of any local replica fails.
+/// Signals that the node must stop when any local replica fails.
 async fn propagate_failure(mut died: watch::Receiver<Option<Failure>>, failure: Arc<watch::Sender<Option<String>>>) {
     // A channel error only means that the Raft groups were dropped because the node is closing.
     if let Ok(died) = died.wait_for(Option::is_some).await

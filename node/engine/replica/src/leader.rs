@@ -16,7 +16,7 @@
 mod batch;
 mod evaluation;
 
-use crate::{mailbox::QueuedCommand, shared::Shared};
+use crate::{Rounds, mailbox::QueuedCommand, shared::Shared};
 use batch::Batch;
 use evaluation::{Evaluation, EvaluationOutcome, PendingReply};
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -32,7 +32,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 /// Maximum number of commands that the leader task takes from its command queue at once.
 const BATCH_COMMANDS_MAX: usize = 256;
@@ -45,8 +45,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Leader {
     shared: Arc<Shared>,
     group: Group,
-    /// See [`ReplicaDeps::flushes`](crate::ReplicaDeps::flushes).
-    flushes: Arc<Notify>,
+    rounds: Arc<Rounds>,
     /// Set while this replica evaluates commands as the leader, so that the state machine notifies the leader task of
     /// each applied log entry.
     leads: Arc<AtomicBool>,
@@ -57,8 +56,8 @@ pub(crate) struct Leader {
     /// reused: an entry that the leader gave up on may still be committed, and must not be mistaken for a new entry
     /// with the same number.
     last_assigned: (u64, EntryNumber),
-    /// Entries that are proposed and not yet applied, each with the time of its proposal.
-    proposals: FuturesUnordered<BoxFuture<'static, (Duration, Result<(), ProposeError>)>>,
+    /// Entries that are proposed and not yet applied.
+    proposals: FuturesUnordered<BoxFuture<'static, Proposal>>,
     /// The commands collected for the next Raft log entry.
     batch: Batch<QueuedCommand>,
     /// The clock for expiring remembered command ids. It starts when the replica first leads, because by then the node
@@ -83,10 +82,18 @@ pub(crate) struct Leader {
     began_retired: bool,
 }
 
+/// An entry that has been applied or lost.
+struct Proposal {
+    proposed_at: Duration,
+    /// The number of clients' commands that were evaluated for the entry.
+    commands: usize,
+    outcome: Result<(), ProposeError>,
+}
+
 enum Event {
     Leadership,
     Applied,
-    Proposal(Duration, Result<(), ProposeError>),
+    Proposal(Proposal),
     Confirmed(Box<PendingReply>, bool),
     Commands,
     BatchDue,
@@ -99,7 +106,7 @@ impl Leader {
     pub fn new(
         shared: Arc<Shared>,
         group: Group,
-        flushes: Arc<Notify>,
+        rounds: Arc<Rounds>,
         leads: Arc<AtomicBool>,
         mailbox: mpsc::Receiver<QueuedCommand>,
     ) -> Leader {
@@ -107,7 +114,7 @@ impl Leader {
         Leader {
             shared,
             group,
-            flushes,
+            rounds,
             leads,
             mailbox,
             leadership,
@@ -130,18 +137,20 @@ impl Leader {
         let mut progress = self.shared.progress.subscribe();
         loop {
             let now = self.shared.environment.clock.elapsed();
-            self.reconcile(now);
+            if self.reconcile(now) {
+                self.flush().await;
+            }
             if self.evaluation.is_some() && !self.shared.request_tokens.is_empty() {
                 self.schedule_cleanup();
             }
             let accepts = self.accepts_commands();
             let accepts_new = accepts && self.reading_ahead.len() < READ_AHEAD_MAX;
             let until_cleanup = self.next_cleanup.map_or(Duration::MAX, |at| at.saturating_sub(now));
-            let until_flush = self.batch.time_left(now);
+            let until_flush = self.batch.time_left(&self.rounds, now);
             let event = tokio::select! {
                 biased;
                 changed = self.leadership.changed() => if changed.is_ok() { Event::Leadership } else { Event::Closed },
-                Some((proposed, outcome)) = self.proposals.next() => Event::Proposal(proposed, outcome),
+                Some(proposal) = self.proposals.next() => Event::Proposal(proposal),
                 Some((answer, confirmed)) = self.unconfirmed.next() => Event::Confirmed(answer, confirmed),
                 woken = wait_for(&mut self.waking) => Event::Woken(woken),
                 // Watch the applied log position only while this replica is a new leader that waits for the first entry
@@ -152,30 +161,27 @@ impl Leader {
                     self.batch.commands().push(queued);
                     Event::Commands
                 }
-                count = self.mailbox.recv_many(self.batch.commands(), BATCH_COMMANDS_MAX), if accepts_new =>
-                    if count == 0 { Event::Closed } else { Event::Commands },
+                count = self.mailbox.recv_many(self.batch.commands(), BATCH_COMMANDS_MAX), if accepts_new => {
+                    self.rounds.record_arrivals(count);
+                    if count == 0 { Event::Closed } else { Event::Commands }
+                }
                 () = self.shared.environment.sleep(until_flush.unwrap_or_default()), if until_flush.is_some() =>
                     Event::BatchDue,
-                () = self.flushes.notified(), if until_flush.is_some() => Event::BatchDue,
+                () = self.rounds.started(), if until_flush.is_some() => Event::BatchDue,
                 () = self.shared.environment.sleep(until_cleanup), if self.next_cleanup.is_some() => Event::Cleanup,
             };
             match event {
                 Event::Leadership | Event::Applied => {}
-                Event::Proposal(proposed, outcome) => {
-                    let now = self.shared.environment.clock.elapsed();
-                    self.batch.record_entry_time(now.saturating_sub(proposed));
-                    self.shared.environment.budget.record_commit(now.saturating_sub(proposed), now);
-                    self.on_proposal(outcome);
-                }
+                Event::Proposal(proposal) => self.on_proposal(proposal),
                 Event::Confirmed(answer, confirmed) => self.on_confirmed(*answer, confirmed),
                 Event::Commands if self.is_quiescent() => self.wake(),
                 Event::Commands => {
-                    if self.batch.is_due(now, self.shared.settings.commands_ahead_min) {
-                        self.flush();
+                    if self.batch.commands().len() >= self.shared.settings.commands_ahead_min {
+                        self.flush().await;
                     }
                 }
-                Event::BatchDue => self.flush(),
-                Event::Woken(woken) => self.on_woken(woken),
+                Event::BatchDue => self.flush().await,
+                Event::Woken(woken) => self.on_woken(woken).await,
                 Event::Cleanup => {
                     self.next_cleanup = None;
                     self.advance_low_water_mark();
@@ -189,8 +195,8 @@ impl Leader {
     }
 
     /// Creates or drops the leader's evaluation state, so that `evaluation` is `Some` exactly when this replica may
-    /// evaluate commands. Also flushes the batch of commands if it is due.
-    fn reconcile(&mut self, now: Duration) {
+    /// evaluate commands. Returns whether the batch of commands is due.
+    fn reconcile(&mut self, now: Duration) -> bool {
         let leadership = *self.leadership.borrow();
         if self.evaluation.as_ref().is_some_and(|evaluation| !leadership.leads || evaluation.term() != leadership.term)
         {
@@ -228,15 +234,16 @@ impl Leader {
             self.shared.metering.set_rates(&table, now);
         }
         if self.batch.is_empty() {
-            return;
+            return false;
         }
-        let is_due = match &self.evaluation {
+        match &self.evaluation {
             // This replica is not the leader, so flushing the batch refuses its commands.
             None => !leadership.leads,
-            Some(evaluation) => evaluation.is_idle() && self.batch.set_deadline(now),
-        };
-        if is_due {
-            self.flush();
+            Some(evaluation) if evaluation.is_idle() => {
+                self.batch.start_waiting(now);
+                self.batch.time_left(&self.rounds, now) == Some(Duration::ZERO)
+            }
+            Some(_) => false,
         }
     }
 
@@ -267,10 +274,10 @@ impl Leader {
         self.waking = Some((commands, woken));
     }
 
-    fn on_woken(&mut self, woken: bool) {
+    async fn on_woken(&mut self, woken: bool) {
         let Some((commands, _)) = self.waking.take() else { return };
         if woken {
-            return self.on_commands(commands);
+            return self.on_commands(commands).await;
         }
         for queued in commands {
             queued.answer(Err(Refusal::Unavailable("the quiescent Raft group could not be woken".to_owned())));
@@ -289,12 +296,12 @@ impl Leader {
         }
     }
 
-    fn flush(&mut self) {
+    async fn flush(&mut self) {
         if self.is_draining {
             return;
         }
         let commands = self.batch.take();
-        self.on_commands(commands);
+        self.on_commands(commands).await;
     }
 
     fn schedule_cleanup(&mut self) {
@@ -302,11 +309,17 @@ impl Leader {
         next_cleanup.get_or_insert_with(|| shared.environment.clock.elapsed() + shared.settings.cleanup_interval);
     }
 
-    fn on_commands(&mut self, commands: Vec<QueuedCommand>) {
+    async fn on_commands(&mut self, commands: Vec<QueuedCommand>) {
         self.schedule_cleanup();
         let leader = self.leadership.borrow().leader.map(|(_, node)| node);
         let slice_end = self.shared.environment.clock.elapsed() + self.shared.settings.batch_time_slice;
+        let (mut evaluated, mut has_proposed) = (0, !self.proposals.is_empty());
         for (index, queued) in commands.into_iter().enumerate() {
+            // A proposal wakes the node's Raft driver, and tokio runs a woken task on the same thread. So give way to
+            // it, or all partitions would wait for this evaluation.
+            if std::mem::take(&mut has_proposed) {
+                tokio::task::yield_now().await;
+            }
             let Some(evaluation) = &mut self.evaluation else {
                 queued.answer(Err(Refusal::NotLeader { leader }));
                 continue;
@@ -320,7 +333,7 @@ impl Leader {
             }
             // Never defer the first command of a batch to the next batch, so that every batch makes progress.
             match evaluation.evaluate(&self.shared, queued, if index == 0 { Duration::MAX } else { slice_end }) {
-                EvaluationOutcome::Handled => {}
+                EvaluationOutcome::Handled => evaluated += 1,
                 EvaluationOutcome::NeedsLease(answer) => self.confirm(answer),
                 EvaluationOutcome::NeedsRows(queued) => self.read_ahead(*queued),
                 EvaluationOutcome::Deferred(queued) => {
@@ -329,14 +342,15 @@ impl Leader {
                 }
             }
             if self.evaluation.as_ref().is_some_and(Evaluation::is_entry_full) {
-                self.propose();
+                self.propose(std::mem::take(&mut evaluated));
+                has_proposed = true;
             }
         }
-        self.propose();
+        self.propose(evaluated);
         // The next batch normally starts when an in-flight log entry completes. If no entry is in flight, set a timer
         // for the commands that were deferred to the next batch.
         if !self.batch.is_empty() && self.evaluation.as_ref().is_some_and(Evaluation::is_idle) {
-            self.batch.set_deadline(self.shared.environment.clock.elapsed());
+            self.batch.start_waiting(self.shared.environment.clock.elapsed());
         }
     }
 
@@ -356,17 +370,22 @@ impl Leader {
         }));
     }
 
-    /// Proposes the writes of the evaluated commands as one Raft log entry.
-    fn propose(&mut self) {
+    /// Proposes the writes of the evaluated commands as one Raft log entry. `commands` of them are from clients.
+    fn propose(&mut self, commands: usize) {
         let Some(payload) = self.evaluation.as_mut().and_then(Evaluation::close_entry) else { return };
         self.shared.watchers.announce();
         let proposal = self.group.propose(payload);
-        let proposed = self.shared.environment.clock.elapsed();
-        self.proposals.push(Box::pin(async move { (proposed, proposal.await.map(|_| ())) }));
-        self.flushes.notify_waiters();
+        let proposed_at = self.shared.environment.clock.elapsed();
+        self.proposals
+            .push(Box::pin(async move { Proposal { proposed_at, commands, outcome: proposal.await.map(drop) } }));
+        self.rounds.record_proposal();
     }
 
-    fn on_proposal(&mut self, outcome: Result<(), ProposeError>) {
+    fn on_proposal(&mut self, Proposal { proposed_at, commands, outcome }: Proposal) {
+        let now = self.shared.environment.clock.elapsed();
+        self.batch.record_entry_time(now.saturating_sub(proposed_at));
+        self.shared.environment.budget.record_commit(now.saturating_sub(proposed_at), now);
+        self.rounds.record_completion(commands, now);
         let notices = self.shared.take_notices();
         if let Some(evaluation) = &mut self.evaluation {
             let is_valid = evaluation.on_applied(&notices);
@@ -437,7 +456,7 @@ impl Leader {
             let id = CommandId(self.shared.environment.random.next_u128());
             let start_ts = Timestamp { wall_ms: now_ms, counter: 0, node: 0 };
             evaluation.evaluate_own(&self.shared, id, start_ts, command);
-            self.propose();
+            self.propose(0);
         }
     }
 }

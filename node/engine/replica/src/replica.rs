@@ -1,6 +1,7 @@
 //! The public interface and lifecycle of one replica of a partition.
 
 use crate::{
+    Rounds,
     backlogs::Backlogs,
     bulk_load::{BulkLoad, IngestionLock, SortedRuns},
     claims::{Claim, Claims},
@@ -39,7 +40,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// Timeout of a command that the node itself issues.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,9 +59,7 @@ pub struct ReplicaDeps {
     pub metrics: Arc<Metrics>,
     pub meters: Arc<Meters>,
     pub region_clocks: Arc<RegionClocks>,
-    /// Notified when a replica on this node proposes an entry. The other replicas then flush their batches, so that all
-    /// share one disk sync.
-    pub flushes: Arc<Notify>,
+    pub rounds: Arc<Rounds>,
     /// Held while the space of a removed replica is freed, so that many removals occupy only one thread.
     pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
     /// The total number of request tokens held by the node's replicas.
@@ -128,7 +127,7 @@ impl Replica {
         let group = deps.groups.open(partition, replica, Arc::new(machine)).await?;
         shared.watchers.inherit(&deps.environment, group.cache_lease_remaining());
         let (sender, mailbox) = mpsc::channel(deps.settings.mailbox_commands_max + TRANSACTION_END_SLOTS);
-        let leader = Leader::new(shared.clone(), group.clone(), deps.flushes.clone(), leads, mailbox);
+        let leader = Leader::new(shared.clone(), group.clone(), deps.rounds.clone(), leads, mailbox);
         deps.environment.tasks.spawn("leader", Box::pin(leader.run()));
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));
@@ -204,7 +203,8 @@ impl Replica {
             && read.wait_ms > 0
         {
             let wait = Duration::from_millis(read.wait_ms);
-            return waiting_read::read(&self.shared, &self.group, &request, wait, || self.leadership()).await;
+            // Box this future, so that it does not enlarge the future of every request.
+            return Box::pin(waiting_read::read(&self.shared, &self.group, &request, wait, || self.leadership())).await;
         }
         self.read(request, leadership).await
     }
@@ -212,9 +212,10 @@ impl Replica {
     async fn read(&self, request: Request, leadership: Leadership) -> Result<Reply, Refusal> {
         let shared = &self.shared;
         let table = shared.enforced_table();
+        // Only the token buckets of an enforced table need the time.
+        let now = || if table.is_some() { shared.environment.clock.elapsed() } else { Duration::ZERO };
         if leadership.leads {
-            let now = shared.environment.clock.elapsed();
-            shared.metering.admit(&request, table.as_deref(), now).map_err(Refusal::Throttled)?;
+            shared.metering.admit(&request, table.as_deref(), now()).map_err(Refusal::Throttled)?;
         } else if shared.requires_leader(&request)
             && let Some((_, leader)) = leadership.leader
         {
@@ -224,8 +225,7 @@ impl Replica {
             Consistency::Strong => read::strong(shared, &self.group, &request, leadership).await,
             Consistency::Eventual => read::eventual(shared, &self.group, &request, leadership).await,
         };
-        let now = shared.environment.clock.elapsed();
-        shared.metering.charge(&request, &outcome, table.as_deref(), now).map_err(Refusal::Throttled)?;
+        shared.metering.charge(&request, &outcome, table.as_deref(), now()).map_err(Refusal::Throttled)?;
         if request.consistency == Consistency::Strong {
             shared.watchers.wait_for_caches(&shared.environment, WaitPolicy::WritesAndReads).await;
         }

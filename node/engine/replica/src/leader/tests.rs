@@ -50,7 +50,9 @@ async fn leader_evaluates_commands_only_after_applying_an_entry_of_its_own_term(
     leader.batch.commands().push(command);
     for (leads, outcome) in [(true, None), (false, Some(Err(Refusal::NotLeader { leader: Some(NodeId(9)) })))] {
         leadership.send_modify(|leadership| (leadership.term, leadership.leads) = (8, leads));
-        leader.reconcile(Duration::ZERO);
+        if leader.reconcile(Duration::ZERO) {
+            leader.flush().await;
+        }
         assert_eq!(
             reply.try_recv().ok(),
             outcome,

@@ -188,7 +188,7 @@ impl Node {
             meters: Meters::new(setup.replicas.throttling, metrics.clone()),
             metrics,
             region_clocks: Arc::default(),
-            flushes: Arc::default(),
+            rounds: Arc::default(),
             compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
             cluster_format: Arc::default(),
