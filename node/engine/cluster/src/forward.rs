@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Replies up to this size do not count against the memory budget. Their total is bounded by the limit on concurrent
 /// calls per link.
@@ -173,7 +173,10 @@ impl Handler for ForwardHandler {
             let outcome = match host.replica(forwarded.partition) {
                 Some(_) if is_over_budget && permit.is_none() => Err(Refusal::Overloaded),
                 Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
-                Some(replica) => return Ok(replies.read(&host, &replica, request).await),
+                Some(replica) if matches!(*request.command, Command::Get(_) | Command::GetDecision(_)) => {
+                    return Ok(replies.read(&host, &replica, request).await);
+                }
+                Some(replica) => return replies.read_in_own_task(host.clone(), replica, request).await,
                 None => Err(Refusal::NotLeader { leader: None }),
             };
             Ok(codec::encode_outcome(&outcome).into())
@@ -237,6 +240,19 @@ impl ReplyMemory {
             }
         };
         Bytes::from_owner(ReservedReply { reply, _permit: permit })
+    }
+
+    /// Executes a read that may take long, such as a page of a Scan. It needs its own task, because the transport runs
+    /// several forwarded commands on the calling one.
+    async fn read_in_own_task(self, host: Arc<Host>, replica: Arc<Replica>, request: Request) -> Result<Bytes, String> {
+        let (sender, reply) = oneshot::channel();
+        let tasks = host.deps.environment.tasks.clone();
+        let read = async move {
+            // Sending fails only if the caller has stopped waiting.
+            let _ = sender.send(self.read(&host, &replica, request).await);
+        };
+        tasks.spawn("forwarded read", Box::pin(read));
+        reply.await.map_err(|_| "the read panicked or the node is stopping".to_owned())
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! All attempts of a command have the same id, so the command is applied at most once.
 
+mod command_ids;
 mod target;
 
 pub(crate) use target::Target;
@@ -46,6 +47,7 @@ pub(crate) struct Router {
     pub start_ts_clock: StartTsClock,
     pub forwarder: Forwarder,
     successors: target::KnownSuccessors,
+    command_ids: command_ids::CommandIds,
 }
 
 /// The state that all attempts of one command share.
@@ -88,7 +90,8 @@ impl Router {
         let client = host.client.clone();
         let forwarder = Forwarder::new(client.network.clone(), client.environment.clone());
         let (leaders, start_ts_clock, successors) = Default::default();
-        Router { host, client, metrics, leaders, start_ts_clock, forwarder, successors }
+        let command_ids = command_ids::CommandIds::new(&*client.environment.random);
+        Router { host, client, metrics, leaders, start_ts_clock, forwarder, successors, command_ids }
     }
 
     fn elapsed(&self) -> Duration {
@@ -112,14 +115,13 @@ impl Router {
         start_ts: Option<Timestamp>,
         deadline: Deadline,
     ) -> Attempts {
-        let environment = &self.client.environment;
         let deadline = match command {
             Command::CheckCapacity(_) => deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_TIMEOUT)),
             _ => deadline,
         };
         Attempts {
             // Reads need no command id, because partitions deduplicate only writes.
-            id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
+            id: if command.is_write() { self.command_ids.issue() } else { CommandId::default() },
             start_ts: start_ts.unwrap_or_else(|| self.new_start_ts()),
             may_renew_start_ts: start_ts.is_none(),
             latest: Attempt::First,
@@ -254,10 +256,11 @@ impl Router {
             let serves = attempts.consistency == Consistency::Eventual
                 && attempts.tries == 0
                 && !self.host.deps.meters.enforces();
-            if serves || own.leadership().leads {
+            let leadership = own.leadership();
+            if serves || leadership.leads {
                 return self.host.node;
             }
-            if let Some((_, leader)) = own.leadership().leader
+            if let Some((_, leader)) = leadership.leader
                 && attempts.tries.is_multiple_of(2)
             {
                 return leader;
@@ -295,21 +298,18 @@ impl Router {
         command: &Arc<Command>,
         attempts: &Attempts,
     ) -> Result<Reply, Refusal> {
-        let total_left = attempts.deadline.0.saturating_sub(self.elapsed());
+        let now = self.elapsed();
+        let total_left = attempts.deadline.0.saturating_sub(now);
         if total_left.is_zero() {
             return Err(Refusal::DeadlinePassed);
         }
         let left = total_left.min(self.host.settings.attempt_timeout);
         let request = Request {
-            id: if stator_mutants::is(Mutant::NewIdForEachAttempt) {
-                CommandId(self.client.environment.random.next_u128())
-            } else {
-                attempts.id
-            },
+            id: if stator_mutants::is(Mutant::NewIdForEachAttempt) { self.command_ids.issue() } else { attempts.id },
             start_ts: attempts.start_ts,
             attempt: attempts.latest,
             epoch: partition.epoch,
-            deadline: self.elapsed() + left,
+            deadline: now + left,
             consistency: match stator_mutants::is(Mutant::StrongAsEventual) {
                 true => Consistency::Eventual,
                 false => attempts.consistency,

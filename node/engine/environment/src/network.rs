@@ -49,8 +49,11 @@ pub enum NetworkError {
 
 /// Handles the incoming messages of one [`Service`].
 pub trait Handler: Send + Sync + 'static {
-    /// Handles one message from node `from` and returns the response. Runs as its own task. The caller's deadline has
-    /// already been checked when it starts.
+    /// Handles one message from node `from` and returns the response. The caller's deadline has already been checked
+    /// when it starts.
+    ///
+    /// It runs as its own task, except that small [`Service::Forward`] messages that arrive together may share one. The
+    /// handler of that service must therefore move long computations to another task.
     fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 

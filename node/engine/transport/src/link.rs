@@ -19,7 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use stator_environment::NetworkError;
 use stator_item::NodeId;
 use stator_proto::link::{Batch, Frame, frame::Kind, link_client::LinkClient};
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -45,7 +45,7 @@ impl Link {
             batch_bytes_max: limits.batch_bytes_max,
         };
         let clock = local.environment.clock.clone();
-        let (queue, batches) = queue(bounds, clock, local.metrics.lane(lane).clone());
+        let (queue, batches) = queue(bounds, lane, clock, local.metrics.lane(lane).clone());
         let pending = Arc::new(PendingCalls::default());
         let stop = local.stop.child_token();
         let run = LinkTask {
@@ -193,11 +193,13 @@ impl LinkTask {
     /// Delivers responses to their callers until the link closes. Returns the reason why it closed.
     async fn receive(&self, mut incoming: Streaming<Batch>, session: Session) -> String {
         let metrics = self.local.metrics.lane(self.lane);
+        let mut stopped = pin!(self.stop.cancelled());
+        let mut revoked = pin!(session.revoked.cancelled());
         loop {
             let received = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return "the link was closed by this node".to_owned(),
-                () = session.revoked.cancelled() => return "the node has restarted or was removed".to_owned(),
+                () = &mut stopped => return "the link was closed by this node".to_owned(),
+                () = &mut revoked => return "the node has restarted or was removed".to_owned(),
                 received = incoming.message() => received,
             };
             match received {

@@ -7,6 +7,7 @@
 //! - A request whose deadline has passed is not started.
 //! - At most `handlers_max` handlers run per link. Further requests wait at the caller.
 //! - A started handler runs to completion, even if the link closes.
+//! - A handler that waits or panics does not affect the other requests of its batch.
 
 use crate::{
     hello::{Caller, HandshakeError, PROBE_LANE},
@@ -19,16 +20,24 @@ use crate::{
     queue::{Queue, QueueBounds, queue},
 };
 use bytes::Bytes;
-use futures::{Stream, StreamExt, future, stream};
+use futures::{FutureExt, Stream, StreamExt, future, stream};
+use stator_environment::Service;
 use stator_item::NodeId;
 use stator_proto::link::{Batch, Frame, frame::Kind, link_server};
 use std::{
-    pin::Pin,
+    mem,
+    panic::AssertUnwindSafe,
+    pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
+
+/// Maximum number of requests that share a task. It is small, so that a large batch still uses several threads.
+const SHARED_TASK_REQUESTS_MAX: usize = 8;
+/// A larger request gets its own task, because decoding it would delay the others.
+const SHARED_TASK_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Implements the gRPC `Link` service, which serves calls from other nodes of the cluster.
 pub(crate) struct LinkService {
@@ -97,7 +106,7 @@ impl link_server::Link for LinkService {
             batch_bytes_max: local.limits.batch_bytes_max,
         };
         let clock = local.environment.clock.clone();
-        let (answers, batches) = queue(bounds, clock, local.metrics.lane(lane).clone());
+        let (answers, batches) = queue(bounds, lane, clock, local.metrics.lane(lane).clone());
         let permits = Arc::new(Semaphore::new(handlers_max));
         let receive = ReceiveTask { local: local.clone(), from, lane, answers, permits, session };
         local.environment.tasks.spawn("answer link", Box::pin(receive.run(incoming)));
@@ -144,18 +153,18 @@ struct ReceiveTask {
 
 impl ReceiveTask {
     async fn run(self, mut incoming: Streaming<Batch>) {
-        let closed = || async {
+        let mut closed = pin!(async {
             tokio::select! {
                 biased;
                 () = self.session.revoked.cancelled() => {}
                 () = self.local.stop.cancelled() => {}
             }
-        };
+        });
         let metrics = self.local.metrics.lane(self.lane);
         loop {
             let received = tokio::select! {
                 biased;
-                () = closed() => return,
+                () = &mut closed => return,
                 received = incoming.message() => received,
             };
             // Stop reading when the caller closes the link for any reason. Requests already received are still handled,
@@ -166,30 +175,76 @@ impl ReceiveTask {
             let bytes = detach_small_bodies(&mut batch.frames);
             metrics.received_bytes.inc_by(bytes as u64);
             metrics.received_frames.inc_by(batch.frames.len() as u64);
+            let mut sharing = Vec::new();
             for frame in batch.frames {
-                let permit = tokio::select! {
-                    biased;
-                    () = closed() => return,
-                    permit = self.permits.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+                let permit = if let Ok(permit) = self.permits.clone().try_acquire_owned() {
+                    permit
+                } else {
+                    // Start the collected requests before waiting, because they may hold all the permits.
+                    self.spawn_handlers(mem::take(&mut sharing));
+                    tokio::select! {
+                        biased;
+                        () = &mut closed => return,
+                        permit = self.permits.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+                    }
                 };
-                self.spawn_handler(frame, arrived, permit);
+                let request = AdmittedRequest { frame, arrived, permit };
+                if request.may_share_task() {
+                    sharing.push(request);
+                } else {
+                    self.spawn_handlers(vec![request]);
+                }
+                if sharing.len() == SHARED_TASK_REQUESTS_MAX {
+                    self.spawn_handlers(mem::take(&mut sharing));
+                }
             }
+            self.spawn_handlers(sharing);
         }
     }
 
-    /// Spawns the task that handles one request.
-    fn spawn_handler(&self, frame: Frame, arrived: Duration, permit: OwnedSemaphorePermit) {
+    /// Spawns one task that handles these requests concurrently. Each response is queued as soon as it is ready.
+    fn spawn_handlers(&self, requests: Vec<AdmittedRequest>) {
+        if requests.is_empty() {
+            return;
+        }
         let (local, answers, from) = (self.local.clone(), self.answers.clone(), self.from);
         let work = async move {
-            let call = frame.call;
-            // Skip a request whose deadline passed while it was queued, because the caller is no longer waiting.
-            if local.environment.clock.elapsed() < arrived.saturating_add(Duration::from_millis(frame.deadline_ms)) {
-                let answer = answer(&local, from, frame).await;
-                answers.push(response_frame(call, answer)).await;
-            }
-            drop(permit);
+            // The panic hook logs a panic, and the call then times out.
+            let responding = future::join_all(
+                requests
+                    .into_iter()
+                    .map(|request| AssertUnwindSafe(request.respond(&local, from, &answers)).catch_unwind()),
+            );
+            responding.await;
         };
         self.local.environment.tasks.spawn("answer", Box::pin(work));
+    }
+}
+
+/// A received request that counts against the link's limit on concurrent handlers.
+struct AdmittedRequest {
+    frame: Frame,
+    /// The monotonic time at which the request's batch arrived.
+    arrived: Duration,
+    permit: OwnedSemaphorePermit,
+}
+
+impl AdmittedRequest {
+    /// Small forwarded commands share a task. This saves spawns and thread wakeups, and the responses that are ready at
+    /// once go back in one batch.
+    fn may_share_task(&self) -> bool {
+        self.frame.service == Service::Forward as u32 && self.frame.body.len() <= SHARED_TASK_BODY_BYTES_MAX
+    }
+
+    async fn respond(self, local: &LocalNode, from: NodeId, answers: &Queue) {
+        let AdmittedRequest { frame, arrived, permit } = self;
+        let call = frame.call;
+        // Skip a request whose deadline passed while it was queued, because the caller is no longer waiting.
+        if local.environment.clock.elapsed() < arrived.saturating_add(Duration::from_millis(frame.deadline_ms)) {
+            let answer = answer(local, from, frame).await;
+            answers.push(response_frame(call, answer)).await;
+        }
+        drop(permit);
     }
 }
 

@@ -3,10 +3,11 @@
 //! The queue is bounded in frames and bytes, and preserves order. All queued frames are sent as one batch, up to the
 //! maximum batch size. A request whose deadline passes in the queue is not sent.
 //!
-//! Each batch has a fixed cost of two flushes, two system calls and four task wakeups. So the queue yields once before
-//! it builds a batch, which lets other ready tasks add frames. If no other task is ready, yielding costs a microsecond.
+//! Each batch has a fixed cost of two flushes, two system calls and four task wakeups. So the queue of forwarded
+//! commands yields once before it builds a batch, which lets other ready tasks add frames. The other lanes send at
+//! once, because their senders already combine messages.
 
-use crate::metrics::LaneMetrics;
+use crate::{lane::Lane, metrics::LaneMetrics};
 use futures::Stream;
 use stator_environment::Clock;
 use stator_proto::link::{Batch, Frame};
@@ -50,6 +51,7 @@ pub(crate) struct Batches {
     receiver: mpsc::Receiver<QueuedFrame>,
     bytes: Arc<AtomicUsize>,
     batch_bytes_max: usize,
+    lane: Lane,
     clock: Arc<dyn Clock>,
     metrics: LaneMetrics,
     /// Whether the stream has already yielded to other tasks, to let them add frames to the next batch.
@@ -64,11 +66,14 @@ pub(crate) struct QueueBounds {
 }
 
 /// Creates a send queue, and returns its producer and consumer sides.
-pub(crate) fn queue(bounds: QueueBounds, clock: Arc<dyn Clock>, metrics: LaneMetrics) -> (Queue, Batches) {
+pub(crate) fn queue(bounds: QueueBounds, lane: Lane, clock: Arc<dyn Clock>, metrics: LaneMetrics) -> (Queue, Batches) {
     let (sender, receiver) = mpsc::channel(bounds.frames_max.max(1));
     let bytes = Arc::new(AtomicUsize::new(0));
     let queue = Queue { sender, bytes: bytes.clone(), bytes_max: bounds.bytes_max };
-    (queue, Batches { receiver, bytes, batch_bytes_max: bounds.batch_bytes_max, clock, metrics, has_yielded: false })
+    (
+        queue,
+        Batches { receiver, bytes, batch_bytes_max: bounds.batch_bytes_max, lane, clock, metrics, has_yielded: false },
+    )
 }
 
 impl Queue {
@@ -122,7 +127,7 @@ impl Stream for Batches {
     type Item = Batch;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Batch>> {
-        if !self.has_yielded && !self.receiver.is_empty() {
+        if self.lane == Lane::Forward && !self.has_yielded && !self.receiver.is_empty() {
             self.has_yielded = true;
             context.waker().wake_by_ref();
             return Poll::Pending;

@@ -31,6 +31,40 @@ async fn concurrent_calls_are_batched() {
     assert_eq!(two.network.local.metrics.lane(Lane::Forward).sent_frames.get(), 10_000);
 }
 
+/// Runs on one thread, so that the three requests arrive in one batch.
+#[tokio::test]
+async fn request_is_answered_although_others_of_its_batch_panic_or_wait() {
+    struct FaultyHandler;
+    impl Handler for FaultyHandler {
+        fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+            Box::pin(async move {
+                assert_ne!(body, "panic", "deliberate panic to test that it is contained");
+                if body == "wait" {
+                    std::future::pending::<()>().await;
+                }
+                Ok(body)
+            })
+        }
+    }
+    let (one, two) = pair(Spec::node(1), Spec::node(2)).await;
+    two.network.serve(Service::Forward, Arc::new(FaultyHandler));
+    tokio::select! {
+        biased;
+        answer = one.call(2, "panic") => panic!("the panicking handler should not respond: {answer:?}"),
+        answer = one.call(2, "wait") => panic!("the waiting handler should not respond: {answer:?}"),
+        answer = one.call(2, "echo") => assert_eq!(answer, Ok(Bytes::from("echo"))),
+    }
+}
+
+/// Runs on one thread, so that the requests arrive in one batch.
+#[tokio::test]
+async fn batch_with_more_requests_than_the_handler_limit_is_answered() {
+    let limits = Limits { handlers_max: 3, ..Limits::default() };
+    let (one, _two) = pair(Spec::node(1), Spec { limits, ..Spec::node(2) }).await;
+    let answers = join_all((0..10).map(|_| one.call(2, "hello"))).await;
+    assert_eq!(answers, vec![Ok(Bytes::from("hello")); 10]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn call_fails_on_missing_handler_handler_error_oversized_body_or_unknown_address() {
     struct RefusingHandler;
