@@ -1,9 +1,11 @@
 //! Authenticates requests by verifying their signatures against long-term access keys and temporary credentials.
 
 mod principals;
+mod signature_cache;
 
 pub(crate) use principals::{CredentialKind, Principal};
 pub use principals::{OpenSession, Session};
+pub(crate) use signature_cache::SignatureCache;
 
 use crate::settings::Authentication;
 use http::request;
@@ -48,8 +50,15 @@ pub struct Authenticated {
 
 /// A request whose headers name a valid credential, but whose signature has not been verified yet.
 pub(crate) struct Claim<'h> {
-    signature: sigv4::Claim<'h>,
+    signature: Signature<'h>,
     principal: Arc<Principal>,
+}
+
+enum Signature<'h> {
+    /// The headers match those in the connection's cache.
+    Cached(sigv4::CachedClaim<'h>),
+    /// The headers were parsed. They replace the cached ones once the signature is verified.
+    Parsed(Box<sigv4::Claim<'h>>, Option<&'h SignatureCache>),
 }
 
 /// Verifies the Signature Version 4 of requests.
@@ -89,18 +98,26 @@ impl Authenticator {
     }
 
     /// Returns the credential that the request claims, or `None` if authentication is disabled. Checks everything
-    /// except the signature, which needs the body.
+    /// except the signature, which needs the body. `cache` belongs to the request's connection, if it has one.
     pub(crate) fn claim<'h>(
         &self,
         head: &'h request::Parts,
         headers: &'h [(&'h str, &'h [u8])],
         signing_name: &str,
+        cache: Option<&'h SignatureCache>,
     ) -> Result<Option<Claim<'h>>, Error> {
         if self.authentication == Authentication::Anyone {
             return Ok(None);
         }
-        let lookup = Lookup::new(self);
-        let signature = sigv4::claim(&without_body(head, headers), signing_name, &lookup, lookup.now())?;
+        let (lookup, request) = (Lookup::new(self), without_body(head, headers));
+        if let Some((cached, principal)) = cache.and_then(SignatureCache::get)
+            && let Some(claim) = cached.claim(&request, signing_name, lookup.now())
+            && principal.is_current(&self.tables.catalog(), lookup.now_ms)
+        {
+            return Ok(Some(Claim { signature: Signature::Cached(claim), principal }));
+        }
+        let claim = sigv4::claim(&request, signing_name, &lookup, lookup.now())?;
+        let signature = Signature::Parsed(Box::new(claim), cache);
         Ok(Some(Claim { signature, principal: lookup.into_principal()? }))
     }
 
@@ -109,8 +126,19 @@ impl Authenticator {
     pub(crate) fn verify_signature(&self, claim: Option<Claim<'_>>, body: &[u8]) -> Result<Sender, Error> {
         let Some(Claim { signature, principal }) = claim else { return Ok(Sender::Anyone) };
         let lookup = Lookup::new(self);
-        let caller = signature.verify_signature(body, &lookup)?;
-        self.current_sender(caller, principal, lookup.now_ms)
+        let (caller, to_cache) = match signature {
+            Signature::Cached(claim) => (claim.verify_signature(body)?, None),
+            Signature::Parsed(claim, None) => (claim.verify_signature(body, &lookup)?, None),
+            Signature::Parsed(claim, Some(cache)) => {
+                let (caller, headers) = claim.verify_and_cache(body, &lookup)?;
+                (caller, Some(cache).zip(headers))
+            }
+        };
+        let sender = self.current_sender(caller, principal, lookup.now_ms)?;
+        if let (Some((cache, headers)), Sender::Signed(signed)) = (to_cache, &sender) {
+            cache.set(headers, &signed.principal);
+        }
+        Ok(sender)
     }
 
     /// Authenticates a connection of a protocol that signs once per connection. Pass the result to

@@ -3,7 +3,10 @@
 //!
 //! The rules are those of [`stator_policy::decide`]. Everything that a decision needs is in this node's catalog.
 
+mod decisions;
 mod fields;
+
+pub(crate) use decisions::{DECISIONS_BYTES_MAX, DecisionCache};
 
 use crate::{
     authentication::{CredentialKind, Principal, Sender},
@@ -347,7 +350,7 @@ impl Call<'_> {
     ) -> Result<Option<Denied>, Error> {
         let signer = self.signer()?;
         self.is_decided.store(true, Ordering::Relaxed);
-        let Some(Principal { identity, is_root, owner, .. }) = signer else { return Ok(None) };
+        let Some(Principal { identity, is_root, owner, decisions, .. }) = signer else { return Ok(None) };
         let catalog = self.gateway.tables.catalog();
         let stored = resource.policy(&catalog);
         if *is_root && (stored.is_none() || resource.exempts_root(action)) {
@@ -357,7 +360,7 @@ impl Call<'_> {
         let arn = resource.arn(owner);
         let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: action.service == "iam" };
         let request = self.policy_request(&identity.caller, action, &arn, owner, &context);
-        let Err(denial) = decide(&request, &identity.permissions, policy.as_deref()) else { return Ok(None) };
+        let Err(denial) = decisions.decide(&request, &identity.permissions, policy.as_deref()) else { return Ok(None) };
         let message = denial_message(denial, &identity.permissions, &request);
         Ok(Some(Denied { arn, message }))
     }

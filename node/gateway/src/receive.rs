@@ -71,7 +71,7 @@ impl Gateway {
             true => Err((self.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)),
             // An isolated node may not know a new key, so it tells the client to retry instead.
             false => {
-                let claim = self.authenticator.claim(head, &headers, signing_name);
+                let claim = self.authenticator.claim(head, &headers, signing_name, Some(&client.signature_cache));
                 claim.map_err(|error| self.check_not_isolated().err().unwrap_or(error))
             }
         };
@@ -154,7 +154,7 @@ impl Gateway {
     pub fn receive_complete(&self, head: &request::Parts, body: Bytes, signing_name: &str) -> ReceivedRequest {
         let received_at = self.environment.clock.elapsed();
         let headers = self.authenticator.headers(head);
-        let claim = self.authenticator.claim(head, &headers, signing_name);
+        let claim = self.authenticator.claim(head, &headers, signing_name, None);
         let outcome = claim.and_then(|claim| {
             let admitted = self.admit_signed(claim, (body, Reservation::empty(&self.bodies)), None)?;
             self.decode(admitted, &head.headers, BODY_BYTES_MAX)

@@ -7,6 +7,7 @@
 
 use crate::{
     admission::{Budget, Permit},
+    authentication::SignatureCache,
     authorization::Peer,
     metrics::{ConnectionMetrics, UnauthenticatedLimit},
     settings::Settings,
@@ -103,6 +104,7 @@ impl UnauthenticatedConnections {
             requests: RequestCounts::default(),
             unsent_bytes: AtomicUsize::new(0),
             close_watch: CloseWatch::default(),
+            signature_cache: SignatureCache::default(),
         })
     }
 
@@ -186,6 +188,7 @@ pub struct ClientConnection {
     /// The memory held by unsent replies. Tracked only while the connection is unauthenticated.
     unsent_bytes: AtomicUsize,
     pub(crate) close_watch: CloseWatch,
+    pub(crate) signature_cache: SignatureCache,
 }
 
 impl ClientConnection {

@@ -10,15 +10,18 @@
 //!
 //! This module uses no clock and no sockets. Its running time is linear in the size of the request.
 
+mod cached;
 mod canonical;
 mod claims;
 mod date;
 mod detached;
+mod incremental;
 mod signer;
 mod signing_key;
 #[cfg(test)]
 mod tests;
 
+pub use cached::{CachedClaim, CachedHeaders};
 pub use detached::{DetachedSignature, authorize_connection};
 pub use signer::{Signer, SignerHeaders};
 pub use signing_key::{SigningKey, SigningKeyCache};
@@ -105,9 +108,14 @@ pub trait Keyring {
 
 /// Compares two session tokens in a time that depends only on their lengths.
 pub fn is_same_token(left: &str, right: &str) -> bool {
+    is_same_secret(left.as_bytes(), right.as_bytes())
+}
+
+/// Compares two byte strings in a time that depends only on their lengths.
+fn is_same_secret(left: &[u8], right: &[u8]) -> bool {
     // Compare eight bytes at a time, because a token has up to some thousand bytes and is compared for each request.
-    let (left_words, left_rest) = left.as_bytes().as_chunks::<8>();
-    let (right_words, right_rest) = right.as_bytes().as_chunks::<8>();
+    let (left_words, left_rest) = left.as_chunks::<8>();
+    let (right_words, right_rest) = right.as_chunks::<8>();
     let words = left_words.iter().zip(right_words);
     let difference =
         words.fold(0u64, |all, (left, right)| all | (u64::from_ne_bytes(*left) ^ u64::from_ne_bytes(*right)));
@@ -197,7 +205,7 @@ fn claim_of<'a>(
     keyring: &dyn Keyring,
     now: Now,
 ) -> Result<Claim<'a>, Error> {
-    check_time(&claims, now)?;
+    check_time(claims.form, (&claims.date_text, claims.date_ms), now)?;
     let access_key = claims.scope().access_key;
     let credential = match claims.session_token.as_deref() {
         Some(token) => keyring.session_credential(access_key, token)?,
@@ -227,6 +235,11 @@ impl Claim<'_> {
 
     /// Verifies the signature over the request with `body`, and returns the authenticated sender.
     pub fn verify_signature(&self, body: &[u8], keyring: &dyn Keyring) -> Result<Caller, Error> {
+        self.verify_with_key(body, keyring).map(|(caller, _)| caller)
+    }
+
+    /// Like [`Claim::verify_signature`], and also returns the signing key.
+    fn verify_with_key(&self, body: &[u8], keyring: &dyn Keyring) -> Result<(Caller, SigningKey), Error> {
         let Claim { head, claims, credential } = self;
         let (scope, secret) = (claims.scope(), &credential.secret);
         let cached = keyring.cached_signing_key(&claims.credential, secret);
@@ -235,19 +248,24 @@ impl Claim<'_> {
         let request = SignedRequest { body, ..*head };
         let text =
             canonical::string_to_sign(&request, &claims.signed_headers, scope.text, &claims.date_text, claims.form);
-        if !bool::from(key.sign(&text).as_bytes().ct_eq(claims.signature.as_bytes())) {
-            return Err(Error::InvalidSignature(
-                "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
-                 Access Key and signing method. Consult the service documentation for details."
-                    .into(),
-            ));
-        }
+        check_signature(key.sign(&text).as_bytes(), claims.signature.as_bytes())?;
         if is_new {
-            keyring.cache_signing_key(&claims.credential, secret, key);
+            keyring.cache_signing_key(&claims.credential, secret, key.clone());
         }
         let region = SigningRegion::new(scope.region).ok_or_else(|| invalid_region(scope.region))?;
-        Ok(Caller { access_key: scope.access_key.to_owned(), region })
+        Ok((Caller { access_key: scope.access_key.to_owned(), region }, key))
     }
+}
+
+fn check_signature(expected: &[u8], sent: &[u8]) -> Result<(), Error> {
+    if is_same_secret(expected, sent) {
+        return Ok(());
+    }
+    Err(Error::InvalidSignature(
+        "The request signature we calculated does not match the signature you provided. Check your AWS Secret Access \
+         Key and signing method. Consult the service documentation for details."
+            .into(),
+    ))
 }
 
 fn invalid_region(region: &str) -> Error {
@@ -295,20 +313,20 @@ fn check_signed_headers(request: &SignedRequest<'_>, claims: &Claims<'_>) -> Res
     Ok(())
 }
 
-fn check_time(claims: &Claims<'_>, now: Now) -> Result<(), Error> {
-    let valid_ms = match claims.form {
+/// Checks the signing time, which is given as text and in milliseconds since the Unix epoch.
+fn check_time(form: Form, (signed, signed_ms): (&str, u64), now: Now) -> Result<(), Error> {
+    let valid_ms = match form {
         Form::Query { expires_s: Some(expires_s) } => expires_s.saturating_mul(1_000),
         Form::Query { expires_s: None } | Form::Header => now.skew_ms,
     };
-    let signed = &claims.date_text;
     let at = |ms: u64| date::basic(ms);
-    if claims.date_ms.saturating_add(valid_ms) < now.ms {
+    if signed_ms.saturating_add(valid_ms) < now.ms {
         let (oldest, now_text, minutes) = (at(now.ms.saturating_sub(valid_ms)), at(now.ms), valid_ms / 60_000);
         return Err(Error::InvalidSignature(format!(
             "Signature expired: {signed} is now earlier than {oldest} ({now_text} - {minutes} min.)"
         )));
     }
-    if claims.date_ms > now.ms.saturating_add(now.skew_ms) {
+    if signed_ms > now.ms.saturating_add(now.skew_ms) {
         let (latest, now_text, minutes) = (at(now.ms.saturating_add(now.skew_ms)), at(now.ms), now.skew_ms / 60_000);
         return Err(Error::InvalidSignature(format!(
             "Signature not yet current: {signed} is still later than {latest} ({now_text} + {minutes} min.)"

@@ -3,7 +3,7 @@
 //! Source: IAM User Guide, "Policy evaluation logic" for a single account, and "Troubleshoot access denied error
 //! messages".
 
-use crate::{Kind, Policy, Request, principals::Grantee, request::Evaluation};
+use crate::{Kind, Policy, Request, principals::Grantee, request::Evaluation, statement::Statement};
 use std::sync::Arc;
 
 /// A policy, with the name under which explanations list it.
@@ -110,27 +110,39 @@ pub(crate) fn decide_in(
     permissions: &Permissions,
     resource_policy: Option<&Policy>,
 ) -> Result<(), Denial> {
-    let decision = combine(evaluation, permissions, resource_policy);
+    let layers = permissions.layers().map(|(layer, policies)| {
+        (layer, policies.map(|policies| policies.iter().flat_map(|named| all_statements(&named.policy))))
+    });
+    decide_layers(evaluation, layers, resource_policy)
+}
+
+/// Decides a request with the statements of each of the caller's [layers](Permissions::layers).
+pub(crate) fn decide_layers<'p>(
+    evaluation: &Evaluation<'_>,
+    layers: [(Layer, Option<impl Iterator<Item = Candidate<'p>>>); 3],
+    resource_policy: Option<&Policy>,
+) -> Result<(), Denial> {
+    let decision = combine(evaluation, layers, resource_policy);
     // A `Deny` may have been missed after the budget ran out. As in IAM, an error is an implicit deny.
     if evaluation.budget.is_exhausted() { Err(Denial::Implicit(Layer::Identity)) } else { decision }
 }
 
-fn combine(
+fn combine<'p>(
     evaluation: &Evaluation<'_>,
-    permissions: &Permissions,
+    layers: [(Layer, Option<impl Iterator<Item = Candidate<'p>>>); 3],
     resource_policy: Option<&Policy>,
 ) -> Result<(), Denial> {
     // For each of the caller's layers, the denial that results unless the resource's policy makes up for it.
     let mut implicit = [None; 3];
-    for (denial, (layer, policies)) in implicit.iter_mut().zip(permissions.layers()) {
-        let Some(policies) = policies else { continue };
-        let grantee = evaluate_layer(evaluation, layer, policies.iter().map(|named| &*named.policy))?;
+    for (denial, (layer, candidates)) in implicit.iter_mut().zip(layers) {
+        let Some(candidates) = candidates else { continue };
+        let grantee = evaluate_layer(evaluation, layer, candidates)?;
         *denial = grantee.is_none().then_some(Denial::Implicit(layer));
     }
     let (caller, mut grantee) = (evaluation.request.caller, None);
     if let Some(policy) = resource_policy {
         let layer = Layer::of_resource_policy(policy);
-        grantee = evaluate_layer(evaluation, layer, [policy])?;
+        grantee = evaluate_layer(evaluation, layer, all_statements(policy))?;
         if grantee.is_none() && (layer == Layer::Trust || !caller.is_in_account()) {
             return Err(Denial::Implicit(layer));
         }
@@ -149,17 +161,39 @@ fn combine(
 fn evaluate_layer<'p>(
     evaluation: &Evaluation<'_>,
     layer: Layer,
-    policies: impl IntoIterator<Item = &'p Policy>,
+    candidates: impl Iterator<Item = Candidate<'p>>,
 ) -> Result<Option<Grantee>, Denial> {
     let mut grantee = None;
-    for statement in policies.into_iter().flat_map(|policy| &policy.statements) {
-        if !statement.is_allow {
-            if statement.evaluate(evaluation).is_some() {
+    for candidate in candidates {
+        if !candidate.statement.is_allow {
+            if candidate.evaluate(evaluation).is_some() {
                 return Err(Denial::Explicit(layer));
             }
         } else if grantee != Some(Grantee::Caller) {
-            grantee = grantee.max(statement.evaluate(evaluation));
+            grantee = grantee.max(candidate.evaluate(evaluation));
         }
     }
     Ok(grantee)
+}
+
+/// A statement that may apply to the request.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate<'p> {
+    pub(crate) statement: &'p Statement,
+    /// Whether the statement is known to cover the caller, the action and the resource.
+    pub(crate) is_matched: bool,
+}
+
+impl Candidate<'_> {
+    fn evaluate(self, evaluation: &Evaluation<'_>) -> Option<Grantee> {
+        if self.is_matched {
+            self.statement.conditions_hold(evaluation).then_some(Grantee::Caller)
+        } else {
+            self.statement.evaluate(evaluation)
+        }
+    }
+}
+
+fn all_statements(policy: &Policy) -> impl Iterator<Item = Candidate<'_>> {
+    policy.statements.iter().map(|statement| Candidate { statement, is_matched: false })
 }

@@ -118,10 +118,12 @@ impl Statement {
     /// Returns the identity of the caller for which the statement applies, or `None` if it does not apply.
     pub(crate) fn evaluate(&self, evaluation: &Evaluation<'_>) -> Option<Grantee> {
         let grantee = self.addresses(evaluation)?;
-        let applies = self.resources.cover(evaluation, self.is_allow)
-            && self.conditions.iter().all(|condition| condition.holds(evaluation, self.is_allow))
-            && self.error.is_none();
-        applies.then_some(grantee)
+        (self.resources.cover(evaluation, self.is_allow) && self.conditions_hold(evaluation)).then_some(grantee)
+    }
+
+    /// Returns whether the statement is valid and all its conditions hold.
+    pub(crate) fn conditions_hold(&self, evaluation: &Evaluation<'_>) -> bool {
+        self.conditions.iter().all(|condition| condition.holds(evaluation, self.is_allow)) && self.error.is_none()
     }
 
     /// Like [`Statement::evaluate`], but tests only the action and the principal.

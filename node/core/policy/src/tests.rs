@@ -3,6 +3,7 @@
 mod conditions;
 mod decisions;
 mod grammar;
+mod prepared;
 mod unnamed;
 mod warnings;
 

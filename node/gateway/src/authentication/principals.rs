@@ -3,6 +3,10 @@
 //! A result is valid for one revision of the catalog, which covers everything that it depends on: IAM, the root keys,
 //! the functions and the CA.
 
+use crate::{
+    admission::Budget,
+    authorization::{DECISIONS_BYTES_MAX, DecisionCache},
+};
 use parking_lot::RwLock;
 use stator_aws::{
     Error,
@@ -61,13 +65,15 @@ pub(crate) struct Principal {
     pub is_root: bool,
     /// The cluster's region and account, kept here to save two allocations in each decision.
     pub owner: Owner,
+    /// Decides requests with the permissions of `identity`.
+    pub decisions: DecisionCache,
     revision: u64,
     valid_until_ms: u64,
     was_cached: AtomicBool,
 }
 
 impl Principal {
-    fn is_current(&self, catalog: &Catalog, now_ms: u64) -> bool {
+    pub(super) fn is_current(&self, catalog: &Catalog, now_ms: u64) -> bool {
         self.revision == catalog.revision() && now_ms < self.valid_until_ms
     }
 
@@ -87,6 +93,7 @@ impl Principal {
 pub(super) struct Principals {
     sessions: Vec<OpenSession>,
     cache: RwLock<Cache>,
+    decisions_budget: Arc<Budget>,
 }
 
 #[derive(Default)]
@@ -99,7 +106,7 @@ struct Cache {
 
 impl Principals {
     pub fn new(sessions: Vec<OpenSession>) -> Principals {
-        Principals { sessions, cache: RwLock::default() }
+        Principals { sessions, cache: RwLock::default(), decisions_budget: Budget::new(DECISIONS_BYTES_MAX) }
     }
 
     /// Returns the principal of an access key id, or `None` if the credential is unknown or revoked. The caller must
@@ -175,6 +182,7 @@ impl Principals {
             is_root: identity.caller.is_root(),
             identity: Arc::new(identity),
             owner: Owner::new(&cluster.region, &cluster.account_id),
+            decisions: DecisionCache::new(self.decisions_budget.clone()),
             revision: catalog.revision(),
             valid_until_ms,
             was_cached: AtomicBool::new(false),

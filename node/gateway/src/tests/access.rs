@@ -176,6 +176,69 @@ async fn session_needs_its_own_token_and_ends_when_it_expires_or_its_key_is_dele
     assert!(!json!(events).to_string().contains(&session.token.unwrap()));
 }
 
+/// Sends a request on an open connection, and returns the whole response as text.
+async fn exchange(stream: &mut TcpStream, head: &str, body: &str) -> String {
+    let request = format!("{head}\r\nhost: h\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    // Every response of the toy service ends with a JSON object.
+    while !response.ends_with('}') {
+        response.push(stream.read_u8().await.unwrap().into());
+    }
+    response
+}
+
+#[tokio::test]
+async fn callers_that_share_a_connection_keep_their_own_secrets_tokens_and_permissions() {
+    let fixture = Fixture::start().await;
+    let ada = fixture.create_user();
+    fixture.update_user(set_policy(&[statement("Allow", "bell:Ring", BELL)]));
+    let root = Credentials { access_key: ACCESS_KEY.to_owned(), ..ada.clone() };
+    let [session, other] = [1, 2].map(|random| fixture.issue_session(now_ms() + 3_600_000, random));
+    let mut stream = TcpStream::connect(fixture.address).await.unwrap();
+    for (credentials, target, expected) in [
+        (&root, "Bell.Find", OK),
+        (&ada, "Bell.Find", DENIED),
+        (&ada, "Bell.Ring", OK),
+        (&Credentials { secret: "wrong".to_owned(), ..ada.clone() }, "Bell.Ring", "InvalidSignatureException"),
+        (&session, "Bell.Ring", OK),
+        (&Credentials { token: other.token, ..session.clone() }, "Bell.Ring", UNRECOGNIZED),
+        (&session, "Bell.Find", DENIED),
+    ] {
+        // The second request finds the first one's headers in the cache, if they were verified.
+        for _ in 0..2 {
+            assert_contains(&exchange(&mut stream, &credentials.sign(target, BODY), BODY).await, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn revocation_applies_to_the_next_request_on_an_open_connection() {
+    let fixture = Fixture::start().await;
+    let ada = fixture.create_user();
+    let (allow, disable) = (
+        || set_policy(&[statement("Allow", "*", "*")]),
+        |disabled| Update::SetKeyDisabled { id: ADA_KEY.to_owned(), disabled },
+    );
+    let session = fixture.issue_session(now_ms() + 3_600_000, 1);
+    for credentials in [&session, &ada] {
+        let mut stream = TcpStream::connect(fixture.address).await.unwrap();
+        let head = credentials.sign("Bell.Ring", BODY);
+        for (update, expected) in [
+            (allow(), OK),
+            (set_policy(&[statement("Deny", "*", "*")]), DENIED),
+            (allow(), OK),
+            (disable(true), UNRECOGNIZED),
+        ] {
+            fixture.update_user(update);
+            for _ in 0..2 {
+                assert_contains(&exchange(&mut stream, &head, BODY).await, expected);
+            }
+        }
+        fixture.update_user(disable(false));
+    }
+}
+
 #[tokio::test]
 async fn repeated_or_overlong_field_does_not_avoid_a_denial() {
     let fixture = Fixture::start().await;

@@ -1,7 +1,10 @@
 //! Builds the SigV4 canonical request, which both the client and the server hash.
 
 use super::{ALGORITHM, SignedRequest, claims::Form};
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
+
+/// Length of a SHA-256 hash in hexadecimal.
+pub(super) const HEXADECIMAL_BYTES: usize = 64;
 
 /// Returns the SigV4 string to sign: the algorithm, date, scope and hash of the canonical request.
 pub fn string_to_sign(
@@ -16,19 +19,42 @@ pub fn string_to_sign(
         text.push_str(line);
         text.push('\n');
     }
-    text.push_str(Hexadecimal::of(&Sha256::digest(canonical_request(request, signed_headers, form)).into()).as_str());
+    text.push_str(Hexadecimal::of(digest(&SHA256, &canonical_request(request, signed_headers, form).bytes)).as_str());
     text
 }
 
-pub(super) fn canonical_request(request: &SignedRequest<'_>, signed_headers: &[&str], form: Form) -> Vec<u8> {
-    let mut out = Vec::with_capacity(2_048);
+/// The text whose hash is signed.
+pub(super) struct CanonicalRequest {
+    pub bytes: Vec<u8>,
+    /// The offset of the `x-amz-target` line, or 0 if there is none.
+    target_start: usize,
+}
+
+impl CanonicalRequest {
+    /// Splits the text into the part before the operation's name, the rest of the headers, and the hash of the body.
+    pub fn parts(&self) -> [&[u8]; 3] {
+        let (head, body_hash) = self.bytes.split_at(self.bytes.len() - HEXADECIMAL_BYTES);
+        let (before_target, from_target) = head.split_at(self.target_start);
+        [before_target, from_target, body_hash]
+    }
+}
+
+pub(super) fn canonical_request(
+    request: &SignedRequest<'_>,
+    signed_headers: &[impl AsRef<str>],
+    form: Form,
+) -> CanonicalRequest {
+    let (mut out, mut target_start) = (Vec::with_capacity(1_024), 0);
     out.extend_from_slice(request.method.as_bytes());
     out.push(b'\n');
     path(request.path, &mut out);
     out.push(b'\n');
     query(request.query, form, &mut out);
     out.push(b'\n');
-    for name in signed_headers {
+    for name in signed_headers.iter().map(AsRef::<str>::as_ref) {
+        if name == "x-amz-target" {
+            target_start = out.len();
+        }
         lower(name, &mut out);
         out.push(b':');
         header_values(request, name, &mut out);
@@ -39,21 +65,21 @@ pub(super) fn canonical_request(request: &SignedRequest<'_>, signed_headers: &[&
         if position > 0 {
             out.push(b';');
         }
-        lower(name, &mut out);
+        lower(name.as_ref(), &mut out);
     }
     out.push(b'\n');
-    out.extend_from_slice(Hexadecimal::of(&Sha256::digest(request.body).into()).as_bytes());
-    out
+    out.extend_from_slice(Hexadecimal::of(digest(&SHA256, request.body)).as_bytes());
+    CanonicalRequest { bytes: out, target_start }
 }
 
 /// A SHA-256 hash formatted as lowercase hexadecimal.
-pub(super) struct Hexadecimal([u8; 64]);
+pub(super) struct Hexadecimal([u8; HEXADECIMAL_BYTES]);
 
 impl Hexadecimal {
-    pub(super) fn of(hash: &[u8; 32]) -> Hexadecimal {
+    pub(super) fn of(hash: impl AsRef<[u8]>) -> Hexadecimal {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let mut text = [0; 64];
-        for (pair, byte) in text.chunks_exact_mut(2).zip(hash) {
+        let mut text = [0; HEXADECIMAL_BYTES];
+        for (pair, byte) in text.chunks_exact_mut(2).zip(hash.as_ref()) {
             pair.copy_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
         }
         Hexadecimal(text)
@@ -135,7 +161,7 @@ fn header_values(request: &SignedRequest<'_>, name: &str, out: &mut Vec<u8>) {
             out.push(b',');
         }
         let value = value.trim_ascii();
-        if !has_run_of_blanks(value) {
+        if memchr::memchr(b' ', value).is_none() || !has_run_of_blanks(value) {
             out.extend_from_slice(value);
             continue;
         }

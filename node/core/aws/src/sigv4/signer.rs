@@ -1,7 +1,10 @@
 //! Client-side SigV4 signing, used by Stator's own client and by tests.
 
-use super::{ALGORITHM, SignedRequest, SigningKey, TERMINATOR, canonical, claims::Form, date};
-use std::fmt;
+use super::{
+    ALGORITHM, SignedRequest, SigningKey, TERMINATOR, canonical::canonical_request, claims::Form, date,
+    incremental::IncrementalSigner,
+};
+use std::{borrow::Cow, fmt};
 
 /// Signs requests with one access key for one region and service. Caches the signing key of the current day.
 pub struct Signer {
@@ -10,7 +13,7 @@ pub struct Signer {
     region: String,
     service: &'static str,
     session_token: Option<String>,
-    today: Option<(String, SigningKey)>,
+    today: Option<Box<IncrementalSigner>>,
 }
 
 impl fmt::Debug for Signer {
@@ -60,30 +63,32 @@ impl Signer {
     pub fn sign(&mut self, request: &SignedRequest<'_>, now_ms: u64) -> SignerHeaders {
         let date = date::basic(now_ms);
         let day = date.get(..8).unwrap_or_default();
-        let mut headers: Vec<(&str, &[u8])> = request.headers.to_vec();
+        let mut headers: Vec<(&str, &[u8])> = Vec::with_capacity(request.headers.len() + 2);
+        headers.extend_from_slice(request.headers);
         headers.push(("x-amz-date", date.as_bytes()));
         if let Some(token) = &self.session_token {
             headers.push(("x-amz-security-token", token.as_bytes()));
         }
-        let mut names: Vec<String> = headers.iter().map(|(name, _)| name.to_ascii_lowercase()).collect();
+        let mut names: Vec<Cow<'_, str>> = headers.iter().map(|(name, _)| lowercase(name)).collect();
         names.sort_unstable();
         names.dedup();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
 
-        if self.today.as_ref().is_none_or(|(of, _)| of != day) {
+        if self.today.as_ref().is_none_or(|signer| !signer.scope().starts_with(day)) {
             let key = SigningKey::of_day(&self.secret, day, &self.region, self.service);
-            self.today = key.map(|key| (day.to_owned(), key));
+            let scope = format!("{day}/{}/{}/{TERMINATOR}", self.region, self.service);
+            self.today = key.map(|key| Box::new(IncrementalSigner::new(key, scope)));
         }
-        let (_, key) =
-            self.today.as_ref().expect("signing key derivation cannot fail, because the scope has five parts");
-        let scope = format!("{day}/{}/{}/{TERMINATOR}", self.region, self.service);
+        let signer = self.today.as_mut().expect("signing key derivation cannot fail, because the scope has five parts");
         let request = SignedRequest { headers: &headers, ..*request };
-        let signature = key.sign(&canonical::string_to_sign(&request, &names, &scope, &date, Form::Header));
-        let authorization = format!(
-            "{ALGORITHM} Credential={}/{scope}, SignedHeaders={}, Signature={signature}",
-            self.access_key,
-            names.join(";")
-        );
-        SignerHeaders { authorization, date }
+        let signature = signer.sign(&canonical_request(&request, &names, Form::Header), &date);
+        let (access_key, scope, names) = (self.access_key.as_str(), signer.scope(), names.join(";"));
+        let signature = signature.as_str();
+        let authorization =
+            [ALGORITHM, " Credential=", access_key, "/", scope, ", SignedHeaders=", &names, ", Signature=", signature];
+        SignerHeaders { authorization: authorization.concat(), date }
     }
+}
+
+fn lowercase(name: &str) -> Cow<'_, str> {
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() }
 }

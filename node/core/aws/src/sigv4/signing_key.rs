@@ -1,14 +1,13 @@
 //! SigV4 signing keys, and a bounded cache for them.
 
 use super::{ALGORITHM, TERMINATOR, canonical::Hexadecimal};
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use ring::hmac;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// A SigV4 signing key, derived from a secret for one day, region and service. Stores the keyed HMAC state, so that
 /// signing need not process the key again.
 #[derive(Clone)]
-pub struct SigningKey(Hmac<Sha256>);
+pub struct SigningKey(hmac::Key);
 
 impl fmt::Debug for SigningKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -26,8 +25,7 @@ impl SigningKey {
         let seed = [b"AWS4", secret.as_bytes()].concat();
         let mut key = keyed(&seed);
         for part in [date, region, service, terminator] {
-            key.update(part.as_bytes());
-            key = keyed(&key.finalize().into_bytes());
+            key = keyed(hmac::sign(&key, part.as_bytes()).as_ref());
         }
         Some(SigningKey(key))
     }
@@ -40,14 +38,22 @@ impl SigningKey {
     /// Returns the signature of `string_to_sign` in lowercase hexadecimal.
     pub(super) fn sign(&self, string_to_sign: &str) -> String {
         debug_assert!(string_to_sign.starts_with(ALGORITHM), "the input must be a SigV4 string to sign");
-        let mut mac = self.0.clone();
-        mac.update(string_to_sign.as_bytes());
-        Hexadecimal::of(&mac.finalize().into_bytes().into()).as_str().to_owned()
+        Hexadecimal::of(hmac::sign(&self.0, string_to_sign.as_bytes())).as_str().to_owned()
+    }
+
+    /// Returns the HMAC state after all lines of a string to sign except the last, the canonical request's hash.
+    pub(super) fn start(&self, date: &str, scope: &str) -> hmac::Context {
+        let mut state = hmac::Context::with_key(&self.0);
+        for line in [ALGORITHM, date, scope] {
+            state.update(line.as_bytes());
+            state.update(b"\n");
+        }
+        state
     }
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
-    Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length")
+fn keyed(key: &[u8]) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, key)
 }
 
 /// A cache of signing keys by credential scope. Holds at most `keys_max` entries, and is cleared when it is full.

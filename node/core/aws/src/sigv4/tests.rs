@@ -1,6 +1,8 @@
 //! Tests SigV4 verification with AWS's published test vectors, requests signed by botocore and by Stator's signer, and
 //! invalid requests.
 
+mod cached;
+
 use super::*;
 use claims::Form;
 use proptest::prelude::*;
@@ -169,7 +171,7 @@ fn signatures_match_the_aws_test_suite() {
             .expect("the credential scope should have five parts");
         let text = canonical::string_to_sign(&request, names, scope, "20150830T123600Z", Form::Header);
         let canonical_text =
-            String::from_utf8_lossy(&canonical::canonical_request(&request, names, Form::Header)).into_owned();
+            String::from_utf8_lossy(&canonical::canonical_request(&request, names, Form::Header).bytes).into_owned();
         assert_eq!(key.sign(&text), signature, "{name}\n{canonical_text}");
     };
     let host = ("Host", "example.amazonaws.com");
