@@ -112,11 +112,11 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
             let error_code = self.error.as_deref().map(str::to_owned);
             return Some(Event { error_code, ..self.base_event(Identity::Unauthenticated(None)) });
         }
-        let (name, accesses) = (self.operation.as_deref()?, call.trail.take());
         let is_data = self.category == Category::Data;
-        if is_data && accesses.tables.is_empty() && accesses.denial.is_none() {
+        if is_data && !call.trail.has_table_or_denial() {
             return None;
         }
+        let (name, accesses) = (self.operation.as_deref()?, call.trail.take());
         // A batch of statements succeeds even if some are denied, so report the denial explicitly.
         let error = self.error.as_deref().or((is_data && accesses.denial.is_some()).then_some(ACCESS_DENIED));
         let is_loggable = !is_data || matches!(error, None | Some("ConditionalCheckFailedException"));

@@ -3,6 +3,7 @@
 use crate::admission::Reservation;
 use bytes::{Bytes, BytesMut};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use futures::FutureExt;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -50,28 +51,41 @@ pub(crate) enum BodyTimeout {
 pub(crate) struct BodyReader<'e, B> {
     body: B,
     environment: &'e Environment,
-    /// Monotonic time at which reading started.
-    started_at: Duration,
+    /// Monotonic time at which a [`BodyTimeout::WholeBody`] started, which is when the reader first had to wait.
+    started_at: Option<Duration>,
     timeout: BodyTimeout,
     bytes_read: usize,
 }
 
 impl<'e, B: Body<Data = Bytes> + Unpin> BodyReader<'e, B> {
     pub fn new(body: B, environment: &'e Environment, timeout: BodyTimeout) -> BodyReader<'e, B> {
-        BodyReader { body, environment, started_at: environment.clock.elapsed(), timeout, bytes_read: 0 }
+        BodyReader { body, environment, started_at: None, timeout, bytes_read: 0 }
+    }
+
+    /// Returns how long the reader may wait for the next chunk.
+    fn time_left(&mut self) -> Duration {
+        match self.timeout {
+            BodyTimeout::PerChunk(limit) => limit,
+            BodyTimeout::WholeBody(limit) => {
+                let now = self.environment.clock.elapsed();
+                let extension = Duration::from_secs(self.bytes_read as u64) / BYTES_PER_SECOND_MIN;
+                (*self.started_at.get_or_insert(now) + limit + extension).saturating_sub(now)
+            }
+        }
     }
 
     /// Returns the next chunk, or `None` at the end of the body.
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         while !self.body.is_end_stream() {
-            let left = match self.timeout {
-                BodyTimeout::PerChunk(limit) => limit,
-                BodyTimeout::WholeBody(limit) => {
-                    let extension = Duration::from_secs(self.bytes_read as u64) / BYTES_PER_SECOND_MIN;
-                    (self.started_at + limit + extension).saturating_sub(self.environment.clock.elapsed())
+            // Most bodies arrive together with their headers, and need no timer.
+            let arrived = self.body.frame().now_or_never();
+            let frame = match arrived {
+                Some(frame) => frame,
+                None => {
+                    let left = self.time_left();
+                    self.environment.timeout(left, self.body.frame()).await.ok_or(BodyError::Timeout)?
                 }
             };
-            let frame = self.environment.timeout(left, self.body.frame()).await.ok_or(BodyError::Timeout)?;
             let Some(frame) = frame else { break };
             if let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() {
                 self.bytes_read += data.len();

@@ -5,7 +5,10 @@
 //! explicitly allowed, and `Host` must be a name of this node. The second rule prevents DNS rebinding, where a page
 //! points its own host name at this machine so that the browser treats page and node as the same origin.
 
-use crate::settings::{Authentication, Settings};
+use crate::{
+    service::TARGET,
+    settings::{Authentication, Settings},
+};
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request};
 use stator_aws::Error;
 use std::{
@@ -59,13 +62,13 @@ impl BrowserPolicy {
         }
     }
 
-    /// Checks the request's `Origin` and `Host`. `now` is monotonic time, used to rate-limit warnings.
-    pub fn check(&self, head: &request::Parts, now: Duration) -> Verdict {
+    /// Checks the request's `Origin` and `Host`. `now` returns monotonic time, used to rate-limit warnings.
+    pub fn check(&self, head: &request::Parts, now: impl FnOnce() -> Duration) -> Verdict {
         let origin = head.headers.get(header::ORIGIN);
         if self.is_auth_disabled
             && let Some(reason) = self.refusal_reason(head, origin)
         {
-            let period = now.as_secs() / WARNING_PERIOD.as_secs() + 1;
+            let period = now().as_secs() / WARNING_PERIOD.as_secs() + 1;
             if self.last_warning_period.swap(period, Ordering::Relaxed) != period {
                 tracing::warn!("{reason}");
             }
@@ -139,7 +142,7 @@ impl BrowserPolicy {
 pub(crate) fn forbid_rendering(request: &request::Parts, reply: &mut HeaderMap) {
     // Other clients get exactly AWS's headers. A browser always sends `Accept` (see the Fetch Standard), and no link,
     // form or element can set `X-Amz-Target`.
-    if !request.headers.contains_key(header::ACCEPT) || request.headers.contains_key("x-amz-target") {
+    if !request.headers.contains_key(header::ACCEPT) || request.headers.contains_key(&TARGET) {
         return;
     }
     reply.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
@@ -204,7 +207,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let head = request.body(()).expect("the request should be valid").into_parts().0;
-        match browsers.check(&head, Duration::ZERO) {
+        match browsers.check(&head, || Duration::ZERO) {
             Verdict::Refuse(Error::AccessDenied(reason)) => reason,
             Verdict::Refuse(other) => panic!("{other:?}"),
             Verdict::Pass | Verdict::Preflight => String::new(),

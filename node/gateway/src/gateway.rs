@@ -106,7 +106,7 @@ impl Gateway {
         client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         let (head, mut body) = request.into_parts();
-        let mut response = match self.browsers.check(&head, self.environment.clock.elapsed()) {
+        let mut response = match self.browsers.check(&head, || self.environment.clock.elapsed()) {
             Verdict::Pass => self.route(&head, &mut body, client).await?,
             Verdict::Preflight => reply::text(StatusCode::OK, "", &self.ids.next()),
             Verdict::Refuse(error) => self.refuse(&head, client.peer, error),
@@ -134,7 +134,7 @@ impl Gateway {
         client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         if !client.peer.is_operator {
-            for route in &self.services.routes {
+            for route in self.services.routes_for(head) {
                 if let Some(serving) = route.serve(self, (head, &mut *body), client) {
                     return serving.await;
                 }

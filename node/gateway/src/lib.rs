@@ -30,6 +30,7 @@ mod reply_memory;
 mod reply_stream;
 mod request_id;
 mod request_memory;
+mod self_wake;
 mod serve;
 mod service;
 mod settings;

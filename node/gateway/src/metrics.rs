@@ -11,7 +11,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_environment::Register;
-use std::{borrow::Cow, collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, time::Duration};
 
 /// Metric labels, as pairs of name and value.
 type Labels<const N: usize> = [(&'static str, Cow<'static, str>); N];
@@ -55,12 +55,18 @@ pub struct OperationTotals {
 const THROTTLING_ERRORS: [&str; 3] =
     ["ProvisionedThroughputExceededException", "RequestLimitExceeded", "ThrottlingException"];
 
+/// Orders operation names by length first, so that a search compares the text of only a few.
+fn search_key(operation: &str) -> (usize, &str) {
+    (operation.len(), operation)
+}
+
 /// All metrics of the gateway.
 pub struct Metrics {
     requests: Family<Labels<1>, Counter>,
     seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
-    /// The `requests` and `seconds` series of the preregistered operations, cached to avoid a label lookup.
-    by_operation: BTreeMap<&'static str, (Counter, Histogram)>,
+    /// The `requests` and `seconds` series of the preregistered operations, cached to avoid a label lookup. Sorted by
+    /// [`search_key`].
+    by_operation: Vec<(&'static str, Counter, Histogram)>,
     errors: Family<Labels<2>, Counter>,
     /// The replies with status 5xx, by operation. Not registered, because `errors` has them by name.
     server_errors: Family<Labels<1>, Counter>,
@@ -93,10 +99,11 @@ impl Metrics {
             "Time from receiving the last byte of a request until its reply is ready to send",
             Family::new_with_constructor(new),
         );
-        let names = operations.iter().copied().chain([UNKNOWN_OPERATION]);
-        let by_operation = names.map(|name| {
+        let mut names: Vec<&'static str> = operations.iter().copied().chain([UNKNOWN_OPERATION]).collect();
+        names.sort_unstable_by_key(|&name| search_key(name));
+        let by_operation = names.into_iter().map(|name| {
             let label = [("operation", name.into())];
-            (name, (requests.get_or_create_owned(&label), seconds.get_or_create_owned(&label)))
+            (name, requests.get_or_create_owned(&label), seconds.get_or_create_owned(&label))
         });
         Metrics {
             by_operation: by_operation.collect(),
@@ -156,12 +163,13 @@ impl Metrics {
     /// Updates the metrics for a completed request.
     pub(crate) fn completed(&self, request: &CompletedRequest<'_>) {
         self.sent_bytes.inc_by(request.sent_bytes as u64);
-        let operation = match request.has_metric_prefix {
+        let operation: Cow<'static, str> = match request.has_metric_prefix {
             true => format!("{}:{}", request.service, request.operation).into(),
             false => request.operation.clone(),
         };
         let took = request.took.as_secs_f64();
-        if let Some((requests, seconds)) = self.by_operation.get(&*operation) {
+        let position = self.by_operation.binary_search_by(|(name, ..)| search_key(name).cmp(&search_key(&operation)));
+        if let Some((_, requests, seconds)) = position.ok().and_then(|position| self.by_operation.get(position)) {
             requests.inc();
             seconds.observe(took);
         } else {

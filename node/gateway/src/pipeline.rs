@@ -142,13 +142,13 @@ pub struct CompletedRequest<'c> {
 impl CompletedRequest<'_> {
     /// Writes the request's log line, which must not contain secrets or item data.
     fn log(&self) {
-        let CompletedRequest { caller, service, resource, status, .. } = *self;
-        let (id, operation, took_us) = (self.id.as_str(), &*self.operation, self.took.as_micros() as u64);
+        let CompletedRequest { id, caller, service, resource, status, .. } = *self;
+        let (operation, took_us) = (&*self.operation, self.took.as_micros() as u64);
         let peer = self.peer.address.map(tracing::field::display);
         if status >= 500 {
             let error = self.error.as_deref();
             tracing::warn!(
-                request = id,
+                request = id.as_str(),
                 caller,
                 peer,
                 service,
@@ -160,7 +160,17 @@ impl CompletedRequest<'_> {
                 "request failed"
             );
         } else {
-            tracing::debug!(request = id, caller, peer, service, operation, resource, status, took_us, "request");
+            tracing::debug!(
+                request = id.as_str(),
+                caller,
+                peer,
+                service,
+                operation,
+                resource,
+                status,
+                took_us,
+                "request"
+            );
         }
     }
 }

@@ -19,6 +19,9 @@ pub const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-js
 pub const JSON_1_1: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 const DEFLATE: HeaderValue = HeaderValue::from_static("deflate");
+/// Initial capacity of a response's headers. hyper reuses the map for the connection's next request, so it has room for
+/// the headers that an SDK sends.
+const HEADERS_CAPACITY: usize = 12;
 
 /// Builds a complete plain-text response, for requests that belong to no service.
 pub fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -> Response<ReplyBody> {
@@ -45,6 +48,7 @@ pub fn json_error(error: impl Into<ErrorResponse>, content_type: HeaderValue) ->
 pub fn plain(status: u16, body: impl Into<ReplyBody>) -> Response<ReplyBody> {
     let mut response = Response::new(body.into());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    response.headers_mut().reserve(HEADERS_CAPACITY);
     response.headers_mut().insert(header::SERVER, SERVER);
     response
 }

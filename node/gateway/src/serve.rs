@@ -6,6 +6,7 @@
 use crate::{
     authorization::Peer,
     gateway::Gateway,
+    self_wake::repoll_on_self_wake,
     socket::Socket,
     tls::Tls,
     unauthenticated::{ClientConnection, RequestInFlight},
@@ -243,7 +244,7 @@ impl Gateway {
             // hyper's own idle timeout is too long for unauthenticated HTTP/1.1 connections, and does not cover HTTP/2.
             let idle = self.environment.sleep(self.idle_timeout(&client));
             tokio::select! {
-                ended = connection.as_mut() => return ended.map_err(|error| error.to_string()),
+                ended = repoll_on_self_wake(connection.as_mut()) => return ended.map_err(|error| error.to_string()),
                 () = shutdown.cancelled() => break,
                 () = idle => {}
             }

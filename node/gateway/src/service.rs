@@ -13,15 +13,17 @@ use crate::{
     unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
-use http::{HeaderValue, Method, Response, header, request};
+use http::{HeaderName, HeaderValue, Method, Response, header, request};
 use hyper::body::Incoming;
 use serde_json::{Map, Value};
 use stator_aws::{Error, rest};
 use stator_environment::BoxFuture;
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, slice, sync::Arc};
 
 /// Maximum length of the service name in a signature's scope.
 const SERVICE_BYTES_MAX: usize = 64;
+/// The header that names the operation in AWS's JSON protocols. A lookup by `&str` would validate the name each time.
+pub(crate) static TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
 /// The part of a service that does not depend on the transport. The pipeline authorizes, executes and audits requests
 /// through it. A service on the HTTP port also implements [`Service`].
@@ -89,6 +91,9 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Whether a request without any signature is admitted, with a body of at most 32 KiB. It fails unless
     /// [`Call::authorize_trust`] allows it for a web identity. See [`Call::is_unsigned`].
     const ACCEPTS_UNSIGNED: bool = false;
+    /// A request whose [`target`] starts with this prefix is offered only to this service, which saves asking all the
+    /// services before it.
+    const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = None;
 
     /// Recognizes a request from its HTTP method, path and headers. Returns `None` if the request is for another
     /// service.
@@ -197,6 +202,8 @@ impl<S: Service> Route for S {
 /// last.
 pub struct Services {
     pub(crate) routes: Vec<Arc<dyn Route>>,
+    /// The services that have a [`Service::EXCLUSIVE_TARGET_PREFIX`], each with its prefix.
+    exclusive_routes: Vec<(&'static str, Arc<dyn Route>)>,
     pub(crate) default_name: &'static str,
     /// Rejects a request that no service recognizes, in the default service's error format.
     pub(crate) refuse: Refuse,
@@ -212,6 +219,7 @@ impl Services {
     pub fn new<S: Service<Request: Default>>(default: Arc<S>) -> Services {
         let services = Services {
             routes: Vec::new(),
+            exclusive_routes: Vec::new(),
             default_name: S::NAME,
             refuse: pipeline::refuse::<S>,
             metric_labels: Vec::new(),
@@ -224,7 +232,11 @@ impl Services {
 
     /// Adds a service, which is offered each request after the services added so far and before the default service.
     pub fn with<S: Service>(mut self, service: Arc<S>) -> Services {
-        self.routes.insert(self.routes.len().saturating_sub(1), service);
+        let route: Arc<dyn Route> = service;
+        if let Some(prefix) = S::EXCLUSIVE_TARGET_PREFIX {
+            self.exclusive_routes.push((prefix, route.clone()));
+        }
+        self.routes.insert(self.routes.len().saturating_sub(1), route);
         self.metric_labels.extend(S::metric_labels());
         self.sessions.extend(S::SESSIONS);
         self.signing_names.push(S::SIGNING_NAME);
@@ -240,12 +252,21 @@ impl Services {
     pub fn signing_names(&self) -> &[&'static str] {
         &self.signing_names
     }
+
+    /// Returns the services to offer the request to, in order.
+    pub(crate) fn routes_for(&self, head: &request::Parts) -> &[Arc<dyn Route>] {
+        let target = target(head).unwrap_or_default();
+        match self.exclusive_routes.iter().find(|(prefix, _)| target.starts_with(*prefix)) {
+            Some((_, route)) => slice::from_ref(route),
+            None => self.routes.as_slice(),
+        }
+    }
 }
 
 /// Returns the `X-Amz-Target` header, which names the operation in AWS's JSON protocols, or an empty string if it is
 /// missing. Returns `None` unless the request is a POST to `/`.
 pub fn target(head: &request::Parts) -> Option<&str> {
-    let target = head.headers.get("x-amz-target").and_then(|target| target.to_str().ok());
+    let target = head.headers.get(&TARGET).and_then(|target| target.to_str().ok());
     (head.method == Method::POST && head.uri.path() == "/").then(|| target.unwrap_or_default())
 }
 
@@ -271,7 +292,7 @@ fn media_type(head: &request::Parts) -> &[u8] {
 /// signature decides, because the API version is in the body, which has not been read yet.
 pub fn is_query(head: &request::Parts, signing_name: &str) -> bool {
     let is_get_or_post = matches!(head.method, Method::GET | Method::POST);
-    if head.headers.contains_key("x-amz-target") || head.uri.path() != "/" || !is_get_or_post {
+    if head.headers.contains_key(&TARGET) || head.uri.path() != "/" || !is_get_or_post {
         return false;
     }
     if let Some(name) = signed_service(head) {

@@ -7,7 +7,7 @@ use stator_aws::Error;
 use stator_gateway::{
     Call, ErrorReply, Gateway, Handler, ReplyBody, Service, is_form,
     reply::{self, JSON_1_1},
-    signed_service, target,
+    signed_service,
 };
 use std::borrow::Cow;
 
@@ -59,11 +59,6 @@ impl Service for OtherServices {
     const SIGNING_NAME: &'static str = "dynamodb";
 
     fn claim(&self, head: &request::Parts) -> Option<OtherRequest> {
-        // Leave requests for DynamoDB operations to the DynamoDB service, which has its own error for a signature that
-        // names the wrong service.
-        if target(head).is_some_and(|target| target.starts_with("DynamoDB")) {
-            return None;
-        }
         let name = signed_service(head)?;
         if self.served.contains(&name) {
             return None;

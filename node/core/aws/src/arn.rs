@@ -57,7 +57,8 @@ impl Owner {
 
     /// Returns a table's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name`.
     pub fn table_arn(&self, table: &str) -> String {
-        self.arn("dynamodb", format_args!("table/{table}"))
+        // Every authorized item request needs this ARN, and `concat` is several times faster than `format!`.
+        ["arn:aws:dynamodb:", self.region.as_str(), ":", self.account_id.as_str(), ":table/", table].concat()
     }
 
     /// Returns the UUID that clients see as a table's `TableId`.

@@ -24,18 +24,23 @@ pub enum Kind {
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+        f.write_str(self.parameter_name())
+    }
+}
+
+impl Kind {
+    /// Returns the name of the request parameter, such as `ConditionExpression`.
+    pub fn parameter_name(self) -> &'static str {
+        match self {
             Kind::Condition => "ConditionExpression",
             Kind::Filter => "FilterExpression",
             Kind::KeyCondition => "KeyConditionExpression",
             Kind::Projection => "ProjectionExpression",
             Kind::SearchCondition => "SearchConditionExpression",
             Kind::Update => "UpdateExpression",
-        })
+        }
     }
-}
 
-impl Kind {
     /// Returns the name of this expression kind as it is written in the middle of an error message.
     fn phrase(self) -> &'static str {
         match self {

@@ -36,6 +36,12 @@ impl AuditTrail {
         std::mem::take(&mut self.accesses.lock())
     }
 
+    /// Returns whether an audited table was accessed or an access was denied.
+    pub(super) fn has_table_or_denial(&self) -> bool {
+        let accesses = self.accesses.lock();
+        !accesses.tables.is_empty() || accesses.denial.is_some()
+    }
+
     pub(super) fn record_allowed_actions(&self) {
         self.records_allowed_actions.store(true, Ordering::Relaxed);
     }

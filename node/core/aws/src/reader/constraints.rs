@@ -197,12 +197,12 @@ impl Violations {
 
     fn number(&mut self, number: &Number, (min, max): (Option<i64>, Option<i64>), path: &MemberPath<'_>) {
         let Some(number) = truncate_to_i64(number) else { return };
-        let value = format!("'{number}'");
+        let value = || format!("'{number}'");
         if let Some(min) = min.filter(|min| number < *min) {
-            self.report(&value, path, &format!("Member must have value greater than or equal to {min}"));
+            self.report(&value(), path, &format!("Member must have value greater than or equal to {min}"));
         }
         if let Some(max) = max.filter(|max| number > *max) {
-            self.report(&value, path, &format!("Member must have value less than or equal to {max}"));
+            self.report(&value(), path, &format!("Member must have value less than or equal to {max}"));
         }
     }
 

@@ -30,6 +30,9 @@ pub struct Entries<'a> {
 
 /// Maximum nesting depth that serde_json accepts.
 const LEVELS_MAX: usize = 127;
+/// An object with up to this many members is searched linearly. Most names then differ in length, which is cheaper to
+/// test than the order that a binary search needs.
+const LINEAR_SEARCH_MEMBERS_MAX: usize = 16;
 
 /// Returns the maximum nesting depth of arrays and objects in a JSON text.
 fn nesting_depth(text: &[u8]) -> usize {
@@ -106,6 +109,9 @@ impl<'a> Entries<'a> {
 
     /// Returns the value of the member `name`.
     pub fn get(&self, name: &str) -> Option<&Json<'a>> {
+        if self.entries.len() <= LINEAR_SEARCH_MEMBERS_MAX {
+            return self.entries.iter().find(|(other, _)| *other == name).map(|(_, json)| json);
+        }
         let index = self.entries.binary_search_by(|(other, _)| other.as_ref().cmp(name)).ok()?;
         self.entries.get(index).map(|(_, json)| json)
     }
@@ -294,6 +300,17 @@ mod tests {
                 assert_eq!(Json::is_too_deep(text.as_bytes()), depth > LEVELS_MAX, "{depth}");
                 assert!(!Json::is_too_deep(&text.as_bytes()[1..]), "invalid JSON must not be reported as too deep");
             }
+        }
+    }
+
+    #[test]
+    fn get_finds_every_member_of_small_and_large_objects() {
+        for count in [0, 1, LINEAR_SEARCH_MEMBERS_MAX, LINEAR_SEARCH_MEMBERS_MAX + 1, 100] {
+            let members: Vec<String> = (0..count).map(|number| format!(r#""m{number}":{number}"#)).collect();
+            let text = format!("{{{}}}", members.join(","));
+            check(text.as_bytes());
+            let Some(Json::Object(object)) = Json::parse(text.as_bytes()) else { panic!("expected a JSON object") };
+            assert_eq!(object.get("mx"), None);
         }
     }
 

@@ -9,13 +9,26 @@
 
 use super::view::tag;
 use crate::plain::is_plain;
+use crate::size::value_size;
 use crate::value::{Item, Value};
+
+/// Bytes that an attribute needs besides its name and its value's payload: two lengths and a type tag.
+const ATTRIBUTE_OVERHEAD_BYTES: usize = 7;
 
 /// Encodes an item without a row header.
 pub fn item_encoding(item: &Item) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256);
+    let mut out = Vec::with_capacity(estimated_bytes(item));
     encode_item_into(item, &mut out);
     out
+}
+
+/// Estimates the length of an item's encoding. The estimate can be too low for a decoded list, map or set.
+fn estimated_bytes(item: &Item) -> usize {
+    let payload_bytes = |value: &Value| match value {
+        Value::Encoded(encoded) => encoded.encoded_bytes(),
+        value => value_size(value),
+    };
+    1 + item.iter().map(|(name, value)| ATTRIBUTE_OVERHEAD_BYTES + name.len() + payload_bytes(value)).sum::<usize>()
 }
 
 /// Appends the encoded item to `out`, without a row header.

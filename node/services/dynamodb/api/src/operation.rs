@@ -93,6 +93,13 @@ macro_rules! operations {
                     $(Operation::$name => stringify!($name)),+
                 }
             }
+
+            fn named(name: &str) -> Option<Operation> {
+                match name {
+                    $(stringify!($name) => Some(Operation::$name),)+
+                    _ => None,
+                }
+            }
         }
     };
 }
@@ -167,8 +174,7 @@ impl Operation {
     /// Returns the operation that an `X-Amz-Target` header names.
     pub fn from_target(target: &str) -> Result<Operation, ApiError> {
         let (prefix, name) = target.split_at_checked(target.find('.').map_or(0, |dot| dot + 1)).unwrap_or_default();
-        let matches_target = |operation: &Operation| operation.name() == name && operation.target_prefix() == prefix;
-        Operation::ALL.iter().copied().find(matches_target).ok_or(ApiError::UnknownOperation)
+        Operation::named(name).filter(|operation| operation.target_prefix() == prefix).ok_or(ApiError::UnknownOperation)
     }
 
     fn target_prefix(self) -> &'static str {
@@ -322,6 +328,9 @@ mod target_tests {
 
     #[test]
     fn x_amz_target_must_name_a_known_operation_with_its_service_prefix() {
+        for &operation in Operation::ALL {
+            assert_eq!(Operation::named(operation.name()), Some(operation));
+        }
         assert_eq!(Operation::from_target("DynamoDB_20120810.PutItem"), Ok(Operation::PutItem));
         assert_eq!(Operation::from_target("DynamoDBStreams_20120810.GetRecords"), Ok(Operation::GetRecords));
         for unknown in [

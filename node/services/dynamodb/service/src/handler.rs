@@ -120,6 +120,8 @@ impl Handler for DynamoDb {
 
 impl Service for DynamoDb {
     const HAS_CHECKSUM: bool = true;
+    /// Also keeps a request whose signature names the wrong service here, because DynamoDB has its own error for that.
+    const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = Some("DynamoDB");
 
     /// Accepts every request in AWS's JSON protocols, whichever service it targets. DynamoDB must therefore be the
     /// gateway's fallback service.

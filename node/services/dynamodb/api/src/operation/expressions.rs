@@ -79,7 +79,7 @@ pub fn condition(
     kind: Kind,
     placeholders: &Placeholders<'_>,
 ) -> Result<Option<Condition>, ApiError> {
-    parse(members, &kind.to_string(), |text| Condition::parse(text, kind, placeholders))
+    parse(members, kind.parameter_name(), |text| Condition::parse(text, kind, placeholders))
 }
 
 pub(super) fn search_condition(

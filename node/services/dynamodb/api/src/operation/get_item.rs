@@ -106,6 +106,11 @@ impl GetItem {
         })
     }
 
+    /// Returns the `Key` member, so that a request can be reused for another item. [`OneItem::command`] validates it.
+    pub fn key_mut(&mut self) -> &mut Item {
+        &mut self.key
+    }
+
     /// Returns the capacity that the read consumed, or `None` if the client did not request it.
     pub fn consumed(&self, got: &GetReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
         let units = read_units(got.read_bytes, self.consistency);

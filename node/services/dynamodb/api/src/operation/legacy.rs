@@ -74,6 +74,9 @@ pub(super) fn refuse_mixed(
     legacy: &[&'static str],
     expressions: &[&'static str],
 ) -> Result<(), ApiError> {
+    if !legacy.iter().any(|name| members.has(name)) {
+        return Ok(());
+    }
     let counts = |name: &&str| *name != KEY_CONDITIONS.name || members.has("KeyConditionExpression");
     let present =
         |names: &[&'static str]| names.iter().copied().filter(|name| members.has(name)).filter(counts).collect();

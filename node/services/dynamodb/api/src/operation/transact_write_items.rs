@@ -200,9 +200,12 @@ impl TransactWriteItems {
     /// Returns the capacity consumed per table and whether it is read or write capacity, or `None` if the client did
     /// not request it.
     pub fn consumed(&self, outcome: &Outcome) -> Option<(CapacityDetail, TransactionMode, ConsumedByTable<'_>)> {
+        if self.capacity == CapacityDetail::None {
+            return None;
+        }
         let references: Vec<_> = self.references().collect();
         let (side, consumed) = outcome.consumed(&references);
-        (self.capacity != CapacityDetail::None).then_some((self.capacity, side, consumed))
+        Some((self.capacity, side, consumed))
     }
 
     /// Parses and validates a TransactWriteItems request body.
@@ -292,7 +295,10 @@ impl TransactWriteItems {
     /// Returns each written item collection once, with its last reported size. Empty unless the client requested item
     /// collection metrics.
     pub fn collections<'c>(&'c self, tables: &'c Tables, outcome: &Outcome) -> Vec<TableCollections<'c>> {
-        let Outcome::Written(written) = outcome else { return Vec::new() };
+        let written = match outcome {
+            Outcome::Written(written) if written.iter().any(|write| write.collection_bytes.is_some()) => written,
+            _ => return Vec::new(),
+        };
         let references: BTreeSet<&TableReference> = self.references().collect();
         let of_table = |reference: &'c TableReference| {
             let table = &**tables.get(&reference.name)?;

@@ -48,7 +48,7 @@ impl OperationHandler<'_> {
     pub async fn transact_write(&mut self, input: &TransactWriteItems) -> Result<(TablesByName, Outcome), ApiError> {
         let tables = self.authorized_tables(input.actions()).await;
         let planned = tables.and_then(|tables| input.writes(&tables).map(|writes| (tables, writes)));
-        let (mut tables, (mut writes, request)) = match planned {
+        let (mut tables, (writes, request)) = match planned {
             Ok(planned) => planned,
             Err(error) => {
                 // Box this rarely used future, because it would otherwise enlarge the future of every request.
@@ -60,22 +60,26 @@ impl OperationHandler<'_> {
         if transaction_returns_items(&writes) {
             wait_before_write(self).await?;
         }
-        let mut done = self.write(&writes, request).await;
+        let mut reads_of_repeat = input.reads_of_repeat(&writes);
+        let mut done = self.write(writes, request).await;
         if done == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
         {
             tables = successors;
-            let request;
-            (writes, request) = input.writes(&tables)?;
-            done = self.write(&writes, request).await;
+            let (writes, request) = input.writes(&tables)?;
+            reads_of_repeat = input.reads_of_repeat(&writes);
+            done = self.write(writes, request).await;
         }
-        let outcome = self.write_outcome(done?, input.reads_of_repeat(&writes)).await;
+        let outcome = self.write_outcome(done?, reads_of_repeat).await;
         Ok((tables, outcome))
     }
 
-    async fn write(&self, writes: &[LocatedWrite], request: Option<RequestToken>) -> Result<WriteOutcome, Refusal> {
-        audit::writes(self, writes);
-        let mut writes = writes.to_vec();
+    async fn write(
+        &self,
+        mut writes: Vec<LocatedWrite>,
+        request: Option<RequestToken>,
+    ) -> Result<WriteOutcome, Refusal> {
+        audit::writes(self, &writes);
         writes.iter_mut().for_each(|placed| placed.write.set_writer(self.writer));
         self.service.coordinator.write(writes, request, self.deadline).await
     }
@@ -126,9 +130,10 @@ impl OperationHandler<'_> {
                 if transaction_returns_items(&writes) {
                     wait_before_write(self).await?;
                 }
-                let done = self.write(&writes, request).await;
+                let reads_of_repeat = input.reads_of_repeat(&writes);
+                let done = self.write(writes, request).await;
                 let done = done.map_err(|refusal| input.refusal(refusal))?;
-                let outcome = self.write_outcome(done, input.reads_of_repeat(&writes)).await;
+                let outcome = self.write_outcome(done, reads_of_repeat).await;
                 input.render_written(tables, &outcome, &mut self.out);
                 Ok(())
             }
