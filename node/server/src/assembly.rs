@@ -29,7 +29,7 @@ use stator_admin_common::text;
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps};
 use stator_dynamodb_service::tail::TailDeps;
-use stator_environment::{Environment, Rows};
+use stator_environment::{DiskError, Environment, Rows};
 use stator_gateway::{Authentication, Tls};
 use stator_global_tables_service::Links;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
@@ -47,7 +47,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Interval between flushes of the row store. Flushing lets the Raft log be purged and keeps restarts short.
+/// Interval between calls of [`RocksRows::maintain`]. Its flushes let the Raft log be purged and keep restarts short.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long shutdown waits for in-flight calls from other nodes.
 const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -379,16 +379,16 @@ async fn start_node(
 async fn flush_periodically(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {
     loop {
         tokio::time::sleep(FLUSH_INTERVAL).await;
-        if let Err(error) = flush(&rows).await {
+        if let Err(error) = flush(&rows, RocksRows::maintain).await {
             failure.send_replace(Some(format!("cannot flush the row store: {error}")));
             return;
         }
     }
 }
 
-async fn flush(rows: &Arc<RocksRows>) -> Result<(), String> {
+async fn flush(rows: &Arc<RocksRows>, run: fn(&RocksRows) -> Result<(), DiskError>) -> Result<(), String> {
     let rows = rows.clone();
-    match tokio::task::spawn_blocking(move || rows.flush()).await {
+    match tokio::task::spawn_blocking(move || run(&rows)).await {
         Ok(flushed) => flushed.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     }
@@ -441,7 +441,7 @@ impl RunningNode {
         self.node.close().await;
         self.network.stop(NETWORK_STOP_TIMEOUT).await;
         tokio::task::block_in_place(|| self.audit.close());
-        flush(&self.rows).await.map_err(ServerError::Stopped)?;
+        flush(&self.rows, RocksRows::flush).await.map_err(ServerError::Stopped)?;
         tracing::info!("stopped");
         Ok(())
     }

@@ -7,6 +7,7 @@
 mod error;
 mod ffi;
 mod files;
+mod layout;
 mod metrics;
 mod options;
 mod rewrite;
@@ -18,6 +19,7 @@ use crate::settings::Settings;
 use bytes::Bytes;
 use error::rocksdb_error;
 use files::RocksFiles;
+use layout::Layout;
 use metrics::RowsCollector;
 use options::Budget;
 use parking_lot::Mutex;
@@ -26,7 +28,6 @@ use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, Env, FlushOptions, Options, Range, ReadOptions,
     ReadTier, Snapshot, WriteOptions,
 };
-use stator_encryption::Encryption;
 use stator_environment::{
     Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
     disk::{Visit, Write},
@@ -60,12 +61,12 @@ pub struct RocksRows {
 struct Database {
     db: DB,
     budget: Budget,
-    encryption: Encryption,
+    settings: Settings,
+    layout: Mutex<Layout>,
     /// The encrypting environment. With encryption off, RocksDB uses its default environment.
     env: Option<Env>,
     /// The options of each column family's sorted files, created on first use.
     file_options: [OnceLock<Arc<Options>>; 3],
-    reserve_bytes: Option<u64>,
     durable: ReadOptions,
     in_memory: ReadOptions,
     unlogged: WriteOptions,
@@ -77,6 +78,8 @@ struct Database {
     flushes_requested: AtomicU64,
     /// The number of those calls whose writes are durable. The lock is held during a flush.
     flushes_served: Mutex<u64>,
+    /// The number of periodic flushes so far, including the skipped ones.
+    periodic_flushes: AtomicU64,
 }
 
 /// RocksDB's memory usage.
@@ -101,23 +104,31 @@ impl RocksRows {
         durable.set_read_tier(ReadTier::Persisted);
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
-        Ok(RocksRows {
-            database: Arc::new(Database {
-                db,
-                budget,
-                encryption: settings.encryption.clone(),
-                env,
-                file_options: Default::default(),
-                reserve_bytes: settings.reserve_bytes,
-                durable,
-                in_memory: read_options(MaxReadTier::Memory),
-                unlogged,
-                file_bytes: settings.small_file_bytes.unwrap_or(FILE_BYTES),
-                next_file: AtomicU64::new(0),
-                flushes_requested: AtomicU64::new(0),
-                flushes_served: Mutex::new(0),
-            }),
-        })
+        let database = Database {
+            db,
+            budget,
+            settings: settings.clone(),
+            layout: Mutex::new(Layout::initial(settings)),
+            env,
+            file_options: Default::default(),
+            durable,
+            in_memory: read_options(MaxReadTier::Memory),
+            unlogged,
+            file_bytes: settings.small_file_bytes.unwrap_or(FILE_BYTES),
+            next_file: AtomicU64::new(0),
+            flushes_requested: AtomicU64::new(0),
+            flushes_served: Mutex::new(0),
+            periodic_flushes: AtomicU64::new(0),
+        };
+        database.adapt_layout();
+        Ok(RocksRows { database: Arc::new(database) })
+    }
+
+    /// Adapts the write buffer and level sizes to the data, and flushes the rows. If the data is large, only every
+    /// tenth call flushes. Call it periodically from one task. Blocks like [`Rows::flush`].
+    pub fn maintain(&self) -> Result<(), DiskError> {
+        self.database.adapt_layout();
+        self.database.flush_if_due()
     }
 
     /// Returns the current memory usage.
@@ -171,7 +182,7 @@ impl Database {
 
     /// Returns the free disk space and the reserve, or `None` if the file system does not report its size.
     fn free_and_reserve_bytes(&self) -> Option<(u64, u64)> {
-        crate::settings::free_and_reserve_bytes(self.db.path(), self.reserve_bytes)
+        crate::settings::free_and_reserve_bytes(self.db.path(), self.settings.reserve_bytes)
     }
 
     fn level_0_files(&self, family: Family) -> Result<u64, DiskError> {
@@ -368,6 +379,11 @@ impl RowsStats for Database {
                 "rows_level_0_files",
                 "Most SST files in level 0 of any column family. RocksDB throttles writes at 20",
                 FAMILIES.into_iter().filter_map(|family| self.level_0_files(family).ok()).max().unwrap_or(0),
+            ),
+            (
+                "rows_level_base_bytes",
+                "Target size of the items' base level, which grows with the data",
+                self.layout.lock().level_base_bytes,
             ),
             ("rows_stalled", "1 while RocksDB has stopped writes, otherwise 0", property("rocksdb.is-write-stopped")),
             (

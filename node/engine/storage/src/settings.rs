@@ -18,7 +18,8 @@ pub enum Durability {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// Memory budget for storage, in bytes. 1/32 of it (at most 64 MiB) caches recent log entries. The rest is the
-    /// block cache, which includes the write buffers (a quarter of the budget, at most 512 MiB).
+    /// block cache, which includes the write buffers (a quarter of the budget, at most 512 MiB, and up to two thirds
+    /// if the data is large: see `docs/design/storage.md`).
     pub memory_bytes: u64,
     pub durability: Durability,
     /// Size of a Raft log segment file, which is preallocated on disk. Default 64 MiB.
@@ -85,7 +86,7 @@ impl Settings {
         bytes(self.memory_bytes).saturating_sub(self.recent_entries_bytes()).max(bytes(8 * MIB))
     }
 
-    /// Returns the memory budget in bytes for write buffers (memtables), which hold unflushed rows.
+    /// Returns the initial memory budget in bytes for write buffers (memtables), which hold unflushed rows.
     pub fn write_buffer_bytes(&self) -> usize {
         bytes((self.memory_bytes / 4).clamp(2 * MIB, 512 * MIB))
     }

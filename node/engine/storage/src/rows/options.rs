@@ -1,5 +1,6 @@
 //! RocksDB configuration.
 
+use super::layout::Layout;
 use crate::settings::Settings;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, Options, WriteBufferManager};
 use stator_environment::Family;
@@ -21,22 +22,26 @@ const COMPACTION_REFILL_US: i64 = 10_000;
 /// Flushes have priority over compactions, except in one of this many intervals. This is RocksDB's default.
 const COMPACTION_FAIRNESS: i32 = 10;
 
+/// The most write buffers of one column family, including those that wait for their flush.
+pub(super) const WRITE_BUFFERS_MAX: u8 = 4;
+
 /// The block cache and write buffer budget that all column families share.
 pub(crate) struct Budget {
     pub cache: Cache,
     pub write_buffers: WriteBufferManager,
-    write_buffer_bytes: usize,
 }
 
 impl Budget {
     pub fn new(settings: &Settings) -> Budget {
-        let cache = Cache::new_lru_cache(settings.cache_bytes());
+        // A hit in this cache takes no lock, unlike one in the LRU cache. With an entry size of 0, its table grows as
+        // needed.
+        let cache = Cache::new_hyper_clock_cache(settings.cache_bytes(), 0);
         let write_buffer_bytes = settings.write_buffer_bytes();
         // Do not stall writers when the budget is exceeded. The flushes that this triggers keep usage close to the
         // budget.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(write_buffer_bytes, false, cache.clone());
-        Budget { cache, write_buffers, write_buffer_bytes }
+        Budget { cache, write_buffers }
     }
 }
 
@@ -103,22 +108,19 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
         .expect("RocksDB should support the flush trigger option");
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(COMPRESSION);
+    let layout = Layout::initial(settings);
+    options.set_max_bytes_for_level_base(layout.level_base_bytes);
     // The write buffer manager decides when to flush. This limit only keeps one column family from using the whole
     // budget.
-    options.set_write_buffer_size(budget.write_buffer_bytes / 2);
-    options.set_max_write_buffer_number(4);
+    options.set_write_buffer_size(layout.buffer_bytes());
+    options.set_max_write_buffer_number(i32::from(WRITE_BUFFERS_MAX));
     options.add_compact_on_deletion_collector_factory(
         2 * TOMBSTONE_COMPACTION_THRESHOLD,
         TOMBSTONE_COMPACTION_THRESHOLD,
         0.0,
     );
     if let Some(file_bytes) = settings.small_file_bytes {
-        let buffer_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX);
-        options.set_write_buffer_size(buffer_bytes.min(budget.write_buffer_bytes / 2));
         options.set_target_file_size_base(file_bytes);
-        // This size of the base level is also a threshold: deleting a key range of this size is enough to trigger a
-        // compaction.
-        options.set_max_bytes_for_level_base(4 * file_bytes);
         options.set_max_compaction_bytes(8 * file_bytes);
     }
     options

@@ -30,7 +30,7 @@ impl RocksRows {
                 && let Some((key, bytes)) = key_and_size(&path)?
                 && (key.is_none() || !is_manifest)
             {
-                backlog.add(&self.database.encryption, key, bytes);
+                backlog.add(&self.database.settings.encryption, key, bytes);
             }
         }
         Ok(backlog)
@@ -47,7 +47,7 @@ impl RocksRows {
         for LiveFile { name, column_family_name, start_key, end_key, .. } in files {
             let Some((key, bytes)) = key_and_size(&db.path().join(name.trim_start_matches('/')))? else { continue };
             let Some(family) = db.cf_handle(&column_family_name) else { continue };
-            if !self.database.encryption.is_outdated(key) {
+            if !self.database.settings.encryption.is_outdated(key) {
                 continue;
             }
             let mut options = CompactOptions::default();

@@ -4,6 +4,7 @@
 mod contract;
 mod encrypted;
 mod ingestion;
+mod layouts;
 
 use super::*;
 use crate::settings::RESERVE_BYTES;

@@ -1,7 +1,7 @@
 //! Tests the rows with encryption: flushed and ingested files, switching encryption on, and rotation.
 
 use super::*;
-use stator_encryption::DataKeys;
+use stator_encryption::{DataKeys, Encryption};
 
 const ROWS: u64 = 200;
 const INGESTED: &[u8] = b"ingested-marker-0123456789";
