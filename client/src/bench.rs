@@ -16,6 +16,7 @@ mod peer;
 mod replica;
 mod report;
 mod request;
+mod routed;
 mod run;
 mod signed;
 mod streams;

@@ -80,6 +80,16 @@ impl Endpoints {
         revive_if_all_failed(&mut nodes);
     }
 
+    /// Returns the listed node with the address `host:port`, whether or not it is alive.
+    pub(crate) fn find(&self, text: &str) -> Option<Address> {
+        self.0.nodes.lock().iter().find(|node| node.address.as_str() == text).map(|node| node.address.clone())
+    }
+
+    /// Returns whether the node is listed and considered alive.
+    pub(crate) fn is_alive(&self, address: &Address) -> bool {
+        self.0.nodes.lock().iter().any(|node| node.is_alive && node.address == *address)
+    }
+
     /// Returns the nodes that are currently considered alive.
     pub fn live_nodes(&self) -> Vec<Address> {
         self.0.nodes.lock().iter().filter(|node| node.is_alive).map(|node| node.address.clone()).collect()

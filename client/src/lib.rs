@@ -1,15 +1,18 @@
-//! Stator's client library: node discovery, and the load generator behind `stator bench`. The crate in `aws-sdk/`
-//! balances the requests of the AWS SDK for Rust across the discovered nodes. It is a separate crate because the server
-//! does not need the SDK.
+//! Stator's client library: node discovery, routing by partition, and the load generator behind `stator bench`. The
+//! crate in `aws-sdk/` sends the requests of the AWS SDK for Rust to the discovered nodes. It is a separate crate
+//! because the server does not need the SDK.
 
 mod address;
 pub mod bench;
 mod discovery;
 mod endpoints;
 mod error;
+mod routing;
 #[cfg(test)]
 mod test_server;
 
 pub use address::Address;
 pub use endpoints::{Endpoints, REFRESH_INTERVAL};
 pub use error::Error;
+pub use routing::{Attempt, Router};
+pub use stator_aws::route_hint::ROUTE_HEADER;

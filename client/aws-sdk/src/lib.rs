@@ -1,8 +1,10 @@
 //! Client-side load balancing for the AWS SDK for Rust, across all nodes of a cluster.
 //!
-//! Each attempt of a request goes to the next live node. If the connection fails, nothing was sent, so another node is
-//! tried immediately. Any other failure is returned to the SDK, whose own retry goes to another node. The request keeps
-//! the host name that it was signed for, so its signature is valid on every node. Only plain HTTP is supported.
+//! GetItem, PutItem, UpdateItem, DeleteItem and a Query of a table go to a node of their partition, once the [`Router`]
+//! has learned it. Every other request goes to the next live node. If the connection fails, nothing was sent, so
+//! another node is tried immediately. Any other failure is returned to the SDK, whose own retry goes to the next live
+//! node. The request keeps the host name that it was signed for, so its signature is valid on every node. Only plain
+//! HTTP is supported.
 //!
 //! ```ignore
 //! let endpoints = Endpoints::discover(vec![Address::parse("127.0.0.1:8000")?], REFRESH_INTERVAL).await?;
@@ -15,12 +17,12 @@ use aws_smithy_runtime_api::client::{
     http::{
         HttpClient, HttpConnector, HttpConnectorFuture, HttpConnectorSettings, SharedHttpClient, SharedHttpConnector,
     },
-    orchestrator::HttpRequest,
+    orchestrator::{HttpRequest, HttpResponse},
     result::ConnectorError,
     runtime_components::RuntimeComponents,
 };
 use http::Uri;
-use stator_client::{Address, Endpoints};
+use stator_client::{Address, Endpoints, ROUTE_HEADER, Router};
 use std::error::Error as StdError;
 
 /// Maximum number of nodes that one request attempt tries to connect to.
@@ -30,26 +32,38 @@ const CONNECTS_MAX: usize = 4;
 /// `http_client`. The endpoint URL can be any `http://` URL, because this client chooses the node.
 #[derive(Clone, Debug)]
 pub struct LoadBalancingClient {
-    endpoints: Endpoints,
+    router: Router,
+    routes_by_partition: bool,
     inner: SharedHttpClient,
 }
 
 impl LoadBalancingClient {
+    /// Creates a client that routes by partition.
     pub fn new(endpoints: Endpoints) -> LoadBalancingClient {
-        LoadBalancingClient { endpoints, inner: Builder::new().build_http() }
+        let (router, inner) = (Router::new(endpoints), Builder::new().build_http());
+        LoadBalancingClient { router, routes_by_partition: true, inner }
+    }
+
+    /// Creates a client that sends every request to the next live node.
+    pub fn round_robin(endpoints: Endpoints) -> LoadBalancingClient {
+        LoadBalancingClient { routes_by_partition: false, ..LoadBalancingClient::new(endpoints) }
     }
 }
 
 impl HttpClient for LoadBalancingClient {
     fn http_connector(&self, settings: &HttpConnectorSettings, components: &RuntimeComponents) -> SharedHttpConnector {
-        let inner = self.inner.http_connector(settings, components);
-        SharedHttpConnector::new(LoadBalancingConnector { endpoints: self.endpoints.clone(), inner })
+        SharedHttpConnector::new(LoadBalancingConnector {
+            router: self.router.clone(),
+            routes_by_partition: self.routes_by_partition,
+            inner: self.inner.http_connector(settings, components),
+        })
     }
 }
 
 #[derive(Clone, Debug)]
 struct LoadBalancingConnector {
-    endpoints: Endpoints,
+    router: Router,
+    routes_by_partition: bool,
     inner: SharedHttpConnector,
 }
 
@@ -60,24 +74,30 @@ impl HttpConnector for LoadBalancingConnector {
             let mut request = request;
             for _ in 1..CONNECTS_MAX {
                 let Some(copy) = request.try_clone() else { break };
-                let address = this.endpoints.next();
-                match this.inner.call(route_to_node(request, &address)?).await {
-                    Err(error) if never_connected(&error) => this.endpoints.report_failure(&address),
-                    result => return this.report_if_failed(&address, result),
+                match this.send(request).await {
+                    Err(error) if never_connected(&error) => request = copy,
+                    result => return result,
                 }
-                request = copy;
             }
-            let address = this.endpoints.next();
-            let result = this.inner.call(route_to_node(request, &address)?).await;
-            this.report_if_failed(&address, result)
+            this.send(request).await
         })
     }
 }
 
 impl LoadBalancingConnector {
-    fn report_if_failed<T>(&self, address: &Address, result: Result<T, ConnectorError>) -> Result<T, ConnectorError> {
-        if result.as_ref().is_err_and(|error| !error.is_user()) {
-            self.endpoints.report_failure(address);
+    /// Sends the request to one node, and reports the outcome to the router.
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, ConnectorError> {
+        let target = request.headers().get("x-amz-target").filter(|_| self.routes_by_partition);
+        let attempt = self.router.attempt(target.unwrap_or_default(), request.body().bytes().unwrap_or_default());
+        if attempt.is_routable() {
+            request.headers_mut().insert(ROUTE_HEADER, "1");
+        }
+        let request = route_to_node(request, attempt.address())?;
+        let result = self.inner.call(request).await;
+        match &result {
+            Ok(response) => attempt.finish(response.status().as_u16(), response.headers().get(ROUTE_HEADER)),
+            Err(error) if error.is_user() => {}
+            Err(_) => self.router.endpoints().report_failure(attempt.address()),
         }
         result
     }
@@ -130,7 +150,8 @@ mod tests {
 
     fn connector(endpoints: &Endpoints) -> SharedHttpConnector {
         let inner = SharedHttpConnector::new(Connector::builder().build_http());
-        SharedHttpConnector::new(LoadBalancingConnector { endpoints: endpoints.clone(), inner })
+        let router = Router::new(endpoints.clone());
+        SharedHttpConnector::new(LoadBalancingConnector { router, routes_by_partition: true, inner })
     }
 
     fn request() -> HttpRequest {
@@ -156,6 +177,36 @@ mod tests {
         }
         assert!(servers.iter().all(|server| server.requests() >= 4), "both live nodes should receive requests");
         assert!(!endpoints.live_nodes().contains(&dead));
+    }
+
+    #[tokio::test]
+    async fn put_goes_to_the_hinted_leader_until_it_stops() {
+        let leader = TestServer::start(empty_ok_handler()).await;
+        let hint = format!("first=0; last=ffffffffffffffff; key=pk; nodes={}", leader.address);
+        let follower = TestServer::start(Arc::new(move |request| {
+            assert!(request.headers().contains_key(ROUTE_HEADER));
+            Response::builder().header(ROUTE_HEADER, hint.as_str()).body(Bytes::new()).expect("valid response")
+        }))
+        .await;
+        let endpoints = Endpoints::fixed(vec![follower.address.clone(), leader.address.clone()]).expect("two");
+        let connector = connector(&endpoints);
+        let put = || {
+            let mut request = request();
+            request.headers_mut().insert("x-amz-target", "DynamoDB_20120810.PutItem");
+            *request.body_mut() = r#"{"TableName":"orders","Item":{"pk":{"S":"a"}}}"#.into();
+            connector.call(request)
+        };
+        for _ in 0..10 {
+            put().await.expect("both nodes are alive");
+        }
+        assert_eq!((follower.requests(), leader.requests()), (1, 9));
+
+        drop(leader);
+        // An attempt on a pooled connection may fail after it was sent. The SDK would retry it.
+        while follower.requests() == 1 {
+            drop(put().await);
+        }
+        assert_eq!(endpoints.live_nodes(), std::slice::from_ref(&follower.address));
     }
 
     #[tokio::test]

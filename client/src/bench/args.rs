@@ -26,6 +26,11 @@ pub struct BenchArgs {
     #[arg(long)]
     pub no_discovery: bool,
 
+    /// Send each request for a single partition key directly to a node of its partition. Each of the --connections
+    /// then connects to every node, but still has one request in flight
+    #[arg(long)]
+    pub route_by_partition: bool,
+
     /// Access key ID for signing requests
     #[arg(long, value_name = "KEY", env = "AWS_ACCESS_KEY_ID", default_value = "dummy")]
     pub access_key: String,

@@ -87,6 +87,11 @@ impl Connection {
         }
     }
 
+    /// Returns the `x-stator-route` header of the last reply.
+    pub fn route_hint(&self) -> Option<&str> {
+        if let Transport::Http1(transport) = &self.transport { transport.route_hint.as_deref() } else { None }
+    }
+
     /// Returns whether the connection can be reused for another request.
     pub fn is_reusable(&self) -> bool {
         match &self.transport {

@@ -9,7 +9,7 @@ use super::{
     signed::SignedRequests,
     workload::{Table, Workload},
 };
-use crate::{Address, Endpoints, Error, REFRESH_INTERVAL};
+use crate::{Address, Endpoints, Error, REFRESH_INTERVAL, Router};
 use fastrand::Rng;
 use std::{
     collections::BTreeSet,
@@ -60,6 +60,8 @@ pub struct Peer {
     pub name: Arc<str>,
     pub api: Api,
     pub endpoints: Endpoints,
+    /// Chooses the node for each request. Only set for Stator, with `--route-by-partition`.
+    pub router: Option<Router>,
     pub identity: Arc<Identity>,
     pub tables: TableNames,
     pub item_bytes: usize,
@@ -84,7 +86,8 @@ impl Peer {
             false => Endpoints::discover(seeds, REFRESH_INTERVAL).await?,
         };
         let replica = args.replica.as_deref().map(|text| Replica::parse(text, args)).transpose()?.map(Arc::new);
-        let mut peers = vec![Peer { replica, ..Peer::new(SUBJECT, Api::Dynamo, endpoints, args) }];
+        let router = args.route_by_partition.then(|| Router::new(endpoints.clone()));
+        let mut peers = vec![Peer { router, replica, ..Peer::new(SUBJECT, Api::Dynamo, endpoints, args) }];
         for text in &args.compare {
             let peer = PeerSpec::parse(text)?;
             if peers.iter().any(|other| *other.name == *peer.name) {
@@ -111,6 +114,7 @@ impl Peer {
             name: name.into(),
             api,
             endpoints,
+            router: None,
             identity: Arc::new(args.identity()),
             tables: TableNames::with_prefix(&args.table_prefix),
             item_bytes: args.item_bytes,

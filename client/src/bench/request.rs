@@ -60,7 +60,8 @@ impl Identity {
 pub struct Payloads(Arc<str>);
 
 impl Payloads {
-    const SPARE_BYTES: usize = 64 * 1024;
+    /// Large enough that the payloads in one storage block rarely overlap, because overlapping text would compress.
+    const SPARE_BYTES: usize = 1024 * 1024;
 
     pub fn new(item_bytes: usize) -> Payloads {
         const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -152,7 +153,8 @@ impl DynamoRequests {
         }
     }
 
-    fn json(&mut self, call: Call) -> (&'static str, String, RangeInclusive<usize>) {
+    /// Returns the request's `X-Amz-Target` and body, and the expected body length of a successful reply.
+    pub fn json(&mut self, call: Call) -> (&'static str, String, RangeInclusive<usize>) {
         let found = self.item_bytes;
         match call {
             Call::Put { table, key } => ("DynamoDB_20120810.PutItem", self.put(table, key, None), ANY_LENGTH),

@@ -6,6 +6,7 @@ use super::{
     peer::Peer,
     replica,
     request::{PreparedRequest, Requests},
+    routed::RoutedConnections,
     streams::StreamState,
     tally::{Progress, Tally, Window},
     workload::{Call, Operation, OperationGenerator, Workload},
@@ -14,6 +15,7 @@ use super::{
 use crate::Error;
 use parking_lot::Mutex;
 use std::{
+    ops::RangeInclusive,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -53,6 +55,15 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Fails unless the reply reports success and its body has one of the expected lengths.
+    pub fn check(reply: Reply, reply_bytes: &RangeInclusive<usize>) -> Result<(), Failure> {
+        match reply {
+            Reply::Success { body_bytes, .. } if reply_bytes.contains(&body_bytes) => Ok(()),
+            Reply::Success { body_bytes, .. } => Err(Failure::Implausible { body_bytes }),
+            Reply::Refused { status, body } => Err(Failure::Refused { status, body }),
+        }
+    }
+
     pub fn kind(&self) -> String {
         match self {
             Failure::Refused { status, .. } => format!("status {status}"),
@@ -74,7 +85,9 @@ impl Failure {
 
 /// Runs operations until the measurement window ends. `number` identifies the worker within the measurement.
 pub async fn work(shared: Arc<MeasurementContext>, number: u64, tally: Arc<Mutex<Tally>>) {
-    let seed = number.wrapping_mul(0x9e37_79b9).wrapping_add(shared.workload as u64);
+    // Every measurement needs other keys and tokens. Otherwise it would read the items that the previous one left in
+    // the cache, and the server would answer its transactions as retries.
+    let seed = number.wrapping_mul(0x9e37_79b9).wrapping_add(now_ms());
     let mut generator = OperationGenerator::new(
         shared.workload,
         shared.items,
@@ -131,11 +144,14 @@ pub struct Caller {
     peer: Peer,
     requests: Requests,
     connection: Option<Connection>,
+    /// Replaces `connection` if requests are routed by partition.
+    routed: Option<RoutedConnections>,
 }
 
 impl Caller {
     pub fn new(peer: Peer, seed: u64) -> Caller {
-        Caller { requests: peer.requests(seed), connection: None, peer }
+        let routed = peer.router.clone().map(RoutedConnections::new);
+        Caller { requests: peer.requests(seed), connection: None, routed, peer }
     }
 
     async fn operate(&mut self, operation: Operation) -> Result<(), Failure> {
@@ -147,6 +163,9 @@ impl Caller {
     }
 
     pub async fn call(&mut self, call: Call) -> Result<(), Failure> {
+        if let (Some(routed), Requests::Dynamo(requests)) = (&mut self.routed, &mut self.requests) {
+            return routed.call(requests, call).await;
+        }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.peer.connect().await.map_err(Failure::NoReply)?,
@@ -156,11 +175,7 @@ impl Caller {
         match connection.exchange(request, 0).await {
             Ok(reply) => {
                 self.connection = connection.is_reusable().then_some(connection);
-                match reply {
-                    Reply::Success { body_bytes, .. } if reply_bytes.contains(&body_bytes) => Ok(()),
-                    Reply::Success { body_bytes, .. } => Err(Failure::Implausible { body_bytes }),
-                    Reply::Refused { status, body } => Err(Failure::Refused { status, body }),
-                }
+                Failure::check(reply, &reply_bytes)
             }
             Err(error) => {
                 self.peer.endpoints.report_failure(&connection.address);

@@ -245,11 +245,13 @@ impl OperationGenerator {
         OperationGenerator { workload, items, zipf, random: Rng::with_seed(seed), next_insert }
     }
 
-    /// Returns the Zipf distribution from which the workload draws its keys.
+    /// Returns the Zipf distribution from which the workload draws its keys. It takes time linear in `items`, so
+    /// workloads with uniform keys get a trivial one.
     pub fn zipf(workload: Workload, items: u64) -> Zipf {
         match workload {
             Workload::YcsbE => Zipf::new(items / COLLECTION_ITEMS),
-            _ => Zipf::new(items),
+            Workload::YcsbA | Workload::YcsbB | Workload::YcsbC | Workload::YcsbD | Workload::YcsbF => Zipf::new(items),
+            _ => Zipf::new(1),
         }
     }
 

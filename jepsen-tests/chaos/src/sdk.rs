@@ -52,7 +52,8 @@ impl SdkClient {
             .endpoint_url("http://stator")
             .retry_config(RetryConfig::disabled())
             .timeout_config(timeouts)
-            .http_client(LoadBalancingClient::new(endpoints))
+            // Round-robin, so that the faults also hit forwarded commands.
+            .http_client(LoadBalancingClient::round_robin(endpoints))
             .build();
         SdkClient { client: aws_sdk_dynamodb::Client::from_conf(config) }
     }

@@ -5,6 +5,7 @@
 //! generator's CPU time, which is then unavailable to a server on the same machine.
 
 use super::{REFUSAL_BYTES_MAX, Reply};
+use crate::ROUTE_HEADER;
 use std::io::{self, ErrorKind};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -20,6 +21,8 @@ pub struct Http1 {
     buffer: Box<[u8]>,
     /// Whether the server keeps the connection open for another request.
     pub keep_alive: bool,
+    /// The `x-stator-route` header of the last reply.
+    pub route_hint: Option<String>,
 }
 
 /// The parsed head of an HTTP reply, including its length in bytes.
@@ -29,18 +32,19 @@ struct Head {
     status: u16,
     body_bytes: usize,
     keep_alive: bool,
+    route_hint: Option<String>,
 }
 
 impl Http1 {
     pub fn new(stream: TcpStream) -> Http1 {
-        Http1 { stream, buffer: vec![0; BUFFER_BYTES].into(), keep_alive: true }
+        Http1 { stream, buffer: vec![0; BUFFER_BYTES].into(), keep_alive: true, route_hint: None }
     }
 
     /// Sends a request (head and body) and reads the whole reply.
     pub async fn exchange(&mut self, request: &[u8], keep_bytes_max: usize) -> io::Result<Reply> {
         self.stream.write_all(request).await?;
-        let (Head { head_bytes, status, body_bytes, keep_alive }, mut filled) = self.head().await?;
-        self.keep_alive = keep_alive;
+        let (Head { head_bytes, status, body_bytes, keep_alive, route_hint }, mut filled) = self.head().await?;
+        (self.keep_alive, self.route_hint) = (keep_alive, route_hint);
         let keep_bytes_max = if status == 200 { keep_bytes_max } else { REFUSAL_BYTES_MAX };
         let (mut kept, mut from, mut left) = (Vec::new(), head_bytes, body_bytes);
         loop {
@@ -89,16 +93,18 @@ fn parse(bytes: &[u8]) -> io::Result<Option<Head>> {
     let mut response = httparse::Response::new(&mut headers);
     let status = response.parse(bytes).map_err(|error| invalid(&error.to_string()))?;
     let (httparse::Status::Complete(head_bytes), Some(status)) = (status, response.code) else { return Ok(None) };
-    let (mut body_bytes, mut keep_alive) = (None, true);
+    let (mut body_bytes, mut keep_alive, mut route_hint) = (None, true, None);
     for header in response.headers {
         if header.name.eq_ignore_ascii_case("content-length") {
             body_bytes = std::str::from_utf8(header.value).ok().and_then(|value| value.trim().parse().ok());
         } else if header.name.eq_ignore_ascii_case("connection") {
             keep_alive = !header.value.eq_ignore_ascii_case(b"close");
+        } else if header.name.eq_ignore_ascii_case(ROUTE_HEADER) {
+            route_hint = std::str::from_utf8(header.value).ok().map(str::to_owned);
         }
     }
     let body_bytes = body_bytes.ok_or_else(|| invalid("replies without a Content-Length are not supported"))?;
-    Ok(Some(Head { head_bytes, status, body_bytes, keep_alive }))
+    Ok(Some(Head { head_bytes, status, body_bytes, keep_alive, route_hint }))
 }
 
 fn invalid(reason: &str) -> io::Error {

@@ -17,6 +17,7 @@ pub mod query;
 pub mod reader;
 pub mod render;
 pub mod rest;
+pub mod route_hint;
 pub mod sigv4;
 pub mod tags;
 #[cfg(test)]

@@ -57,6 +57,7 @@ pub use partition_client::{Consistency, Deadline, PartitionClient, RECORD_WAIT_M
 pub use reporting::ReplicaDigest;
 pub use requests::InFlightRequests;
 pub use retired::PartitionOutcome;
+pub use router::DirectRoute;
 pub use settings::Settings;
 pub use snapshot_progress::snapshot_progress;
 pub use tables::{CatalogPredicate, Tables, known_system_table, system_table};

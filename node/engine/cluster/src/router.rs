@@ -4,8 +4,10 @@
 //! All attempts of a command have the same id, so the command is applied at most once.
 
 mod command_ids;
+mod direct;
 mod target;
 
+pub use direct::DirectRoute;
 pub(crate) use target::Target;
 
 use crate::{

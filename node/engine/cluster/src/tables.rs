@@ -1,6 +1,11 @@
 //! The control plane interface for request handlers: reading and changing the catalog.
 
-use crate::{error::ChangeError, node::Node, partition_client::Deadline};
+use crate::{
+    error::ChangeError,
+    node::Node,
+    partition_client::{Consistency, Deadline},
+    router::DirectRoute,
+};
 use stator_catalog::{Catalog, Change, Outcome, SystemTable, TableStatus};
 use stator_environment::BoxFuture;
 use stator_item::{TableId, Token};
@@ -31,6 +36,12 @@ pub trait Tables: Send + Sync + 'static {
     /// Returns whether this node leads the partition that holds the partition key hash `token`. Used to choose a single
     /// node for background work.
     fn leads(&self, table: TableId, token: Token) -> bool;
+
+    /// Returns the nodes that serve the partition that holds `token`, if this node would forward a command with this
+    /// consistency. A write counts as strongly consistent. Returns `None` if this node serves the command itself.
+    fn direct_route(&self, _table: TableId, _token: Token, _consistency: Consistency) -> Option<DirectRoute> {
+        None
+    }
 }
 
 /// Returns the id of a system table, creating the table if it does not exist.
@@ -89,5 +100,9 @@ impl Tables for Node {
 
     fn leads(&self, table: TableId, token: Token) -> bool {
         Node::leads(self, table, token)
+    }
+
+    fn direct_route(&self, table: TableId, token: Token, consistency: Consistency) -> Option<DirectRoute> {
+        self.router.direct_route(table, token, consistency)
     }
 }

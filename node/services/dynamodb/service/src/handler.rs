@@ -9,6 +9,7 @@ mod json;
 mod overdraft;
 mod replica_policies;
 mod resource_policies;
+mod route_hints;
 mod statements;
 mod streams;
 mod transaction_retries;
@@ -19,7 +20,7 @@ pub use fan_out::counts_of;
 pub(crate) use fan_out::partitions;
 
 use bytes::Bytes;
-use http::{Request, Response, request};
+use http::{HeaderValue, Request, Response, request};
 use serde_json::Value;
 use stator_aws::{Error, memory};
 use stator_catalog::TableDescription;
@@ -66,6 +67,7 @@ pub struct DynamoDbRequest {
     is_json: bool,
     operation: Option<Operation>,
     table: Option<Arc<TableDescription>>,
+    route_hint: Option<HeaderValue>,
 }
 
 impl Handler for DynamoDb {
@@ -106,10 +108,12 @@ impl Handler for DynamoDb {
             out: Vec::with_capacity(256),
             ..OperationHandler::new(self, operation, call, &mut request.table)
         };
-        handler.answer().await?;
+        let outcome = handler.answer().await;
+        request.route_hint = handler.route_hint;
+        outcome?;
         let body: ReplyBody = handler.chunks.into_iter().chain([handler.out.into()]).collect();
         call.reply_memory.reserve_reply(body.len())?;
-        Ok(reply::typed(200, body, JSON_1_0))
+        Ok(route_hints::attach(reply::typed(200, body, JSON_1_0), request.route_hint.as_ref()))
     }
 
     fn audit_parameters(&self, (_, category): (&str, Category), _: &request::Parts, body: &[u8]) -> Value {
@@ -128,7 +132,7 @@ impl Service for DynamoDb {
     fn claim(&self, head: &request::Parts) -> Option<DynamoDbRequest> {
         let (target, is_json) = (target(head)?, is_json(head));
         let operation = Operation::from_target(target).ok().filter(|_| is_json);
-        Some(DynamoDbRequest { is_json, operation, table: None })
+        Some(DynamoDbRequest { is_json, operation, ..DynamoDbRequest::default() })
     }
 
     fn refuse(request: &DynamoDbRequest, gateway: &Gateway, error: ApiError) -> ErrorReply {
@@ -137,7 +141,8 @@ impl Service for DynamoDb {
             return (error.into_response(None).short_name().into(), reply::plain(status, body));
         }
         let owner = matches!(error, ApiError::ThroughputExceeded(_)).then(|| gateway.owner().ok()).flatten();
-        reply::json_error(error.into_response(owner.as_ref()), JSON_1_0)
+        let (name, response) = reply::json_error(error.into_response(owner.as_ref()), JSON_1_0);
+        (name, route_hints::attach(response, request.route_hint.as_ref()))
     }
 
     fn is_forwarded(request: &DynamoDbRequest) -> bool {
@@ -193,6 +198,8 @@ pub struct OperationHandler<'a> {
     pub chunks: Vec<Bytes>,
     /// The last part of the reply body, and usually all of it. Ignored if the operation fails.
     pub out: Vec<u8>,
+    /// The reply's `x-stator-route` header, which is also sent if the operation fails.
+    route_hint: Option<HeaderValue>,
 }
 
 impl<'a> OperationHandler<'a> {
@@ -219,6 +226,7 @@ impl<'a> OperationHandler<'a> {
             table,
             chunks: Vec::new(),
             out: Vec::new(),
+            route_hint: None,
         }
     }
 

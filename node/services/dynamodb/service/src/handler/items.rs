@@ -4,6 +4,7 @@ use super::{
     OperationHandler, audit,
     fan_out::{self, consistency},
     overdraft::{wait_before_write, write_returns_item},
+    route_hints,
 };
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_commands::{Refusal, RefusalKind, Reply};
@@ -59,11 +60,19 @@ impl OperationHandler<'_> {
         &mut self,
         input: &T,
     ) -> Result<(Arc<TableDescription>, Result<Reply, Refusal>), ApiError> {
-        let action = input.action();
-        let mut table = self.authorized_table(action).await?;
+        let table = self.authorized_table(input.action()).await?;
+        self.one_item_in(input, table).await
+    }
+
+    /// Like [`one_item`](OperationHandler::one_item), for a request that has been authorized on `table`.
+    pub async fn one_item_in<T: OneItem>(
+        &mut self,
+        input: &T,
+        mut table: Arc<TableDescription>,
+    ) -> Result<(Arc<TableDescription>, Result<Reply, Refusal>), ApiError> {
         let mut outcome = self.submit(input, &table).await?;
         if outcome == Err(Refusal::NoSuchTable)
-            && let Some(successor) = self.find_recreated_table(&table, action).await?
+            && let Some(successor) = self.find_recreated_table(&table, input.action()).await?
         {
             table = successor;
             outcome = self.submit(input, &table).await?;
@@ -83,6 +92,7 @@ impl OperationHandler<'_> {
         routed.command.set_writer(self.writer);
         audit::command(self, table.id, &routed.command);
         let outcome = self.partition_client.submit(table.id, routed.token, routed.command, read, self.deadline).await;
+        self.route_hint = route_hints::for_token(self, table, routed.token, input.consistency());
         Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
     }
 
@@ -92,6 +102,7 @@ impl OperationHandler<'_> {
         let action = input.action();
         let mut table = self.authorized_table(action).await?;
         let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
+        self.route_hint = route_hints::for_query(self, &table, &paging, input.consistency());
         let mut paged =
             fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
                 .await;

@@ -1,0 +1,48 @@
+//! Sends a worker's requests to the nodes of their partitions, for `--route-by-partition`.
+
+use super::{
+    connection::{Connection, EncodedRequest, Protocol, Reply},
+    request::DynamoRequests,
+    worker::{Failure, now_ms},
+    workload::Call,
+};
+use crate::{Error, ROUTE_HEADER, Router};
+
+/// One worker's connections, at most one to each node. Only one of them has a request in flight.
+pub struct RoutedConnections {
+    router: Router,
+    idle: Vec<Connection>,
+    /// The header line that asks for route hints.
+    opt_in: String,
+}
+
+impl RoutedConnections {
+    pub fn new(router: Router) -> RoutedConnections {
+        RoutedConnections { router, idle: Vec::new(), opt_in: format!("{ROUTE_HEADER}: 1\r\n") }
+    }
+
+    pub async fn call(&mut self, requests: &mut DynamoRequests, call: Call) -> Result<(), Failure> {
+        let (target, body, reply_bytes) = requests.json(call);
+        let attempt = self.router.attempt(target, body.as_bytes());
+        let address = attempt.address().clone();
+        let no_reply = |error: Error| {
+            self.router.endpoints().report_failure(&address);
+            Failure::NoReply(error)
+        };
+        // A connection to a failed node would cause an error after that node has restarted.
+        self.idle.retain(|connection| self.router.endpoints().is_alive(&connection.address));
+        let mut connection = match self.idle.iter().position(|connection| connection.address == address) {
+            Some(index) => self.idle.swap_remove(index),
+            None => Connection::open(address.clone(), Protocol::Http1).await.map_err(no_reply)?,
+        };
+        let more_headers = if attempt.is_routable() { self.opt_in.as_str() } else { "" };
+        let request = requests.signed.write((target, more_headers), &body, &address, now_ms());
+        let reply = connection.exchange(EncodedRequest::Http1(request), 0).await.map_err(no_reply)?;
+        let status = if let Reply::Refused { status, .. } = &reply { *status } else { 200 };
+        attempt.finish(status, connection.route_hint());
+        if connection.is_reusable() {
+            self.idle.push(connection);
+        }
+        Failure::check(reply, &reply_bytes)
+    }
+}
