@@ -53,7 +53,9 @@ pub use error::{ChangeError, ClusterError};
 pub use impairments::{Impairment, Impairments};
 pub use majority::NoMajority;
 pub use node::{Node, NodeDeps, newest_reported_revision};
-pub use partition_client::{Consistency, Deadline, PartitionClient, RECORD_WAIT_MAX, SubmitOptions};
+pub use partition_client::{
+    Consistency, Deadline, PartitionClient, RECORD_WAIT_MAX, ReplyFormat, ReplyKey, SubmitOptions,
+};
 pub use reporting::ReplicaDigest;
 pub use requests::InFlightRequests;
 pub use retired::PartitionOutcome;

@@ -1,9 +1,10 @@
 //! The interface through which all requests reach partitions. It routes commands, forwards them to leaders, and retries
 //! them with the same id.
 
+use bytes::Bytes;
 use futures::future::join_all;
 use stator_catalog::{Catalog, PartitionDescription, TableDescription};
-use stator_commands::{Ask, Command, Refusal, Reply};
+use stator_commands::{Ask, Command, Refusal, Reply, items::Get};
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use std::{sync::Arc, time::Duration};
@@ -35,6 +36,23 @@ impl SubmitOptions {
     pub fn strong(deadline: Deadline) -> SubmitOptions {
         SubmitOptions { consistency: Consistency::Strong, start_ts: None, deadline, follow: None }
     }
+}
+
+/// Identifies one of the encoded replies to GetItem that a cache keeps with an item. The reply must depend only on this
+/// key, the item and the table's key schema. In particular, it must not depend on the caller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ReplyKey<'a> {
+    pub format: ReplyFormat,
+    /// The body of the client's request.
+    pub request: &'a [u8],
+}
+
+/// The protocol in which a reply to a client is encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplyFormat {
+    Json,
+    /// Holds the system table that defines the reply's attribute list ids. Clearing the lists replaces that table.
+    Dax(Option<TableId>),
 }
 
 /// Sends commands to the partitions that hold a table's data.
@@ -103,10 +121,22 @@ pub trait PartitionClient: Send + Sync + 'static {
         None
     }
 
-    /// Whether a cache may serve the table's Query and Scan pages at this read consistency. A cache hit consumes no
-    /// capacity.
+    /// Whether a cache may serve the table's items and its Query and Scan pages at this read consistency. A cache hit
+    /// consumes no capacity.
     fn caches_pages(&self, _table: TableId, _consistency: Consistency) -> bool {
         false
+    }
+
+    /// Returns the encoded reply to a client's GetItem, if a cache may serve the item now. `encode` builds the reply
+    /// from the result of the `Get`, unless the cache has kept it from an earlier call with the same key. After `None`,
+    /// submit the command as usual.
+    fn cached_reply(
+        &self,
+        _read: (TableId, &Get, Consistency),
+        _key: ReplyKey<'_>,
+        _encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
+    ) -> Option<Bytes> {
+        None
     }
 }
 

@@ -9,6 +9,7 @@ mod batches;
 mod error;
 mod items;
 mod pages;
+mod prepared;
 mod reply;
 mod settings;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub use batches::{batch_get, batch_write, reply_to_batch_get, reply_to_batch_wri
 pub use error::DaxErrorContext;
 pub use items::DaxItem;
 pub use pages::{DaxPages, reply_to_page};
+pub use prepared::{PreparedGet, PreparedGets};
 pub use reply::{ListIds, Reply};
 pub use transactions::{reply_to_transact_get, reply_to_transact_write, transact_get, transact_write};
 

@@ -2,7 +2,7 @@
 //! have different bytes.
 
 use crate::{
-    cbor::{Reader, WireError, write_bytes, write_text},
+    cbor::{Head, Reader, WireError, write_bytes, write_text},
     lex_decimal,
     number::{read_number, write_number},
 };
@@ -31,6 +31,13 @@ pub fn read_key(bytes: &[u8], types: KeyTypes) -> Result<Key, WireError> {
         other => read_raw(reader.rest(), other)?,
     };
     Ok(Key { hash, range: Some(range) })
+}
+
+/// Like [`read_key`], for the request argument that wraps the key in a byte string.
+pub fn read_key_argument(argument: &[u8], types: KeyTypes) -> Result<Key, WireError> {
+    let mut reader = Reader::new(argument);
+    let Head::Bytes(length) = reader.head()? else { return Err(WireError::Unexpected("expected a byte string")) };
+    read_key(reader.take(length)?, types)
 }
 
 /// Encodes a primary key in the canonical form, which all DAX clients decode correctly.

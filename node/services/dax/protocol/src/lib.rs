@@ -30,7 +30,7 @@ pub use cbor::{Head, WireError, write_bytes, write_float, write_head, write_text
 pub use count::{ValueCounts, count_values, memory_bytes};
 pub use expression::{read_condition, read_key_condition, read_projection, read_update};
 pub use frame::Framer;
-pub use key::{KeyTypes, read_key, write_key};
+pub use key::{KeyTypes, read_key, read_key_argument, write_key};
 pub use message::{MessageFramer, Method};
 pub use options::{Options, Setting};
 pub use request::{

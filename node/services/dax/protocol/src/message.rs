@@ -11,6 +11,8 @@ use bytes::Bytes;
 const MAGIC: &str = "J7yne5G";
 /// The number of CBOR items in the handshake: magic, layering, session, user agent and mode.
 const HANDSHAKE_ITEMS: usize = 5;
+/// The number of CBOR items that suffices for every message except TransactWriteItems.
+const USUAL_ITEMS: usize = 8;
 /// The constant that every request starts with.
 const REQUEST: u64 = 1;
 
@@ -82,7 +84,8 @@ pub struct MessageFramer {
 impl MessageFramer {
     /// Creates a framer for a message of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> MessageFramer {
-        MessageFramer { bytes_max, framer: Framer::new(bytes_max), ends: Vec::new(), method: None }
+        let ends = Vec::with_capacity(USUAL_ITEMS);
+        MessageFramer { bytes_max, framer: Framer::new(bytes_max), ends, method: None }
     }
 
     /// Returns the length in bytes of the client's handshake and its user agent, or `None` if the handshake is still

@@ -1,8 +1,13 @@
 //! A size-bounded in-memory cache of items and pages. This is the only file that uses the `moka` crate.
 
-use crate::watch::Watch;
+mod replies;
+
+use crate::watch::{WRITE_SLOTS, Watch, slot};
 use bytes::Bytes;
 use moka::sync::Cache as Library;
+use parking_lot::{Mutex, MutexGuard};
+use replies::Replies;
+use stator_cluster::ReplyKey;
 use stator_commands::items::{GetReply, PageReply, Position};
 use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
@@ -10,7 +15,7 @@ use std::sync::Arc;
 
 /// Size in bytes of a cache entry without its key and value. Includes one invalidation subscription (`Watch`), because
 /// an entry may be the only owner of its subscription.
-const ENTRY_BYTES: usize = 320 + size_of::<Watch>() + 2 * size_of::<usize>();
+const ENTRY_BYTES: usize = 336 + size_of::<Watch>() + 2 * size_of::<usize>();
 /// To reduce allocator padding, a cached item may be split into two allocations. This is done only if the allocator's
 /// size classes around the item's size are at least this many bytes apart.
 const STEP_BYTES_MIN: usize = 64;
@@ -34,11 +39,13 @@ pub(crate) enum CachedValue {
 
 /// A complete encoded item, or no bytes if the item does not exist. The bytes are split into two allocations to reduce
 /// waste: the allocator has only four size classes per power of two, so a 1,060-byte item would take 1,280 bytes.
+#[derive(Clone)]
 pub(crate) struct CachedItem {
     /// The first part of the item. If the item is split, this length is exactly one of the allocator's size classes.
     head: Box<[u8]>,
     tail: Box<[u8]>,
     read_bytes: u64,
+    pub replies: Replies,
 }
 
 impl CachedItem {
@@ -47,7 +54,12 @@ impl CachedItem {
         let step = item.len().next_power_of_two() / 8;
         let beyond = if step < STEP_BYTES_MIN { 0 } else { item.len() % step };
         let (head, tail) = item.split_at(item.len() - beyond);
-        CachedItem { head: head.into(), tail: tail.into(), read_bytes: got.read_bytes }
+        CachedItem { head: head.into(), tail: tail.into(), read_bytes: got.read_bytes, replies: Replies::default() }
+    }
+
+    /// Returns the size of the encoded item in bytes.
+    pub fn item_bytes(&self) -> usize {
+        self.head.len() + self.tail.len()
     }
 
     pub fn to_reply(&self) -> GetReply {
@@ -79,7 +91,7 @@ impl Pages {
 impl CachedValue {
     fn bytes(&self) -> usize {
         match self {
-            CachedValue::Item(item) => item.head.len() + item.tail.len(),
+            CachedValue::Item(item) => item.item_bytes() + item.replies.bytes(),
             CachedValue::Pages(pages) => {
                 pages.0.iter().map(|(command, page)| size_of::<Vec<u8>>() + command.capacity() + bytes_of(page)).sum()
             }
@@ -111,31 +123,55 @@ fn detached(mut position: Position) -> Position {
 }
 
 /// A cache with a size limit in bytes. The least used entries are evicted first.
-pub(crate) struct Cache(Library<Vec<u8>, Arc<CacheEntry>>);
+pub(crate) struct Cache {
+    entries: Library<Vec<u8>, Arc<CacheEntry>>,
+    /// Serializes the changes of an item's entry, so that [`Cache::add_reply`] cannot bring back a removed entry. Keys
+    /// with the same [`slot`] share a lock. Reads take no lock.
+    locks: [Mutex<()>; WRITE_SLOTS],
+}
 
 impl Cache {
     pub fn new(bytes_max: u64) -> Cache {
         let weigh = |key: &Vec<u8>, entry: &Arc<CacheEntry>| {
             u32::try_from(ENTRY_BYTES + key.len() + entry.value.bytes()).unwrap_or(u32::MAX)
         };
-        Cache(Library::builder().max_capacity(bytes_max).weigher(weigh).build())
+        let entries = Library::builder().max_capacity(bytes_max).weigher(weigh).build();
+        Cache { entries, locks: std::array::from_fn(|_| Mutex::new(())) }
+    }
+
+    fn lock(&self, key: &[u8]) -> MutexGuard<'_, ()> {
+        self.locks[slot(key)].lock()
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Arc<CacheEntry>> {
-        self.0.get(key)
+        self.entries.get(key)
     }
 
     pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: &GetReply) {
-        self.0.insert(
+        let _lock = self.lock(key);
+        self.entries.insert(
             key.into(),
             Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Item(CachedItem::from_reply(got)) }),
         );
     }
 
+    /// Keeps a reply that was encoded from the item in `entry`. Does nothing if that entry has been removed or replaced
+    /// in the meantime, or has no room for the reply.
+    pub fn add_reply(&self, key: &[u8], entry: &Arc<CacheEntry>, reply_key: ReplyKey<'_>, reply: &[u8]) {
+        let CachedValue::Item(item) = &entry.value else { return };
+        let Some(replies) = item.replies.with(reply_key, reply) else { return };
+        let value = CachedValue::Item(CachedItem { replies, ..item.clone() });
+        let _lock = self.lock(key);
+        // Insert a new entry instead of changing the old one, because an entry is weighed only when it is inserted.
+        if self.get(key).is_some_and(|current| Arc::ptr_eq(&current, entry)) {
+            self.entries.insert(key.into(), Arc::new(CacheEntry { watch: entry.watch.clone(), value }));
+        }
+    }
+
     /// Adds a page to the pages cached under `key`. Calls for the same partition must not run concurrently.
     pub fn put_page(&self, key: &[u8], watch: &Arc<Watch>, mut command: Vec<u8>, page: PageReply) {
         command.shrink_to_fit();
-        let others = self.0.get(key).filter(|entry| Arc::ptr_eq(&entry.watch, watch));
+        let others = self.entries.get(key).filter(|entry| Arc::ptr_eq(&entry.watch, watch));
         let none = Pages::default();
         let others = match others.as_deref() {
             Some(CacheEntry { value: CachedValue::Pages(pages), .. }) if pages.0.len() < PAGES_MAX => pages,
@@ -144,7 +180,8 @@ impl Cache {
         // Copy the items, because the items of a page that was read on this node point into much larger buffers.
         let items = page.items.iter().map(|part| Bytes::copy_from_slice(part)).collect();
         let pages = others.with(command, PageReply { items, stopped: page.stopped.map(detached), ..page });
-        self.0.insert(key.into(), Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Pages(pages) }));
+        self.entries
+            .insert(key.into(), Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Pages(pages) }));
     }
 
     pub fn remove(&self, key: &[u8]) {
@@ -153,15 +190,16 @@ impl Cache {
         if stator_mutants::is(Mutant::KeepNegativeEntry) && self.get(key).is_some_and(is_missing) {
             return;
         }
+        let _lock = self.lock(key);
         // Look the key up before removing it, because a lookup is cheaper and most written items are not cached.
-        if self.0.contains_key(key) {
-            self.0.invalidate(key);
+        if self.entries.contains_key(key) {
+            self.entries.invalidate(key);
         }
     }
 
     /// Returns the approximate number of entries and their total size in bytes.
     pub fn size(&self) -> (u64, u64) {
-        (self.0.entry_count(), self.0.weighted_size())
+        (self.entries.entry_count(), self.entries.weighted_size())
     }
 }
 
@@ -173,6 +211,7 @@ pub(crate) fn partition_key(partition: PartitionId) -> [u8; 8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_cluster::ReplyFormat;
     use std::time::Duration;
 
     fn item(length: usize) -> GetReply {
@@ -193,12 +232,57 @@ mod tests {
         for number in 0..1_000_u64 {
             cache.put_item(&number.to_be_bytes(), &watch, &item(1_000));
         }
-        cache.0.run_pending_tasks();
+        cache.entries.run_pending_tasks();
         let (entries, bytes) = cache.size();
         assert!(entries > 10 && bytes <= 100_000, "{entries} entries with {bytes} bytes");
         cache.put_item(b"large", &watch, &item(200_000));
-        cache.0.run_pending_tasks();
+        cache.entries.run_pending_tasks();
         assert!(cache.get(b"large").is_none() && cache.size().1 <= 100_000);
+    }
+
+    const REPLY_KEY: ReplyKey<'static> = ReplyKey { format: ReplyFormat::Json, request: b"request" };
+
+    fn kept_reply(cache: &Cache) -> Option<Bytes> {
+        match &cache.get(b"key")?.value {
+            CachedValue::Item(item) => item.replies.get(REPLY_KEY),
+            CachedValue::Pages(_) => None,
+        }
+    }
+
+    /// Caches an item under the key "key", and returns its entry.
+    fn put(cache: &Cache) -> Arc<CacheEntry> {
+        cache.put_item(b"key", &Arc::new(Watch::new(None, Duration::ZERO)), &item(100));
+        cache.get(b"key").expect("the item should be cached")
+    }
+
+    #[test]
+    fn encoded_reply_counts_towards_the_cache_size_and_is_dropped_with_its_item() {
+        let cache = Cache::new(1 << 20);
+        let size = || {
+            cache.entries.run_pending_tasks();
+            cache.size().1
+        };
+        let (entry, before) = (put(&cache), size());
+        cache.add_reply(b"key", &entry, REPLY_KEY, &[7; 1_000]);
+        assert_eq!(kept_reply(&cache), Some(Bytes::from(vec![7; 1_000])));
+        assert!(size() >= before + 1_000);
+        let replaced = put(&cache);
+        assert_eq!((kept_reply(&cache), size()), (None, before));
+        cache.add_reply(b"key", &replaced, REPLY_KEY, b"reply");
+        cache.remove(b"key");
+        assert_eq!((kept_reply(&cache), size()), (None, 0));
+    }
+
+    #[test]
+    fn reply_is_not_kept_if_its_item_was_removed_or_replaced_while_it_was_encoded() {
+        let cache = Cache::new(1 << 20);
+        let old = put(&cache);
+        cache.remove(b"key");
+        cache.add_reply(b"key", &old, REPLY_KEY, b"stale");
+        assert!(cache.get(b"key").is_none());
+        put(&cache);
+        cache.add_reply(b"key", &old, REPLY_KEY, b"stale");
+        assert_eq!(kept_reply(&cache), None);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! A partition client that wraps the cluster's client and serves reads from the cache, if the table's consistency level
 //! allows it.
 
+mod hits;
+
 use crate::{
     cache::{Cache, CachedValue, partition_key},
     loads::{LoadKey, Loads},
@@ -9,9 +11,11 @@ use crate::{
     watch_server::WatchHandler,
     watches::Watches,
 };
+use bytes::Bytes;
+use hits::wait_policy;
 use prometheus_client::registry::Registry;
 use stator_catalog::{AcceleratorView, ConsistencyLevel, PartitionDescription, TableDescription};
-use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions};
+use stator_cluster::{Consistency, Deadline, Node, PartitionClient, ReplyKey, SubmitOptions};
 use stator_commands::{
     Ask, Command, EntryNumber, Refusal, Reply,
     caches::Load,
@@ -23,7 +27,6 @@ use stator_dax_state::DaxResources;
 use stator_environment::{BoxFuture, Network, Service};
 use stator_item::{IndexNumber, Key, NodeId, PartitionId, TableId, Timestamp, Token, key};
 use stator_mutants::Mutant;
-use stator_replica::WaitPolicy;
 use std::{sync::Arc, time::Duration};
 
 /// Cache watches (invalidation subscriptions) get `1 / WATCHES_DIVISOR` of the cache's memory. Items and pages get the
@@ -181,13 +184,7 @@ impl Accelerator {
 
     /// Returns the cached reply to this read, if there is one and it may be served now.
     fn cached_reply(&self, key: &[u8], read: &Read) -> Option<Reply> {
-        let entry = self.cache.get(key)?;
-        // An entry cached at another consistency level may be staler than the current level allows.
-        let is_same_level =
-            entry.watch.wait_policy == read.wait_policy() || stator_mutants::is(Mutant::IgnoreCacheConsistencyLevel);
-        if !is_same_level || !entry.watch.is_leased(self.node.environment().clock.elapsed()) {
-            return None;
-        }
+        let entry = self.valid_entry(key, read.level)?;
         match (&entry.value, &read.command) {
             (CachedValue::Item(item), Command::Get(_)) => read.apply_projection(Reply::Get(item.to_reply())).ok(),
             (CachedValue::Pages(pages), _) => {
@@ -206,7 +203,7 @@ impl Accelerator {
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
         // Subscribe to the partition's invalidations before the read, because otherwise the reply could not be cached.
-        let watch = read.wait_policy().map_or_else(
+        let watch = wait_policy(read.level).map_or_else(
             || self.ttl_watch(&read, key),
             |wait_policy| self.watches.get_or_start(partition, wait_policy),
         );
@@ -327,17 +324,6 @@ impl Read {
 
     fn is_scan(&self) -> bool {
         matches!(&self.command, Command::Page(page) if matches!(page.range, PageRange::Tokens(_)))
-    }
-
-    /// Returns which replies the partition leader must hold back until this cache has confirmed their invalidations, or
-    /// `None` if the cache needs no invalidations.
-    fn wait_policy(&self) -> Option<WaitPolicy> {
-        match self.level {
-            ConsistencyLevel::Dax => None,
-            ConsistencyLevel::Bounded => Some(WaitPolicy::Never),
-            ConsistencyLevel::Fresh => Some(WaitPolicy::Writes),
-            ConsistencyLevel::Strong => Some(WaitPolicy::WritesAndReads),
-        }
     }
 
     /// Returns the command whose reply is cached. For a `Get`, this drops the projection.
@@ -475,6 +461,16 @@ impl PartitionClient for CachingClient {
     fn caches_pages(&self, table: TableId, consistency: Consistency) -> bool {
         let (_, caches_reads) = self.cache_policy(table, consistency);
         caches_reads
+    }
+
+    fn cached_reply(
+        &self,
+        (table, get, consistency): (TableId, &Get, Consistency),
+        key: ReplyKey<'_>,
+        encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
+    ) -> Option<Bytes> {
+        let (level, caches_reads) = self.cache_policy(table, consistency);
+        if caches_reads { self.accelerator.encoded_reply((table, get, level), key, encode) } else { None }
     }
 }
 

@@ -8,7 +8,10 @@
 
 mod attribute_lists;
 mod connection;
+mod get_item;
 mod requests;
+mod session;
+mod socket;
 
 pub use attribute_lists::ListLimits;
 

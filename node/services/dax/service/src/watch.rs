@@ -13,7 +13,7 @@ use std::{
 
 /// Number of slots in the hash table of recent writes. The table stores no keys, so its size does not depend on the
 /// workload.
-const WRITE_SLOTS: usize = 256;
+pub(crate) const WRITE_SLOTS: usize = 256;
 /// Memory in bytes of an active invalidation subscription, including its hash table of recent writes and its entry in
 /// the map of subscriptions.
 pub(crate) const WATCH_BYTES: usize = WRITE_SLOTS * size_of::<EntryNumber>() + 512;
@@ -81,7 +81,7 @@ impl RecentWrites {
 
 /// Returns the slot in the hash table of recent writes for an item's storage key or for a prefix of such keys, using
 /// FNV-1a.
-fn slot(key: &[u8]) -> usize {
+pub(crate) fn slot(key: &[u8]) -> usize {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     let hash = key.iter().fold(0x811c_9dc5, step);
     (hash ^ (hash >> 16)) as usize % WRITE_SLOTS

@@ -2,6 +2,7 @@
 
 mod audit;
 mod authorization;
+mod cached_replies;
 mod control;
 mod fan_out;
 mod items;
@@ -29,7 +30,7 @@ use stator_cluster::{Deadline, PartitionClient};
 use stator_dynamodb_api::{
     ApiError, Operation,
     error_table::WRONG_PROTOCOL_RESPONSE,
-    operation::{DeleteItem, GetItem, PutItem, Query, Scan, UpdateItem},
+    operation::{DeleteItem, PutItem, Query, Scan, UpdateItem},
 };
 use stator_dynamodb_control_api::{ChangeTags, DescribeLimits, legacy_global_tables};
 use stator_environment::BoxFuture;
@@ -255,7 +256,7 @@ impl<'a> OperationHandler<'a> {
             Operation::DescribeTimeToLive => control::describe_time_to_live(self).await,
             Operation::ExecuteStatement => statements::execute_statement(self).await,
             Operation::ExecuteTransaction => self.execute_transaction().await,
-            Operation::GetItem => json::one_item::<GetItem>(self).await,
+            Operation::GetItem => cached_replies::get_item(self).await,
             Operation::GetRecords => streams::get_records(self).await,
             Operation::GetResourcePolicy => resource_policies::get_resource_policy(self).await,
             Operation::GetShardIterator => streams::get_shard_iterator(self).await,

@@ -60,17 +60,32 @@ struct ListCache {
     bytes: usize,
 }
 
+/// The ids of the cached lists that are stored in one system table, or no ids if the cache holds the lists of another.
+pub(super) struct ListIdsOf<'a>(pub &'a AttributeLists, pub Option<TableId>);
+
+impl ListIds for ListIdsOf<'_> {
+    fn id(&self, names: &[&str]) -> Option<u64> {
+        let cache = self.0.cache.lock();
+        if names.is_empty() || cache.table == self.1 { cache.id(names) } else { None }
+    }
+}
+
 impl ListIds for AttributeLists {
+    fn id(&self, names: &[&str]) -> Option<u64> {
+        self.cache.lock().id(names)
+    }
+}
+
+impl ListCache {
     fn id(&self, names: &[&str]) -> Option<u64> {
         if names.is_empty() {
             return Some(EMPTY_LIST);
         }
-        let cache = self.cache.lock();
         // A list's id is a salted hash of its names. On a collision, try the next salt, until the list is found or an
         // id is not in the cache.
         for salt in 0.. {
             let id = attribute_list_id(names, salt);
-            if cache.lists.get(&id)?.iter().eq(names) {
+            if self.lists.get(&id)?.iter().eq(names) {
                 return Some(id);
             }
         }
@@ -88,8 +103,8 @@ impl AttributeLists {
         AttributeLists { partition_client, tables, quota, cache: Mutex::default() }
     }
 
-    /// Drops the cache if an operator has cleared the lists. Called before each request, so that no client gets an id
-    /// that is no longer stored.
+    /// Drops the cache if an operator has cleared the lists. Called before a request uses the cache, so that no client
+    /// gets an id that is no longer stored.
     pub fn invalidate_if_cleared(&self) {
         let table = known_system_table(&*self.tables, SystemTable::AttributeLists);
         let mut cache = self.cache.lock();

@@ -1,11 +1,13 @@
 //! Parses DAX requests, executes them and encodes their replies.
 
-use super::DaxServer;
+use super::{DaxServer, get_item};
 use bytes::Bytes;
 use stator_aws::{Error, ErrorResponse, memory};
 use stator_catalog::{Catalog, KeySchema, TableDescription};
 use stator_cluster::{Accelerators, Deadline};
-use stator_dax_api::data::{self as dax, DaxErrorContext, DaxItem, DaxPages, References, Reply, tables_of};
+use stator_dax_api::data::{
+    self as dax, DaxErrorContext, DaxItem, DaxPages, PreparedGets, References, Reply, tables_of,
+};
 use stator_dax_protocol::{ItemRequest, Method, PageRequest, Request};
 use stator_dynamodb_api::{
     ApiError, Operation,
@@ -28,6 +30,8 @@ pub struct RequestState {
     method: Option<Method>,
     arguments: Vec<Bytes>,
     is_python: bool,
+    /// The connection's prepared requests, which are moved here while this request runs.
+    pub(super) prepared: PreparedGets,
     table: Option<Arc<TableDescription>>,
     /// The key schema of each item of a write transaction, for encoding the items in its error.
     schemas: Vec<KeySchema>,
@@ -86,7 +90,7 @@ impl RequestState {
 impl Handler for DaxServer {
     const NAME: &'static str = "dax";
     type Request = RequestState;
-    type Reply = Vec<u8>;
+    type Reply = Bytes;
     type Error = ApiError;
 
     fn operation(state: &RequestState) -> Option<Cow<'static, str>> {
@@ -108,28 +112,42 @@ impl Handler for DaxServer {
         call.authorize(Action { service: Self::NAME, name: method.name() }, &ANY_RESOURCE)
     }
 
-    async fn answer(&self, state: &mut RequestState, call: &Call<'_>) -> Result<Vec<u8>, ApiError> {
-        self.attribute_lists.invalidate_if_cleared();
-        call.admitted()?;
-        let (method, arguments) = (state.method.ok_or(ApiError::UnknownOperation)?, &state.arguments);
-        let mut memory = RequestMemory::new(call.gateway, stator_dax_protocol::memory_bytes(arguments)).await?;
-        let request = dax::read(method, arguments)?;
-        let operation = operation(method).unwrap_or(Operation::DescribeTable);
-        let mut handler = OperationHandler::new(&self.dynamodb, operation, call, &mut state.table);
-        handler.partition_client = &*self.partition_client;
-        let references = find_references(self, &mut handler, &request).await.map_err(|error| match error {
-            // Nothing has been executed yet, so return an error after which the client can safely retry a write.
-            ApiError::Internal(_) => ApiError::unavailable(),
-            error => error,
-        })?;
-        memory.reserve(attribute_names_bytes(&request, &references) * memory::COPIES).await?;
-        if let Request::TransactWriteItems(writes, _) = &request {
-            state.schemas = writes.iter().filter_map(|write| references.schema(&write.table).cloned()).collect();
-        }
-        let reply = answer(self, &mut handler, &request, &references).await?;
+    async fn answer(&self, state: &mut RequestState, call: &Call<'_>) -> Result<Bytes, ApiError> {
+        let short = if state.method == Some(Method::GetItem) {
+            get_item::answer(self, call, (&mut state.prepared, state.arguments.as_slice()), &mut state.table).await?
+        } else {
+            None
+        };
+        let reply = match short {
+            Some(reply) => reply,
+            // Box the future, so that idle connections do not take as much memory as a running request.
+            None => Bytes::from(Box::pin(parse_and_answer(self, state, call)).await?),
+        };
         call.reply_memory.reserve_reply(reply.len())?;
         Ok(reply)
     }
+}
+
+/// The general path, which handles a request of any method and size.
+async fn parse_and_answer(server: &DaxServer, state: &mut RequestState, call: &Call<'_>) -> Result<Vec<u8>, ApiError> {
+    server.attribute_lists.invalidate_if_cleared();
+    call.admitted()?;
+    let (method, arguments) = (state.method.ok_or(ApiError::UnknownOperation)?, &state.arguments);
+    let mut memory = RequestMemory::new(call.gateway, stator_dax_protocol::memory_bytes(arguments)).await?;
+    let request = dax::read(method, arguments)?;
+    let operation = operation(method).unwrap_or(Operation::DescribeTable);
+    let mut handler = OperationHandler::new(&server.dynamodb, operation, call, &mut state.table);
+    handler.partition_client = &*server.partition_client;
+    let references = find_references(server, &mut handler, &request).await.map_err(|error| match error {
+        // Nothing has been executed yet, so return an error after which the client can safely retry a write.
+        ApiError::Internal(_) => ApiError::unavailable(),
+        error => error,
+    })?;
+    memory.reserve(attribute_names_bytes(&request, &references) * memory::COPIES).await?;
+    if let Request::TransactWriteItems(writes, _) = &request {
+        state.schemas = writes.iter().filter_map(|write| references.schema(&write.table).cloned()).collect();
+    }
+    answer(server, &mut handler, &request, &references).await
 }
 
 /// Returns the DynamoDB operation for a DAX method, or `None` if the method exists only in the DAX protocol.
@@ -311,7 +329,7 @@ async fn define(server: &DaxServer, call: &Call<'_>, names: Vec<String>, deadlin
 }
 
 /// Encodes a reply. If it needs attribute lists that have no id yet, defines them and encodes it again.
-async fn write(
+pub(super) async fn write(
     server: &DaxServer,
     handler: &OperationHandler<'_>,
     write: impl Fn(&mut Reply<'_>) -> Result<(), ApiError>,

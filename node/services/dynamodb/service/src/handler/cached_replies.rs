@@ -1,0 +1,54 @@
+//! Answers GetItem with the encoded reply that the accelerator keeps with a cached item.
+
+use super::{OperationHandler, audit, fan_out::consistency};
+use bytes::Bytes;
+use stator_catalog::TableDescription;
+use stator_cluster::{ReplyFormat, ReplyKey};
+use stator_commands::{Command, Reply};
+use stator_dynamodb_api::{
+    ApiError,
+    operation::{GetItem, OneItem},
+};
+use stator_item::size::ITEM_BYTES_MAX;
+
+impl OperationHandler<'_> {
+    /// Returns the encoded reply to `input` if the cache may serve its item now, and records the read for the audit
+    /// log. `encode` is called only if the cache has no reply for `key` yet. The request must have been authorized on
+    /// `table`. After `None`, continue with [`one_item_in`](OperationHandler::one_item_in).
+    pub fn cached_reply(
+        &self,
+        input: &GetItem,
+        table: &TableDescription,
+        key: ReplyKey<'_>,
+        encode: impl Fn(Reply) -> Option<Vec<u8>>,
+    ) -> Result<Option<Bytes>, ApiError> {
+        let command = input.command(table)?.command;
+        let Command::Get(get) = &command else { return Ok(None) };
+        let read = (table.id, get, consistency(input.consistency()));
+        let Some(reply) = self.partition_client.cached_reply(read, key, &encode) else { return Ok(None) };
+        audit::command(self, table.id, &command);
+        self.call.reply_memory.reserve(reply.len(), ITEM_BYTES_MAX)?;
+        Ok(Some(reply))
+    }
+}
+
+/// Executes a GetItem in the JSON protocol.
+pub(super) async fn get_item(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let input = GetItem::parse(handler.body)?;
+    let table = handler.authorized_table(input.action()).await?;
+    // Most tables are not cached for HTTP clients, so check that first to avoid building the command twice.
+    if handler.partition_client.caches_pages(table.id, consistency(input.consistency())) {
+        let key = ReplyKey { format: ReplyFormat::Json, request: handler.body };
+        let cached = handler.cached_reply(&input, &table, key, |got| {
+            let mut out = Vec::new();
+            input.render(&table, Ok(got), &mut out).ok()?;
+            Some(out)
+        })?;
+        if let Some(reply) = cached {
+            handler.chunks.push(reply);
+            return Ok(());
+        }
+    }
+    let (table, outcome) = handler.one_item_in(&input, table).await?;
+    input.render(&table, outcome, &mut handler.out)
+}
