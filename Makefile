@@ -15,7 +15,7 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 .PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
-.PHONY: console check-console test-console test-console-full screenshots
+.PHONY: bench console check-console test-console test-console-full screenshots
 .PHONY: test-terraform packages build-packages fix fuzz release package image test-packages help
 
 run: ## Start one development node on 127.0.0.1:8000.
@@ -31,6 +31,12 @@ regions: build-packages ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
 
 picture: release ## Record `stator demo` as docs/demo.svg for the README.
 	python3 examples/demo/record.py $(CARGO_TARGET_DIR)/release/stator docs/demo.svg
+
+bench: ## Measure the release beside etcd, Redis and MongoDB. Writes the results to docs/performance.md.
+bench: $(if $(BINARY),,release) ## Options: ONLY="cluster node", SCALE=0.1, BINARY=path, BASELINE=path, OUT=folder
+	venv=$$(setup/python bench) && PYTHONPATH=tests/python $$venv/bin/python -m bench \
+		--binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) $(if $(BASELINE),--baseline $(BASELINE)) \
+		$(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE)) $(if $(OUT),--out $(OUT))
 
 chaos: ## Inject faults into three nodes for two minutes and check the history. Writes chaos-report.html.
 chaos: packages ## Options: ARGS="--faults pause,isolate"

@@ -105,7 +105,7 @@ def exchange(port, first, request):
 
 
 def drive(port, first, requests, reply, seconds, connections=64):
-    """Generates load. Returns the operations per second and the median latency in microseconds."""
+    """Generates load. Returns the operations per second and the latency of each, in seconds."""
     poll, states = select.epoll(), {}
     for _ in range(connections):
         connection = socket.create_connection(("127.0.0.1", port))
@@ -128,7 +128,7 @@ def drive(port, first, requests, reply, seconds, connections=64):
                 state[0].sendall(random.choice(requests))
     for connection, *_ in states.values():
         connection.close()
-    return len(latencies) / (time.perf_counter() - started_at), statistics.median(latencies) * 1e6
+    return len(latencies) / (time.perf_counter() - started_at), latencies
 
 
 class Target:
@@ -145,7 +145,8 @@ class Target:
 
     def measure(self, seconds):
         before = cpu_seconds(self.pid)
-        rate, median = drive(self.port, self.first(), self.requests, self.reply, seconds)
+        rate, latencies = drive(self.port, self.first(), self.requests, self.reply, seconds)
+        median = statistics.median(latencies) * 1e6
         self.costs.append((cpu_seconds(self.pid) - before) / (rate * seconds) * 1e6)
         self.medians.append(median)
         log(f"{self.name}: {rate:.0f} per second, {self.costs[-1]:.1f} us of CPU time each, median {median:.0f} us")

@@ -1,0 +1,34 @@
+"""The sections of `make bench` in their default order: those with goals come first, and short ones before long ones."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from . import cache, large_tables, small_tables
+
+
+@dataclass
+class Section:
+    """The durations are rough values for two cores, at full scale."""
+
+    measure: Callable
+    own_minutes: float
+    baseline_minutes: float
+
+    def minutes(self, run):
+        full = self.own_minutes + ("baseline" in run.builds) * self.baseline_minutes
+        # Starting the servers takes as long at any scale.
+        return full * run.scale + min(full / 3, 1) * (1 - run.scale)
+
+
+SECTIONS = {
+    "cluster": Section(small_tables.cluster, 1.3, 0.5),
+    "transactions": Section(small_tables.transactions, 0.8, 0.3),
+    "node": Section(small_tables.node, 0.5, 0.5),
+    "cache": Section(cache.cache, 0.5, 0.3),
+    "ranges": Section(small_tables.ranges, 0.6, 0.6),
+    "large": Section(large_tables.large, 18, 18),
+    "latency": Section(small_tables.latency, 3.5, 0),
+    "partitions": Section(small_tables.partitions, 1.8, 1.8),
+    "ycsb": Section(small_tables.ycsb, 3.2, 1.1),
+    "sizes": Section(large_tables.sizes, 25, 12),
+}

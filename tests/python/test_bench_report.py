@@ -1,0 +1,121 @@
+"""Checks the tables and plots that `make bench` writes, with made-up samples. No server runs."""
+
+import sys
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+sys.path.append(str(ROOT))
+
+from bench import plots, report, svg, tables  # noqa: E402
+
+VERSIONS = {
+    "stator": "0.1.0 (aaaa1111, 2026-01-02, release)",
+    "baseline": "0.1.0 (bbbb2222, 2026-01-01, release), root key",
+    "etcd": "3.4.23",
+    "mongodb": "8.3.7",
+}
+
+
+def sample(database, workload, **values):
+    defaults = {"operations": 100, "failed": 0, "per_second": 1_000, "p99_ms": 10, "cpu_us": 100}
+    defaults["generator_cpu_us"] = 20
+    return {"database": database, "workload": workload} | defaults | values
+
+
+def section(*samples, scale=1, date="2026-01-03"):
+    return {"date": date, "machine": "2 cores", "scale": scale, "versions": VERSIONS, "samples": list(samples)}
+
+
+def cells(text, label):
+    """Returns the other cells of the first row that starts with `label`."""
+    row = next(line for line in text.splitlines() if line.startswith(f"| {label} |"))
+    return [cell.strip() for cell in row.split("|")[2:-1]]
+
+
+@pytest.fixture
+def out(tmp_path):
+    (tmp_path / report.PAGE).write_text(f"before\n{report.START}\nold\n{report.END}\nafter\n")
+    return tmp_path
+
+
+def test_goal_row_has_medians_spread_and_the_version_of_the_peer():
+    own = [sample("stator", "put", per_second=rate) for rate in (3_000, 9_000, 4_000)]
+    text = tables.goals({"cluster": section(*own, *[sample("etcd", "put")] * 3)})
+    assert cells(text, "PutItem") == ["4,000/s", "etcd 3.4.23: 1,000/s", "4.00 × (3.00 to 9.00)", "≥ 3", "10.0 ms", ""]
+
+
+def test_low_rate_high_cost_and_worse_p99_are_bold():
+    cluster = section(sample("stator", "put", p99_ms=11), sample("etcd", "put"), sample("baseline", "put"))
+    node = section(sample("stator", "get", cpu_us=60), sample("baseline", "get"))
+    text = tables.goals({"cluster": cluster, "node": node})
+    assert cells(text, "PutItem")[2:] == ["**1.00** ×", "≥ 3", "**11.0 ms**", "10.0 ms"]
+    assert cells(text, "CPU time of a GetItem")[1:4] == ["baseline bbbb2222: 100.0 µs", "**0.60** ×", "≤ 0.55"]
+
+
+def test_missing_section_or_baseline_is_reported_as_not_measured():
+    text = tables.goals({"node": section(sample("stator", "get"))})
+    assert cells(text, "PutItem")[0] == "not measured"
+    assert cells(text, "CPU time of a GetItem")[:3] == ["100.0 µs", "", "not measured"]
+
+
+def test_scaled_large_table_is_labelled_with_its_real_sizes():
+    put = sample("stator", "put", items=400_000, limit_mib=1_024, written_per_byte=7, directory_per_byte=1.2)
+    text = tables.goals({"large": section(put, scale=0.1)})
+    assert "**One node, 0.4 GB in 1 GiB of memory** (scaled run: 0.1 of the full size)" in text
+    assert cells(text, "Bytes written per byte put")[0] == "**7.0**"
+    assert cells(text, "Size of the directory per byte of data")[0] == "1.20"
+
+
+def test_ycsb_row_compares_only_with_the_databases_that_ran_the_workload():
+    text = tables.ycsb(section(sample("stator", "ycsb-e"), sample("mongodb", "ycsb-e", cpu_us=400)))
+    assert cells(text, tables.YCSB["ycsb-e"]) == ["1,000/s", "10.0 ms", "100.0 µs", "", "", "0.25 ×", ""]
+
+
+def test_write_keeps_the_rest_of_the_page_and_the_sections_that_were_not_rerun(out):
+    report.write(out, {"cluster": section(sample("stator", "put", failed=1), date="2026-01-01")})
+    report.write(out, report.read(out) | {"node": section(sample("stator", "get"))})
+    page = (out / report.PAGE).read_text()
+    assert page.startswith("before\n") and page.endswith("\nafter\n") and "\nold\n" not in page
+    assert (cells(page, "`cluster`")[0], cells(page, "`node`")[0]) == ("2026-01-01", "2026-01-03")
+    assert cells(page, "`cluster`")[-1] == "1 of 101"
+
+
+def test_write_refuses_a_page_without_the_end_marker(out):
+    (out / report.PAGE).write_text(f"{report.START}\nwritten by hand\n")
+    with pytest.raises(ValueError, match="must contain"):
+        report.write(out, {})
+
+
+@pytest.mark.parametrize("name", plots.PLOTS)
+def test_plot_is_valid_svg_with_its_points_versions_and_scale(out, name):
+    sizes = [{"rate": 100 * n, "partitions": n, "items": 1_000 * n, "limit_mib": 2_048} for n in (1, 4)]
+    samples = [sample(database, "put", **size) for database in ("stator", "etcd") for size in sizes]
+    report.write(out, {name: section(*samples, scale=0.5)})
+    picture = ElementTree.parse(out / report.FOLDER / f"{name}.svg").getroot()
+    text = " ".join(picture.itertext())
+    assert len(picture.findall(".//{*}circle")) == 4
+    assert "Stator aaaa1111" in text and "etcd 3.4.23" in text and "scaled run: 0.5" in text
+    assert f"({report.FOLDER}/{name}.svg)" in (out / report.PAGE).read_text()
+
+
+def test_latency_plot_omits_loads_that_the_database_did_not_sustain():
+    samples = [sample("etcd", "put", rate=rate, p99_ms=p99) for rate, p99 in [(1_000, 4), (1_000, 6), (2_000, 900)]]
+    assert plots.sustained_points(samples) == [(1_000, 5, 4, 6)]
+
+
+@pytest.mark.parametrize("is_logarithmic", [False, True])
+@pytest.mark.parametrize("values", [[1], [0.003, 0.07], [1, 48], [100, 100], [950, 61_000]])
+def test_axis_encloses_its_values(values, is_logarithmic):
+    axis = svg.Axis("label", is_logarithmic)
+    ticks = axis.ticks(values)
+    assert 2 <= len(ticks) <= 10
+    assert all(0 <= axis.scale(ticks, 0, 100)(value) <= 100 for value in values)
+
+
+def test_performance_page_shows_the_saved_results():
+    docs = ROOT / "docs"
+    generated = f"{report.START}\n\n{report.render(report.read(docs))}\n\n{report.END}"
+    assert generated in (docs / report.PAGE).read_text(), "run `make bench ONLY=none` to rewrite the page"
