@@ -16,6 +16,7 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 .PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots
+.PHONY: test-counts record-counts
 .PHONY: test-terraform packages build-packages fix fuzz release package image test-packages help
 
 run: ## Start one development node on 127.0.0.1:8000.
@@ -70,7 +71,7 @@ mutate: packages ## Options: SAMPLE=100 (random mutants), CRATES="item catalog",
 test: packages trim ## Run everything that CI runs, and print the duration of each step.
 	@tests/run
 
-test-full: packages trim ## Run `make test`, then rustdoc, mutants, the slow and browser tests, Terraform and coverage.
+test-full: packages trim ## Run `make test`, then rustdoc, mutants, slow and browser tests, counts, Terraform, coverage.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
@@ -120,6 +121,13 @@ test-slow: programs ## Run the Python tests marked `slow`, including the example
 	cargo build --manifest-path examples/orders/rust/Cargo.toml --locked --quiet
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
 		$$venv/bin/pytest $(PYTEST) -m slow tests/python
+
+test-counts: ## Compare the instructions and allocations of three requests with the recorded counts. Allows 3 %.
+record-counts: ## Record those counts again. Options for both: BINARY=path (instead of the development build)
+test-counts record-counts: $(if $(BINARY),,programs)
+	@setup/packages full
+	venv=$$(setup/python) && STATOR_BINARY=$(or $(BINARY),$(CARGO_TARGET_DIR)/debug/stator) \
+		$$venv/bin/python tests/python/request_counts.py $(if $(filter record-counts,$@),--record)
 
 test-clients: programs ## Test one node and three nodes with unmodified third-party clients from PyPI and npm.
 	venv=$$(setup/python clients) && modules=$$(setup/node $$venv) && dax=$$(setup/python dax-1) && \
