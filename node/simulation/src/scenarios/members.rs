@@ -13,6 +13,7 @@ use crate::{
 use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, Member};
 use stator_cluster::Node;
+use stator_consensus::ConsensusError;
 use stator_item::{NodeId, PartitionId};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -35,11 +36,14 @@ pub(super) fn successor_dropped(seed: u64) -> ScenarioResult {
         // expires.
         group.grant_cache_lease(Duration::from_millis(100));
         let alone = [(group.replica(), leader)];
-        // Either the leadership transfer or the membership change must fail.
-        let _ = tokio::join!(
+        let (transferred, changed) = tokio::join!(
             group.transfer(successor, NODE_TIMEOUT),
             group.change_members(term, &alone, &[], NODE_TIMEOUT)
         );
+        // One of the two must be refused. A transfer to a removed voter blocks writes until the leader gives it up.
+        let was_started = !matches!(transferred, Err(ConsensusError::Refused(_)));
+        result
+            .record((was_started && changed.is_ok()).then(|| "the successor was removed during a transfer".to_owned()));
         result.record(ctx.check_writable(leader, PK, ELECTED_WITHIN).await);
         result
     })

@@ -235,8 +235,11 @@ pub(super) fn quiescent_successor(seed: u64) -> ScenarioResult {
         let mute = async {
             tokio::time::sleep(Duration::from_millis(30)).await;
             ctx.others(successor.1).into_iter().for_each(|other| ctx.cluster.network.cut(successor.1, other));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            ctx.reports(partition).await.iter().any(|(node, replica)| *node == successor.1 && replica.quiescent)
         };
-        let (transferred, ()) = tokio::join!(group.transfer(successor.0, WRITE_TIMEOUT), mute);
+        let (transferred, is_quiescent) = tokio::join!(group.transfer(successor.0, WRITE_TIMEOUT), mute);
+        result.record(is_quiescent.then(|| "the successor is quiescent, so it cannot repeat its election".to_owned()));
         assert!(transferred.is_err(), "the transfer must fail, because the successor's messages are dropped");
         ctx.cluster.network.heal_all();
         result.record(ctx.check_writable(leader, PK, ELECTED_WITHIN).await);
