@@ -1,4 +1,4 @@
-//! Delays the messages that only tell a follower a new commit position, if a round with entries is expected soon.
+//! Delays the messages that only send a follower a new commit position, if a round with entries is expected soon.
 //!
 //! Under load these messages would be half of the traffic between nodes. The next entry of the same group makes a
 //! notice unnecessary, and the entries of another group can share their message with it. If entries are rare, there is

@@ -23,7 +23,7 @@ pub(crate) struct Progress {
     pub(super) reads_confirmed: u64,
     /// The send time of the latest check-quorum probe that the follower has answered.
     pub(super) probed_at: Option<Duration>,
-    /// The end of the entries that the follower has been told to commit.
+    /// The end of the entries whose commit has been sent to the follower.
     pub(super) notified_end: u64,
     /// The index of the next entry to send.
     next: u64,
@@ -96,7 +96,7 @@ impl Progress {
         Some(Next::Append(kind, self.next..stored.end))
     }
 
-    /// Returns whether the follower has committed entries that no message has told it to apply.
+    /// Returns whether the follower has committed entries whose commit has not been sent to it yet.
     pub(super) fn needs_commit_notice(&self, committed: Option<LogPosition>) -> bool {
         matches!(self.flow, Flow::Ready) && self.notified_end < end_of(committed.min(self.matched))
     }
