@@ -5,6 +5,7 @@
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
 const { promisify } = require('node:util')
+const { GetItemCommand, waitUntilTableExists } = require('@aws-sdk/client-dynamodb')
 const express = require('express')
 const session = require('express-session')
 const { tableName } = require('./stator')
@@ -17,6 +18,9 @@ let site
 
 before(async () => {
   await store.initialize()
+  // The library does not wait for the table that it creates, and a session cannot be saved while it is CREATING.
+  const waiter = { client: store.client, maxWaitTime: 20, minDelay: 1, maxDelay: 1 }
+  await waitUntilTableExists(waiter, { TableName: store.table })
   const app = express()
   app.use(session({ store, secret: 'only a test', resave: false, saveUninitialized: false, cookie: { maxAge: 60000 } }))
   app.get('/count', (request, reply) => {
@@ -52,7 +56,6 @@ test('sessions are set, touched, read, reaped and destroyed', async () => {
   assert.equal(await of('get')('dead'), null)
   const { expires } = await of('touch')('living', { cookie: { maxAge: 7200000 } })
   assert.ok(Number(expires) > Date.now() / 1000 + 7000)
-  const { GetItemCommand } = require('@aws-sdk/client-dynamodb')
   const stored = async (sid) =>
     (
       await store.client.send(
