@@ -4,6 +4,7 @@ use bytes::Bytes;
 use stator_aws::{
     ErrorResponse,
     arn::Owner,
+    route_hint::RouteHint,
     sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify},
 };
 use stator_catalog::Catalog;
@@ -324,4 +325,11 @@ fn split_line(input: &[u8]) -> (&[u8], &[u8]) {
     let end = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
     let (line, rest) = input.split_at(end);
     (line, rest.get(1..).unwrap_or_default())
+}
+
+/// Parses the header from which a routing client learns the nodes of a partition. An accepted hint must survive being
+/// written and parsed again.
+pub fn route_hint(input: &[u8]) {
+    let Some(hint) = std::str::from_utf8(input).ok().and_then(RouteHint::parse) else { return };
+    assert_eq!(RouteHint::parse(&hint.to_string()), Some(hint));
 }

@@ -18,7 +18,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-pub const TARGETS: [Target; 30] = [
+pub const TARGETS: [Target; 31] = [
     Target { name: "request", run: client::request },
     Target { name: "expression", run: client::expression },
     Target { name: "statement", run: client::statement },
@@ -39,6 +39,7 @@ pub const TARGETS: [Target; 30] = [
     Target { name: "accelerator", run: client::accelerator },
     Target { name: "import", run: stator_import::fuzz::read_any },
     Target { name: "migrate", run: stator_migrate::fuzz::parse_any },
+    Target { name: "route-hint", run: client::route_hint },
     Target { name: "batch", run: disk::batch },
     Target { name: "row", run: disk::row },
     Target { name: "key", run: disk::key },

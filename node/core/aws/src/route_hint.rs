@@ -36,7 +36,7 @@ impl RouteHint {
         let token = |name: &str| u64::from_str_radix(field(name)?, 16).ok().map(Token);
         let tokens = token("first")?..=token("last")?;
         let key = percent_decode_str(field("key")?).decode_utf8().ok()?.into_owned();
-        let nodes: Vec<String> = field("nodes")?.split(',').take(NODES_MAX).map(str::to_owned).collect();
+        let nodes: Vec<String> = field("nodes")?.split(',').take(NODES_MAX).map(|node| node.trim().into()).collect();
         let is_valid =
             !tokens.is_empty() && (1..=KEY_BYTES_MAX).contains(&key.len()) && nodes.iter().all(|node| !node.is_empty());
         is_valid.then_some(RouteHint { tokens, key, nodes })
