@@ -1,4 +1,4 @@
-"""The encoded replies that the accelerator keeps with an item are dropped with it, and bypass no check."""
+"""The encoded replies that the accelerator keeps with an item or page are dropped with it, and bypass no check."""
 
 import contextlib
 import socket
@@ -13,6 +13,7 @@ from test_accelerator import accelerate, hits
 from test_audit import events
 
 ENDPOINTS = method(455855874)
+SCAN = method(-1875390620) + head(2, len(TABLE)) + TABLE.encode() + b"\xf6"
 # The status of a successful DAX reply, and the error codes of AccessDeniedException.
 OK = b"\x80"
 ACCESS_DENIED = b"\x84\x04\x18\x25\x18\x26\x18\x2a"
@@ -22,7 +23,8 @@ READS = 3
 
 @pytest.fixture(scope="module")
 def cached(tmp_path_factory):
-    nodes = clusters.started_nodes(tmp_path_factory.mktemp("cached-replies"), 1, "--audit-reads", TABLE)
+    options = ["--audit-reads", TABLE, "--partitions", "1"]
+    nodes = clusters.started_nodes(tmp_path_factory.mktemp("cached-replies"), 1, *options)
     cluster = clusters.start(clusters.accelerated(nodes))
     load(cluster.client(), TABLE, 0)
     assert accelerate(cluster, TABLE).returncode == 0
@@ -63,10 +65,10 @@ def get(client, key, **more):
     return client.get_item(TableName=TABLE, Key={"k": {"S": key}}, **more)
 
 
-def repeated(cluster, read):
+def repeated(cluster, read, kind="item"):
     """Repeats `read` until it has hit the cache several times. Returns its result, which must not change."""
-    results, before = [], hits(cluster, "item")
-    wait_until(lambda: results.append(read()) or hits(cluster, "item") >= before + READS, description="cache hits")
+    results, before = [], hits(cluster, kind)
+    wait_until(lambda: results.append(read()) or hits(cluster, kind) >= before + READS, description="cache hits")
     assert all(result == results[0] for result in results), results
     return results[0]
 
@@ -117,6 +119,15 @@ def test_kept_reply_is_served_only_to_callers_that_may_read_its_key_now(cached):
         assert ask(dax_get("own")).startswith(ACCESS_DENIED)
         with denied():
             get(client, "own")
+
+
+def test_kept_reply_to_a_scan_is_dropped_by_a_write_and_needs_the_permission_to_scan(cached):
+    user = create_user(cached, allow("dynamodb:GetItem"))
+    with dax_client(cached) as ask_as_root, dax_client(cached, user.access_key, user.secret_key) as ask:
+        for value in ("scanned first", "scanned second"):
+            put(cached, "scanned", value)
+            assert text(value) in repeated(cached, lambda: ask_as_root(SCAN), "scan")
+        assert ask(SCAN).startswith(ACCESS_DENIED)
 
 
 def test_every_hit_is_audited_with_its_key(cached):

@@ -130,6 +130,18 @@ def test_dax_query_matches_http(tables, query):
     assert by_dax == by_http
 
 
+def test_dax_repeats_the_reply_to_each_cached_query_and_scan(tables):
+    by_dax, by_http = tables
+    by_title = {"IndexName": "by-title", "KeyConditionExpression": Key("title").eq("sea 03")}
+    queries = [ARTIST, ARTIST | PART, ARTIST | {"Limit": 7}, LOCAL | {"ReturnConsumedCapacity": "INDEXES"}, by_title]
+    for method, request in [*(("query", query) for query in queries), ("scan", {}), ("scan", {"Limit": 7})]:
+        first = list(pages(getattr(by_dax, method), **request))
+        eventually(lambda: list(pages(getattr(by_http, method), **request)) == first)
+        # Each node fills its cache, then encodes and keeps the reply, and then serves that.
+        for _ in range(8):
+            assert list(pages(getattr(by_dax, method), **request)) == first
+
+
 @pytest.mark.parametrize(
     "condition",
     [

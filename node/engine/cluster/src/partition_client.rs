@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use stator_catalog::{Catalog, PartitionDescription, TableDescription};
-use stator_commands::{Ask, Command, Refusal, Reply, items::Get};
+use stator_commands::{Ask, Command, Refusal, Reply};
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use std::{sync::Arc, time::Duration};
@@ -38,8 +38,8 @@ impl SubmitOptions {
     }
 }
 
-/// Identifies one of the encoded replies to GetItem that a cache keeps with an item. The reply must depend only on this
-/// key, the item and the table's key schema. In particular, it must not depend on the caller.
+/// Identifies one of the encoded replies that a cache keeps with an item or a page. The reply must depend only on this
+/// key, the cached data and the table's schema. In particular, it must not depend on the caller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ReplyKey<'a> {
     pub format: ReplyFormat,
@@ -127,12 +127,13 @@ pub trait PartitionClient: Send + Sync + 'static {
         false
     }
 
-    /// Returns the encoded reply to a client's GetItem, if a cache may serve the item now. `encode` builds the reply
-    /// from the result of the `Get`, unless the cache has kept it from an earlier call with the same key. After `None`,
-    /// submit the command as usual.
+    /// Returns the encoded reply to a client's read, if a cache may serve its `Get` or `Page` command now. `encode`
+    /// builds the reply from the command's result, unless the cache has kept it from an earlier call with the same key.
+    /// After `None`, submit the command as usual.
     fn cached_reply(
         &self,
-        _read: (TableId, &Get, Consistency),
+        _read: (TableId, Token, &Command),
+        _consistency: Consistency,
         _key: ReplyKey<'_>,
         _encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
     ) -> Option<Bytes> {

@@ -68,23 +68,36 @@ impl CachedItem {
     }
 }
 
-/// Cached pages, each with the encoded command that requested it. This is a `Vec` because most keys have one page,
-/// whereas a `BTreeMap` node allocates space for eleven.
-#[derive(Clone, Default)]
-pub(crate) struct Pages(Vec<(Vec<u8>, PageReply)>);
+/// The cached pages under one key. This is a `Vec` because most keys have one page, whereas a `BTreeMap` node allocates
+/// space for eleven.
+#[derive(Default)]
+pub(crate) struct Pages(Vec<CachedPage>);
+
+#[derive(Clone)]
+pub(crate) struct CachedPage {
+    /// The encoded command that requested the page.
+    command: Vec<u8>,
+    pub page: PageReply,
+    pub replies: Replies,
+}
 
 impl Pages {
-    pub fn get(&self, command: &[u8]) -> Option<&PageReply> {
-        self.0.iter().find(|(cached_command, _)| cached_command == command).map(|(_, page)| page)
+    pub fn get(&self, command: &[u8]) -> Option<&CachedPage> {
+        self.0.iter().find(|cached| cached.command == command)
     }
 
     /// Returns a copy of the list with `page` added, replacing any earlier page for the same command.
-    fn with(&self, command: Vec<u8>, page: PageReply) -> Pages {
-        let others = self.0.iter().filter(|(cached_command, _)| *cached_command != command).cloned();
+    fn with(&self, page: CachedPage) -> Pages {
         let mut pages = Vec::with_capacity(self.0.len() + 1);
-        pages.extend(others);
-        pages.push((command, page));
+        pages.extend(self.0.iter().filter(|cached| cached.command != page.command).cloned());
+        pages.push(page);
         Pages(pages)
+    }
+}
+
+impl CachedPage {
+    fn bytes(&self) -> usize {
+        size_of::<CachedPage>() + self.command.capacity() + bytes_of(&self.page) + self.replies.bytes()
     }
 }
 
@@ -92,9 +105,7 @@ impl CachedValue {
     fn bytes(&self) -> usize {
         match self {
             CachedValue::Item(item) => item.item_bytes() + item.replies.bytes(),
-            CachedValue::Pages(pages) => {
-                pages.0.iter().map(|(command, page)| size_of::<Vec<u8>>() + command.capacity() + bytes_of(page)).sum()
-            }
+            CachedValue::Pages(pages) => pages.0.iter().map(CachedPage::bytes).sum(),
         }
     }
 }
@@ -102,7 +113,7 @@ impl CachedValue {
 fn bytes_of(page: &PageReply) -> usize {
     let items: usize = page.items.iter().map(|item| item.len() + size_of::<Bytes>()).sum();
     let stopped: usize = page.stopped.iter().flat_map(key_parts).map(|part| part.size() + size_of::<KeyPart>()).sum();
-    size_of::<PageReply>() + items + stopped + page.fetched_bytes.capacity() * size_of::<u64>()
+    items + stopped + page.fetched_bytes.capacity() * size_of::<u64>()
 }
 
 fn key_parts(position: &Position) -> impl Iterator<Item = &KeyPart> {
@@ -125,8 +136,8 @@ fn detached(mut position: Position) -> Position {
 /// A cache with a size limit in bytes. The least used entries are evicted first.
 pub(crate) struct Cache {
     entries: Library<Vec<u8>, Arc<CacheEntry>>,
-    /// Serializes the changes of an item's entry, so that [`Cache::add_reply`] cannot bring back a removed entry. Keys
-    /// with the same [`slot`] share a lock. Reads take no lock.
+    /// Serializes the changes of an entry, so that [`Cache::replace`] cannot bring back a removed entry. Keys with the
+    /// same [`slot`] share a lock. Reads take no lock.
     locks: [Mutex<()>; WRITE_SLOTS],
 }
 
@@ -160,7 +171,24 @@ impl Cache {
     pub fn add_reply(&self, key: &[u8], entry: &Arc<CacheEntry>, reply_key: ReplyKey<'_>, reply: &[u8]) {
         let CachedValue::Item(item) = &entry.value else { return };
         let Some(replies) = item.replies.with(reply_key, reply) else { return };
-        let value = CachedValue::Item(CachedItem { replies, ..item.clone() });
+        self.replace(key, entry, CachedValue::Item(CachedItem { replies, ..item.clone() }));
+    }
+
+    /// Like [`add_reply`](Cache::add_reply), for a reply that was encoded from `page`, one of the pages in `entry`.
+    pub fn add_page_reply(
+        &self,
+        key: &[u8],
+        (entry, page): (&Arc<CacheEntry>, &CachedPage),
+        reply_key: ReplyKey<'_>,
+        reply: &[u8],
+    ) {
+        let CachedValue::Pages(pages) = &entry.value else { return };
+        let Some(replies) = page.replies.with(reply_key, reply) else { return };
+        self.replace(key, entry, CachedValue::Pages(pages.with(CachedPage { replies, ..page.clone() })));
+    }
+
+    /// Changes the value of `entry`, unless that entry has been removed or replaced.
+    fn replace(&self, key: &[u8], entry: &Arc<CacheEntry>, value: CachedValue) {
         let _lock = self.lock(key);
         // Insert a new entry instead of changing the old one, because an entry is weighed only when it is inserted.
         if self.get(key).is_some_and(|current| Arc::ptr_eq(&current, entry)) {
@@ -179,7 +207,9 @@ impl Cache {
         };
         // Copy the items, because the items of a page that was read on this node point into much larger buffers.
         let items = page.items.iter().map(|part| Bytes::copy_from_slice(part)).collect();
-        let pages = others.with(command, PageReply { items, stopped: page.stopped.map(detached), ..page });
+        let page = PageReply { items, stopped: page.stopped.map(detached), ..page };
+        let pages = others.with(CachedPage { command, page, replies: Replies::default() });
+        let _lock = self.lock(key);
         self.entries
             .insert(key.into(), Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Pages(pages) }));
     }
@@ -283,6 +313,27 @@ mod tests {
         put(&cache);
         cache.add_reply(b"key", &old, REPLY_KEY, b"stale");
         assert_eq!(kept_reply(&cache), None);
+    }
+
+    #[test]
+    fn reply_of_a_page_counts_towards_the_cache_size_and_is_not_kept_if_the_page_was_removed() {
+        let (cache, watch) = (Cache::new(1 << 20), Arc::new(Watch::new(None, Duration::ZERO)));
+        let page_of = |entry: &CacheEntry, command: u8| match &entry.value {
+            CachedValue::Pages(pages) => pages.get(&[command]).expect("the page should be cached").clone(),
+            CachedValue::Item(_) => panic!("expected pages"),
+        };
+        for command in [0, 1] {
+            cache.put_page(b"key", &watch, vec![command], PageReply::default());
+        }
+        let before = cache.get(b"key").expect("the pages should be cached");
+        cache.add_page_reply(b"key", (&before, &page_of(&before, 0)), REPLY_KEY, &[7; 1_000]);
+        let after = cache.get(b"key").expect("the pages should still be cached");
+        assert_eq!(page_of(&after, 0).replies.get(REPLY_KEY), Some(Bytes::from(vec![7; 1_000])));
+        assert_eq!(page_of(&after, 1).replies.get(REPLY_KEY), None);
+        assert!(after.value.bytes() >= before.value.bytes() + 1_000);
+        cache.remove(b"key");
+        cache.add_page_reply(b"key", (&after, &page_of(&after, 1)), REPLY_KEY, b"stale");
+        assert!(cache.get(b"key").is_none());
     }
 
     #[test]

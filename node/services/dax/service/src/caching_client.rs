@@ -188,7 +188,7 @@ impl Accelerator {
         match (&entry.value, &read.command) {
             (CachedValue::Item(item), Command::Get(_)) => read.apply_projection(Reply::Get(item.to_reply())).ok(),
             (CachedValue::Pages(pages), _) => {
-                pages.get(&codec::encode_command(&read.command)).cloned().map(Reply::Page)
+                pages.get(&codec::encode_command(&read.command)).map(|cached| Reply::Page(cached.page.clone()))
             }
             _ => None,
         }
@@ -250,7 +250,8 @@ impl Accelerator {
                 watch.store(InvalidationScope::Item(key), read_at, now, || self.cache.put_item(key, watch, &intent.old))
             }
             Reply::Page(page) => {
-                let scope = if read.is_scan() { InvalidationScope::Partition } else { InvalidationScope::Token(key) };
+                let scope =
+                    if is_scan(&read.command) { InvalidationScope::Partition } else { InvalidationScope::Token(key) };
                 let command = codec::encode_command(&read.command);
                 watch.store(scope, read_at, now, || self.cache.put_page(key, watch, command, page.clone()))
             }
@@ -292,6 +293,18 @@ fn written_keys(command: &Command) -> Vec<Key> {
     }
 }
 
+fn is_scan(command: &Command) -> bool {
+    matches!(command, Command::Page(page) if matches!(page.range, PageRange::Tokens(_)))
+}
+
+/// Returns the cache key and the kind of a page that starts at `token`.
+fn page_key(partition: &PartitionDescription, token: Token, page: &Command) -> (Vec<u8>, Kind) {
+    if is_scan(page) {
+        return (partition_key(partition.id).to_vec(), Kind::Scan);
+    }
+    (key::token_bounds(partition.table, IndexNumber::ITEMS, token, token).0, Kind::Query)
+}
+
 /// A `Get` or `Page` command that may be served from the cache.
 #[derive(Clone)]
 struct Read {
@@ -308,8 +321,7 @@ impl Read {
     fn key(&self, partition: &PartitionDescription) -> (Vec<u8>, Kind) {
         match &self.command {
             Command::Get(get) => (key::row_key(self.table, IndexNumber::ITEMS, &get.key), Kind::Item),
-            _ if self.is_scan() => (partition_key(partition.id).to_vec(), Kind::Scan),
-            _ => (key::token_bounds(self.table, IndexNumber::ITEMS, self.token, self.token).0, Kind::Query),
+            page => page_key(partition, self.token, page),
         }
     }
 
@@ -320,10 +332,6 @@ impl Read {
             Command::Get(_) => LoadKey::of_item(self.level, key),
             page => LoadKey::of_page(self.level, key, page),
         }
-    }
-
-    fn is_scan(&self) -> bool {
-        matches!(&self.command, Command::Page(page) if matches!(page.range, PageRange::Tokens(_)))
     }
 
     /// Returns the command whose reply is cached. For a `Get`, this drops the projection.
@@ -465,12 +473,13 @@ impl PartitionClient for CachingClient {
 
     fn cached_reply(
         &self,
-        (table, get, consistency): (TableId, &Get, Consistency),
+        read: (TableId, Token, &Command),
+        consistency: Consistency,
         key: ReplyKey<'_>,
         encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
     ) -> Option<Bytes> {
-        let (level, caches_reads) = self.cache_policy(table, consistency);
-        if caches_reads { self.accelerator.encoded_reply((table, get, level), key, encode) } else { None }
+        let (level, caches_reads) = self.cache_policy(read.0, consistency);
+        if caches_reads { self.accelerator.encoded_reply(read, level, key, encode) } else { None }
     }
 }
 

@@ -1,17 +1,17 @@
-//! The encoded replies to GetItem that are kept with a cached item.
+//! The encoded replies that are kept with a cached item or page.
 
 use bytes::Bytes;
 use stator_cluster::{ReplyFormat, ReplyKey};
 
-/// Maximum number of replies for one item. Further replies are encoded for each request, because replacing a kept one
-/// costs more than that.
+/// Maximum number of replies for one item or page. Further replies are encoded for each request, because replacing a
+/// kept one costs more than that.
 const COUNT_MAX: usize = 4;
 /// Maximum size of a reply together with its request.
-const BYTES_MAX: usize = 32 << 10;
+const BYTES_MAX: usize = 512 << 10;
 /// Size of the reference count that `Bytes` allocates.
 const SHARED_BYTES: usize = 32;
 
-/// The replies to different requests for one item.
+/// The replies to different requests for one item or page.
 #[derive(Clone, Default)]
 pub(crate) struct Replies(Box<[EncodedReply]>);
 

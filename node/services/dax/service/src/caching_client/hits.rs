@@ -1,6 +1,6 @@
-//! Decides whether a cache entry may be served, and serves the encoded replies that are kept with an item.
+//! Decides whether a cache entry may be served, and serves the encoded replies that are kept with items and pages.
 
-use super::Accelerator;
+use super::{Accelerator, page_key};
 use crate::{
     cache::{CacheEntry, CachedValue},
     metrics::Kind,
@@ -8,14 +8,16 @@ use crate::{
 use bytes::Bytes;
 use stator_catalog::ConsistencyLevel;
 use stator_cluster::ReplyKey;
-use stator_commands::{Reply, items::Get};
-use stator_item::{IndexNumber, TableId, key};
+use stator_commands::{Command, Reply, codec};
+use stator_item::{IndexNumber, TableId, Token, key};
 use stator_mutants::Mutant;
 use stator_replica::WaitPolicy;
 use std::sync::Arc;
 
 /// Larger items get no encoded replies, because a request must reserve memory before it encodes them.
 const ITEM_BYTES_MAX: usize = 16 << 10;
+/// The same limit for the items of a page.
+const PAGE_BYTES_MAX: usize = 256 << 10;
 
 impl Accelerator {
     /// Returns the entry under `key`, if there is one and it may be served now at this consistency level.
@@ -27,27 +29,45 @@ impl Accelerator {
         (is_same_level && entry.watch.is_leased(self.node.environment().clock.elapsed())).then_some(entry)
     }
 
-    /// Returns the encoded reply for a cached item. The first hit encodes and keeps it, so that items that are read
-    /// only once take no extra memory.
+    /// Returns the encoded reply for a cached item or page. The first hit encodes and keeps it, so that data that is
+    /// read only once takes no extra memory.
     pub(super) fn encoded_reply(
         &self,
-        (table, get, level): (TableId, &Get, ConsistencyLevel),
+        (table, token, command): (TableId, Token, &Command),
+        level: ConsistencyLevel,
         reply_key: ReplyKey<'_>,
         encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
     ) -> Option<Bytes> {
-        let row_key = key::row_key(table, IndexNumber::ITEMS, &get.key);
-        let entry = self.valid_entry(&row_key, level)?;
-        let CachedValue::Item(item) = &entry.value else { return None };
-        let reply = match item.replies.get(reply_key) {
-            Some(reply) => reply,
-            None if item.item_bytes() > ITEM_BYTES_MAX => return None,
-            None => {
-                let reply = encode(Reply::Get(item.to_reply().project(get.projection.as_ref()).ok()?))?;
-                self.cache.add_reply(&row_key, &entry, reply_key, &reply);
-                reply.into()
-            }
+        let (key, kind) = match command {
+            Command::Get(get) => (key::row_key(table, IndexNumber::ITEMS, &get.key), Kind::Item),
+            page => page_key(self.node.catalog().routing().partition(table, token)?, token, page),
         };
-        self.metrics.hit(Kind::Item);
+        let entry = self.valid_entry(&key, level)?;
+        let reply = match (&entry.value, command) {
+            (CachedValue::Item(item), Command::Get(get)) => match item.replies.get(reply_key) {
+                Some(reply) => reply,
+                None if item.item_bytes() > ITEM_BYTES_MAX => return None,
+                None => {
+                    let reply = encode(Reply::Get(item.to_reply().project(get.projection.as_ref()).ok()?))?;
+                    self.cache.add_reply(&key, &entry, reply_key, &reply);
+                    reply.into()
+                }
+            },
+            (CachedValue::Pages(pages), Command::Page(_)) => {
+                let cached = pages.get(&codec::encode_command(command))?;
+                match cached.replies.get(reply_key) {
+                    Some(reply) => reply,
+                    None if cached.page.items.iter().map(Bytes::len).sum::<usize>() > PAGE_BYTES_MAX => return None,
+                    None => {
+                        let reply = encode(Reply::Page(cached.page.clone()))?;
+                        self.cache.add_page_reply(&key, (&entry, cached), reply_key, &reply);
+                        reply.into()
+                    }
+                }
+            }
+            _ => return None,
+        };
+        self.metrics.hit(kind);
         Some(reply)
     }
 }

@@ -70,5 +70,5 @@ async fn read(
     server.attribute_lists.invalidate_if_cleared();
     let (table, outcome) = handler.one_item_in(get.input(), table).await?;
     let got = outcome?;
-    Ok(write(server, handler, |reply| get.reply(&table, &got, reply)).await?.into())
+    write(server, handler, |reply| get.reply(&table, &got, reply)).await
 }

@@ -1,10 +1,10 @@
 //! Parses DAX requests, executes them and encodes their replies.
 
-use super::{DaxServer, get_item};
+use super::{DaxServer, attribute_lists::ListIdsOf, get_item};
 use bytes::Bytes;
 use stator_aws::{Error, ErrorResponse, memory};
-use stator_catalog::{Catalog, KeySchema, TableDescription};
-use stator_cluster::{Accelerators, Deadline};
+use stator_catalog::{Catalog, KeySchema, SystemTable, TableDescription};
+use stator_cluster::{Accelerators, Deadline, ReplyFormat, ReplyKey, known_system_table};
 use stator_dax_api::data::{
     self as dax, DaxErrorContext, DaxItem, DaxPages, PreparedGets, References, Reply, tables_of,
 };
@@ -121,7 +121,7 @@ impl Handler for DaxServer {
         let reply = match short {
             Some(reply) => reply,
             // Box the future, so that idle connections do not take as much memory as a running request.
-            None => Bytes::from(Box::pin(parse_and_answer(self, state, call)).await?),
+            None => Box::pin(parse_and_answer(self, state, call)).await?,
         };
         call.reply_memory.reserve_reply(reply.len())?;
         Ok(reply)
@@ -129,7 +129,7 @@ impl Handler for DaxServer {
 }
 
 /// The general path, which handles a request of any method and size.
-async fn parse_and_answer(server: &DaxServer, state: &mut RequestState, call: &Call<'_>) -> Result<Vec<u8>, ApiError> {
+async fn parse_and_answer(server: &DaxServer, state: &mut RequestState, call: &Call<'_>) -> Result<Bytes, ApiError> {
     server.attribute_lists.invalidate_if_cleared();
     call.admitted()?;
     let (method, arguments) = (state.method.ok_or(ApiError::UnknownOperation)?, &state.arguments);
@@ -231,7 +231,7 @@ async fn answer(
     handler: &mut OperationHandler<'_>,
     request: &Request,
     references: &References,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Bytes, ApiError> {
     match request {
         Request::AuthorizeConnection(_) | Request::Endpoints => Err(ApiError::internal()),
         Request::DefineAttributeList(id) => {
@@ -304,7 +304,7 @@ async fn one_item<T: DaxItem>(
     handler: &mut OperationHandler<'_>,
     dax_request: &ItemRequest,
     references: &References,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Bytes, ApiError> {
     let input = T::checked(dax_request, references)?;
     let (table, outcome) = handler.one_item(&input).await?;
     let answer = outcome?;
@@ -316,10 +316,22 @@ async fn many_items<T: DaxPages>(
     handler: &mut OperationHandler<'_>,
     dax_request: &PageRequest,
     references: &References,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Bytes, ApiError> {
     let input = T::checked(dax_request, references)?;
-    let (table, paging) = handler.many_items(&input).await?;
-    write(server, handler, |reply| stator_dax_api::data::reply_to_page(&paging, dax_request, &table, reply)).await
+    let table = handler.authorized_table(input.action()).await?;
+    let lists = known_system_table(&*handler.call.gateway.tables, SystemTable::AttributeLists);
+    let key = ReplyKey { format: ReplyFormat::Dax(lists), request: &handler.call.admitted()?.body.bytes };
+    let cached = handler.cached_page_reply(&input, &table, key, |paging| {
+        let ids = ListIdsOf(&server.attribute_lists, lists);
+        let mut reply = Reply::new(&ids);
+        dax::reply_to_page(paging, dax_request, &table, &mut reply).ok()?;
+        reply.finish().ok()
+    })?;
+    if let Some(reply) = cached {
+        return Ok(reply);
+    }
+    let (table, paging) = handler.many_items_in(&input, table).await?;
+    write(server, handler, |reply| dax::reply_to_page(&paging, dax_request, &table, reply)).await
 }
 
 /// Returns the id of an attribute list. A new list counts towards the caller's quota.
@@ -333,7 +345,7 @@ pub(super) async fn write(
     server: &DaxServer,
     handler: &OperationHandler<'_>,
     write: impl Fn(&mut Reply<'_>) -> Result<(), ApiError>,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Bytes, ApiError> {
     let encode = || -> Result<Result<Vec<u8>, BTreeSet<Vec<String>>>, ApiError> {
         let mut reply = Reply::new(&server.attribute_lists);
         write(&mut reply)?;
@@ -341,7 +353,7 @@ pub(super) async fn write(
     };
     for _ in 0..ENCODE_ATTEMPTS_MAX {
         let unknown = match encode()? {
-            Ok(reply) => return Ok(reply),
+            Ok(reply) => return Ok(reply.into()),
             Err(unknown) => unknown,
         };
         for names in unknown {

@@ -1,14 +1,15 @@
-//! Answers GetItem with the encoded reply that the accelerator keeps with a cached item.
+//! Answers reads with the encoded replies that the accelerator keeps with cached items and pages.
 
 use super::{OperationHandler, audit, fan_out::consistency};
 use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_cluster::{ReplyFormat, ReplyKey};
-use stator_commands::{Command, Reply};
+use stator_commands::Reply;
 use stator_dynamodb_api::{
     ApiError,
-    operation::{GetItem, OneItem},
+    operation::{GetItem, ManyItems, OneItem, Paging, RoutedCommand},
 };
+use stator_gateway::PAGE_BYTES_MAX;
 use stator_item::size::ITEM_BYTES_MAX;
 
 impl OperationHandler<'_> {
@@ -22,12 +23,37 @@ impl OperationHandler<'_> {
         key: ReplyKey<'_>,
         encode: impl Fn(Reply) -> Option<Vec<u8>>,
     ) -> Result<Option<Bytes>, ApiError> {
-        let command = input.command(table)?.command;
-        let Command::Get(get) = &command else { return Ok(None) };
-        let read = (table.id, get, consistency(input.consistency()));
-        let Some(reply) = self.partition_client.cached_reply(read, key, &encode) else { return Ok(None) };
+        let RoutedCommand { token, command } = input.command(table)?;
+        let (read, consistency) = ((table.id, token, &command), consistency(input.consistency()));
+        let Some(reply) = self.partition_client.cached_reply(read, consistency, key, &encode) else { return Ok(None) };
         audit::command(self, table.id, &command);
         self.call.reply_memory.reserve(reply.len(), ITEM_BYTES_MAX)?;
+        Ok(Some(reply))
+    }
+
+    /// Like [`cached_reply`](OperationHandler::cached_reply), for a Query or Scan that one cached page answers. After
+    /// `None`, continue with [`many_items_in`](OperationHandler::many_items_in).
+    pub fn cached_page_reply(
+        &self,
+        input: &impl ManyItems,
+        table: &TableDescription,
+        key: ReplyKey<'_>,
+        encode: impl Fn(&Paging) -> Option<Vec<u8>>,
+    ) -> Result<Option<Bytes>, ApiError> {
+        let paging = input.paging(table)?;
+        let table_id = paging.table_id(table);
+        let Some(token) = paging.next_token() else { return Ok(None) };
+        let Some(partition) = self.partition_client.partition_of(table_id, token) else { return Ok(None) };
+        let encode = |reply| {
+            let Reply::Page(page) = reply else { return None };
+            let mut paging = paging.clone();
+            paging.absorb(partition.tokens, page);
+            // A Scan that continues in the next partition also depends on pages that are invalidated separately.
+            if paging.next_token().is_some() { None } else { encode(&paging) }
+        };
+        let (read, consistency) = ((table_id, token, &paging.page(partition.tokens)), consistency(input.consistency()));
+        let Some(reply) = self.partition_client.cached_reply(read, consistency, key, &encode) else { return Ok(None) };
+        self.call.reply_memory.reserve(reply.len(), PAGE_BYTES_MAX)?;
         Ok(Some(reply))
     }
 }

@@ -99,15 +99,23 @@ impl OperationHandler<'_> {
     /// Executes a Query or Scan. Also returns the table that was used, because a table that was deleted and recreated
     /// may differ from the one that was first looked up.
     pub async fn many_items<T: ManyItems>(&mut self, input: &T) -> Result<(Arc<TableDescription>, Paging), ApiError> {
-        let action = input.action();
-        let mut table = self.authorized_table(action).await?;
+        let table = self.authorized_table(input.action()).await?;
+        self.many_items_in(input, table).await
+    }
+
+    /// Like [`many_items`](OperationHandler::many_items), for a request that has been authorized on `table`.
+    pub async fn many_items_in<T: ManyItems>(
+        &mut self,
+        input: &T,
+        mut table: Arc<TableDescription>,
+    ) -> Result<(Arc<TableDescription>, Paging), ApiError> {
         let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
         self.route_hint = route_hints::for_query(self, &table, &paging, input.consistency());
         let mut paged =
             fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
                 .await;
         if matches!(paged, Err(ApiError::ResourceNotFound(_)))
-            && let Some(successor) = self.find_recreated_table(&table, action).await?
+            && let Some(successor) = self.find_recreated_table(&table, input.action()).await?
         {
             table = successor;
             paging = input.paging(&table)?;
@@ -189,10 +197,7 @@ impl OperationHandler<'_> {
 
     /// Looks up the table that an IAM action applies to. Fails if the action is not allowed to the caller, or else if
     /// the table does not exist.
-    pub(crate) async fn authorized_table(
-        &mut self,
-        action: TableAction<'_>,
-    ) -> Result<Arc<TableDescription>, ApiError> {
+    pub async fn authorized_table(&mut self, action: TableAction<'_>) -> Result<Arc<TableDescription>, ApiError> {
         let found = self.look_up_table(action.table).await?;
         // The local catalog copy may be stale, so refresh it before reporting that the index is missing or not active.
         let lacks_index = |table: &Arc<TableDescription>| {
