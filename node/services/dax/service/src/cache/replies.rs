@@ -6,8 +6,8 @@ use stator_cluster::{ReplyFormat, ReplyKey};
 /// Maximum number of replies for one item or page. Further replies are encoded for each request, because replacing a
 /// kept one costs more than that.
 const COUNT_MAX: usize = 4;
-/// Maximum size of a reply together with its request.
-const BYTES_MAX: usize = 512 << 10;
+/// Maximum size of a kept request. The size of the item or page limits that of its reply.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Size of the reference count that `Bytes` allocates.
 const SHARED_BYTES: usize = 32;
 
@@ -34,7 +34,7 @@ impl Replies {
 
     /// Returns a copy with `reply` added, or `None` if that would exceed a limit.
     pub fn with(&self, key: ReplyKey<'_>, reply: &[u8]) -> Option<Replies> {
-        if self.0.len() >= COUNT_MAX || key.request.len() + reply.len() > BYTES_MAX {
+        if self.0.len() >= COUNT_MAX || key.request.len() > REQUEST_BYTES_MAX {
             return None;
         }
         let bytes = [key.request, reply].concat().into();
@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn replies_beyond_the_limits_on_count_and_size_are_not_kept() {
         let key = ReplyKey { format: ReplyFormat::Json, request: b"a" };
-        assert!(Replies::default().with(key, &vec![0; BYTES_MAX]).is_none());
+        let long = ReplyKey { request: &vec![b' '; REQUEST_BYTES_MAX + 1], ..key };
+        assert!(Replies::default().with(long, b"reply").is_none());
         let filled = |count| (0..count).try_fold(Replies::default(), |replies, _| replies.with(key, b"reply"));
         assert!(filled(COUNT_MAX).is_some() && filled(COUNT_MAX + 1).is_none());
     }
