@@ -58,7 +58,7 @@ class Run:
         self.builds = {"stator": self.binary} | ({"baseline": str(baseline.resolve())} if baseline else {})
         os.environ["STATOR_BINARY"] = self.binary
         self.can_route = "--route-by-partition" in output_of(self.binary, "bench", "--help")
-        self.samples, self.versions = [], {}
+        self.samples, self.versions, self.is_baseline_uneven = [], {}, False
 
     def seconds(self, full):
         # CPU time is counted in ticks of 10 ms, which is too coarse for shorter turns.
@@ -69,8 +69,10 @@ class Run:
 
     def measure(self, section):
         """Runs a section, and returns its entry of results.json."""
-        self.samples, self.versions = [], {}
+        self.samples, self.versions, self.is_baseline_uneven = [], {}, False
         section(self)
+        if self.is_baseline_uneven:
+            self.versions["baseline"] += ", uneven leaders"
         return {
             "date": datetime.date.today().isoformat(),
             "machine": describe_machine(),

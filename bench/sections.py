@@ -23,9 +23,9 @@ class Section:
 SECTIONS = {
     "cluster": Section(small_tables.cluster, 1.3, 0.5),
     "transactions": Section(small_tables.transactions, 0.8, 0.3),
-    "node": Section(small_tables.node, 0.5, 0.5),
+    "node": Section(small_tables.node, 1.4, 1.4),
     "cache": Section(cache.cache, 0.5, 0.3),
-    "ranges": Section(small_tables.ranges, 0.6, 0.6),
+    "ranges": Section(small_tables.ranges, 1.1, 1.1),
     "large": Section(large_tables.large, 18, 18),
     "latency": Section(small_tables.latency, 3.5, 0),
     "partitions": Section(small_tables.partitions, 1.8, 1.8),

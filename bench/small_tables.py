@@ -16,6 +16,8 @@ ROUNDS = 2
 TURN_SECONDS = 2
 PARTITIONS = 12
 STARTS_MAX = 8
+# Turns of one second for each build. Single turns differ by 30%, and the goals by only 5%.
+SHORT_ROUNDS = 15
 YCSB = [f"ycsb-{letter}" for letter in "abcdef"]
 # The loads of the latency plot, as shares of Stator's highest rate.
 LOAD_SHARES = [0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 0.9]
@@ -32,15 +34,19 @@ def is_even(leaders):
 def loaded(run, build, workloads, *, with_etcd=False, nodes=3, partitions=PARTITIONS):
     """Starts and loads a cluster. Yields a function that measures workloads on it, and etcd if it was requested.
 
-    A cluster whose leaders are uneven is replaced, which is faster than waiting for the balancer.
+    A cluster whose leaders are uneven is replaced, which is faster than waiting for the balancer. The last
+    cluster of a baseline is measured in any case, and the report says so, because older builds rarely start even.
     """
-    for _ in range(STARTS_MAX):
+    for start in range(1, STARTS_MAX + 1):
         with ExitStack() as stack:
             stator = stack.enter_context(servers.stator(run, build, nodes=nodes, partitions=partitions))
             etcd = stack.enter_context(servers.etcd(run, nodes)) if with_etcd else None
             generator.load(run, stator, workloads, ITEMS, etcd)
             leaders = stator.leader_counts()
-            if is_even(leaders):
+            is_accepted = is_even(leaders)
+            if not is_accepted and build == "baseline" and start == STARTS_MAX:
+                run.is_baseline_uneven = is_accepted = True
+            if is_accepted:
                 turn = {"items": ITEMS, "seconds": run.seconds(TURN_SECONDS), "rounds": ROUNDS}
                 yield partial(generator.measure, run, stator, **turn), etcd
                 return
@@ -122,7 +128,7 @@ def compare_builds(run, phases, items, *, from_files=False, **node):
                 stator.restart()
                 stator.wait_idle(seconds=1)
         for workloads in phases:
-            for number in range(5):
+            for number in range(SHORT_ROUNDS):
                 for stator in alternate(builds, number):
                     for sample in generator.measure(run, stator, workloads, items, run.seconds(1)):
                         run.record(sample)
