@@ -205,8 +205,13 @@ fix: ## Format the code and apply clippy's automatic fixes.
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
 
 release package image: FEATURES ?= wasm,parquet
-release: build-packages ## Build the optimised binary, with WebAssembly support.
+release: ## Build the optimised binary, with WebAssembly support and profile guidance.
+release: build-packages ## Options: PGO=no (one build instead of two, but a slower binary)
+ifeq ($(PGO),no)
 	cargo build --release --locked -p stator --features "$(FEATURES)"
+else
+	venv=$$(setup/python bench) && PYTHONPATH=tests/python $$venv/bin/python -m bench.release --features "$(FEATURES)"
+endif
 
 PACK = --binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) --features "$(FEATURES)" \
 	$(if $(COMPRESSION),--compression $(COMPRESSION))

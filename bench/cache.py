@@ -20,16 +20,20 @@ ROUNDS = 5
 MISSES = 'stator_accelerator_misses_total{kind="item"}'
 
 
+def keys(count):
+    return [hits.item(number)["k"]["S"] for number in range(count)]
+
+
 def cache(run):
     cores = sorted(os.sched_getaffinity(0))
     pinned = ["taskset", "--cpu-list", str(cores[0])]
-    keys = [hits.item(number)["k"]["S"] for number in range(run.items(hits.ITEMS))]
+    item_keys = keys(run.items(hits.ITEMS))
     with ExitStack() as stack:
-        targets = [_redis_target(stack.enter_context(servers.redis(run, pinned)), keys)]
+        targets = [_redis_target(stack.enter_context(servers.redis(run, pinned)), item_keys)]
         builds = [
             stack.enter_context(servers.stator(run, name, wrapper=pinned, accelerator=True)) for name in run.builds
         ]
-        targets += [_stator_target(stator, keys) for stator in builds]
+        targets += [stator_target(stator, item_keys) for stator in builds]
         misses = [stator.cluster.metric(MISSES) for stator in builds]
         os.sched_setaffinity(0, cores[-1:])
         stack.callback(os.sched_setaffinity, 0, cores)
@@ -51,13 +55,13 @@ def _redis_target(redis, keys):
     return hits.Target("redis", redis.pids[0], redis.ports[0], bytes, [hits.resp("GET", key) for key in keys])
 
 
-def _stator_target(stator, keys):
+def stator_target(stator, keys):
+    """Stores an item for each key, and fills the cache with them."""
     hits.load(stator.cluster.client(), hits.TABLE, len(keys))
     port = int(stator.cluster.nodes[0].accelerator.split(":")[1])
     credentials = stator.credentials
     handshake = partial(hits.handshake, credentials["AWS_ACCESS_KEY_ID"], credentials["AWS_SECRET_ACCESS_KEY"])
     target = hits.Target(stator.name, stator.pids[0], port, handshake, [hits.dax_get(key) for key in keys])
-    # Read every item once, which fills the cache.
     with socket.create_connection(("127.0.0.1", port), timeout=10) as connection, connection.makefile("rb") as replies:
         connection.sendall(handshake())
         for request in target.requests:

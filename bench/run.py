@@ -56,7 +56,8 @@ class Run:
     def __init__(self, binary, baseline, scale):
         self.binary, self.scale = str(binary.resolve()), scale
         self.builds = {"stator": self.binary} | ({"baseline": str(baseline.resolve())} if baseline else {})
-        os.environ["STATOR_BINARY"] = self.binary
+        # All servers are on this machine, so no request may go to an HTTP proxy.
+        os.environ |= {"STATOR_BINARY": self.binary, "no_proxy": "127.0.0.1," + os.environ.get("no_proxy", "")}
         self.can_route = "--route-by-partition" in output_of(self.binary, "bench", "--help")
         self.samples, self.versions, self.is_baseline_uneven = [], {}, False
 

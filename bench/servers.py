@@ -20,7 +20,8 @@ from measuring import cpu_seconds
 
 from .run import BenchError, data_folder, output_of, version_of
 
-ACTIONS = "CreateTable DescribeTable DeleteTable GetItem PutItem UpdateItem BatchWriteItem Query Scan".split()
+ACTIONS = ["CreateTable", "DescribeTable", "DeleteTable"]
+ACTIONS += ["GetItem", "PutItem", "UpdateItem", "BatchGetItem", "BatchWriteItem", "Query", "Scan"]
 POLICY = [
     allow([f"dynamodb:{action}" for action in ACTIONS], "arn:aws:dynamodb:*:*:table/*"),
     allow("dax:GetItem"),

@@ -14,7 +14,7 @@ WORKSPACE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["packa
 # The project's URL in package metadata. It is omitted unless the builder sets one.
 REPOSITORY_URL = os.environ.get("STATOR_REPOSITORY_URL", "").rstrip("/")
 SUMMARY = "A self-hosted, replicated DynamoDB"
-# Every file in an archive gets the time of the last commit, which makes the build reproducible.
+# Every file in an archive gets the time of the last commit, so one binary always gives the same packages.
 COMMITTED = subprocess.run("git log -1 --format=%ct", shell=True, cwd=ROOT, capture_output=True, text=True).stdout
 TIME = int(os.environ.get("SOURCE_DATE_EPOCH") or COMMITTED or time.time())
 

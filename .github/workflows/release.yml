@@ -17,7 +17,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 240
     container:
       # Debian 12 determines the glibc and libstdc++ versions that the binary requires. See docs/guides/install.md.
       image: rust:1.95-bookworm

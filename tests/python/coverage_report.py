@@ -17,6 +17,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from counts import FUNCTION, NO_CODE, ROOT
+from llvm import llvm
 
 LIST = "node/simulation/coverage.toml"
 FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "coverage"
@@ -29,17 +30,6 @@ MUTANT = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 WORST = 15
-
-
-def llvm(name):
-    """The path of an LLVM tool, or `None`. It must have the compiler's version, as the profile format changes."""
-    version = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
-    if installed := shutil.which(f"{name}-{version}"):
-        return installed
-    folder = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip()).parent / "bin"
-    if not (folder / name).exists() and shutil.which("rustup"):
-        subprocess.run(["rustup", "component", "add", "llvm-tools"], check=False)
-    return shutil.which(name, path=folder)
 
 
 def build():
