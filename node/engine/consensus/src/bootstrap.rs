@@ -1,7 +1,14 @@
 //! Bootstraps a Raft group: sets its initial members and elects its first leader.
 
-use crate::{ConsensusError, Member, raft::MembershipRecord, replica::Replica};
+use crate::{
+    ConsensusError, Member,
+    raft::{MembershipRecord, Raft},
+    replica::Replica,
+};
 use std::{sync::Arc, time::Duration};
+
+/// Interval between the pre-votes for a new group's first election.
+const PRE_VOTE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Implements [`crate::Group::initialize`].
 pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Result<(), ConsensusError> {
@@ -16,11 +23,26 @@ pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Res
     let is_first = membership.nodes.keys().next() == Some(&replica.id.0);
     let starts_at = replica.node.now() + if is_first { Duration::ZERO } else { timeout };
     while leadership.borrow_and_update().leader.is_none() {
-        let initialized =
-            replica.update(|raft, now| (now >= starts_at).then(|| raft.initialize(membership.clone(), now)));
-        initialized.ok_or(ConsensusError::Stopped)?;
+        let initialize = |raft: &mut Raft, now| now >= starts_at && raft.initialize(membership.clone());
+        if replica.update(initialize).ok_or(ConsensusError::Stopped)? {
+            campaign_first(replica, timeout).await;
+        }
         // Ignore a timeout: the next iteration checks for a leader again either way.
         _ = replica.node.environment.timeout(timeout, leadership.changed()).await;
     }
     Ok(())
+}
+
+/// Starts a group's first election without waiting for the election timeout. Repeats the pre-vote for at most `within`,
+/// because each node opens its replica at a slightly different time.
+pub(crate) async fn campaign_first(replica: &Arc<Replica>, within: Duration) {
+    let environment = &replica.node.environment;
+    let campaign = async {
+        // Stop once any election has begun, because another attempt would interrupt it.
+        let campaign = |raft: &mut Raft, now| (raft.vote().term == 0).then(|| raft.campaign(now));
+        while replica.update(campaign).flatten().is_some() {
+            environment.sleep(PRE_VOTE_INTERVAL).await;
+        }
+    };
+    environment.timeout(within, campaign).await;
 }

@@ -4,7 +4,7 @@
 //! purged up to there. So every member without that state gets a snapshot.
 
 use crate::{
-    Applied, ConsensusError, Group, Groups, LogPosition, Member,
+    Applied, ConsensusError, Group, Groups, LogPosition, Member, bootstrap,
     encoding::{VoteRecord, encode},
     maintenance::{self, Pressure},
     raft::{MembershipRecord, Raft},
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The log position of an inherited first state. No leader has term 0.
 const FIRST_POSITION: LogPosition = LogPosition { term: 0, index: 1 };
-/// Interval between attempts to start a new group's first election, or to purge its log.
+/// Interval between attempts to purge a new group's log.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the applied position and membership to store with an inherited first state.
@@ -54,15 +54,7 @@ impl Group {
     /// Starts the first election of a group with an inherited state, without waiting for the election timeout. Retries
     /// for at most `within`, because the other members may not be open yet.
     pub async fn campaign_first(&self, within: Duration) {
-        let environment = &self.0.node.environment;
-        let campaign = async {
-            // Stop once any election has begun, because another attempt would interrupt it.
-            let campaign = |raft: &mut Raft, now| (raft.vote().term == 0).then(|| raft.campaign(now));
-            while self.0.update(campaign).flatten().is_some() {
-                environment.sleep(RETRY_INTERVAL).await;
-            }
-        };
-        environment.timeout(within, campaign).await;
+        bootstrap::campaign_first(&self.0, within).await;
     }
 
     /// Purges at least the first entries of the log, so that every member that is added later gets a snapshot. The

@@ -224,16 +224,14 @@ impl Raft {
         }
     }
 
-    /// Writes the first entry of a new group, which is identical on all its members. Does nothing if the log has
-    /// entries. Also starts the first election, unless this replica has heard of one.
-    pub(crate) fn initialize(&mut self, membership: MembershipRecord, now: Duration) {
+    /// Writes the first entry of a new group, which is identical on all its members. Returns `false` and does
+    /// nothing if the log has entries.
+    pub(crate) fn initialize(&mut self, membership: MembershipRecord) -> bool {
         if self.last().is_some() {
-            return;
+            return false;
         }
         self.state.write(&[Entry { position: LogPosition::default(), payload: Payload::Membership(membership) }]);
-        if self.state.vote.term == 0 {
-            self.start_election(false, now);
-        }
+        true
     }
 
     /// Starts the replica's part of a round: moves the messages that are due to `messages`. Returns whether there are

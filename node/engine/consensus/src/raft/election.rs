@@ -48,7 +48,7 @@ impl Raft {
     }
 
     /// Starts a new term and votes for this replica.
-    pub(super) fn start_election(&mut self, for_transfer: bool, now: Duration) {
+    fn start_election(&mut self, for_transfer: bool, now: Duration) {
         self.follow(self.state.next_vote(), now);
         self.role = Role::SavingVote { for_transfer };
     }

@@ -30,6 +30,23 @@ fn voter_with_the_lowest_id_bootstraps_the_group_while_the_others_wait() {
 }
 
 #[test]
+fn new_raft_group_elects_its_leader_without_a_timeout_if_the_other_voters_open_late() {
+    run(async {
+        let (fixture, start) = (Fixture::new(settings()).await, Instant::now());
+        fixture.on(&[2, 3], ALL, Reaction::Refuse);
+        let open_late = async {
+            pause(50).await;
+            fixture.on(&[2, 3], ALL, Reaction::Accept);
+        };
+        let (group, voters) = (fixture.group(), members(1..=3));
+        let (initialized, ()) = tokio::join!(group.initialize(&voters, DEADLINE), open_late);
+        initialized.expect("the group should initialize");
+        assert_eq!(fixture.leadership(), led_by(1, 1));
+        assert!(start.elapsed() < ms(100), "{:?}", start.elapsed());
+    });
+}
+
+#[test]
 fn new_raft_group_elects_a_leader_even_if_its_first_election_fails() {
     for has_voted in [false, true] {
         run(async {
