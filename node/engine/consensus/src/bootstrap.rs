@@ -7,8 +7,8 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// Interval between the pre-votes for a new group's first election.
-const PRE_VOTE_INTERVAL: Duration = Duration::from_millis(10);
+/// The first interval between the pre-votes for a new group's first election.
+const PRE_VOTE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Implements [`crate::Group::initialize`].
 pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Result<(), ConsensusError> {
@@ -40,8 +40,11 @@ pub(crate) async fn campaign_first(replica: &Arc<Replica>, within: Duration) {
     let campaign = async {
         // Stop once any election has begun, because another attempt would interrupt it.
         let campaign = |raft: &mut Raft, now| (raft.vote().term == 0).then(|| raft.campaign(now));
+        let mut interval = PRE_VOTE_INTERVAL_MIN;
         while replica.update(campaign).flatten().is_some() {
-            environment.sleep(PRE_VOTE_INTERVAL).await;
+            environment.sleep(interval).await;
+            // Back off, because a node may start hundreds of groups at once, and their pre-votes are not batched.
+            interval += interval / 4;
         }
     };
     environment.timeout(within, campaign).await;

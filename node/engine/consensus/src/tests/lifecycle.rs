@@ -47,6 +47,17 @@ fn new_raft_group_elects_its_leader_without_a_timeout_if_the_other_voters_open_l
 }
 
 #[test]
+fn new_raft_group_backs_off_while_its_pre_votes_are_refused() {
+    run(async {
+        let fixture = Fixture::new(settings()).await;
+        fixture.on(&[2, 3], ALL, Reaction::Refuse);
+        assert!(fixture.group().initialize(&members(1..=3), ms(500)).await.is_err());
+        let rounds = fixture.recorded(&[Kind::PreVote]).len() / 2;
+        assert!((5..=15).contains(&rounds), "{rounds}");
+    });
+}
+
+#[test]
 fn new_raft_group_elects_a_leader_even_if_its_first_election_fails() {
     for has_voted in [false, true] {
         run(async {
