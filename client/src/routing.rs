@@ -93,8 +93,9 @@ impl Attempt<'_> {
 
     /// Records the reply's HTTP status, and its [`ROUTE_HEADER`](crate::ROUTE_HEADER) if it has one.
     pub fn finish(mut self, status: u16, hint: Option<&str>) {
-        // An isolated node still answers discovery, so only its server errors show that the route is useless.
-        if status >= 500 {
+        // A node that is isolated, is overloaded or has a wrong clock still answers discovery, so only its errors show
+        // that the route is useless. A hint shows that the node has accepted the request.
+        if status >= 500 || status >= 400 && hint.is_none() {
             return;
         }
         self.token = None;

@@ -68,6 +68,13 @@ fn requests_avoid_a_leader_that_was_reported_as_failed() {
 }
 
 #[test]
+fn client_error_without_a_hint_discards_the_route() {
+    let router = router_with_route("b:1");
+    router.attempt(PUT, BODY).finish(400, None);
+    assert_eq!(destinations(&router, PUT), ALL);
+}
+
+#[test]
 fn server_error_or_abandoned_attempt_discards_the_route() {
     let router = router_with_route("b:1");
     reply_with_hint(&router, 503, "c:1");
