@@ -252,15 +252,15 @@ impl ClusterSnapshot {
                 Role::Voter => replica::Role::Voter,
                 Role::Learner => replica::Role::Learner,
             };
+            let lag = report.zip(leader).map(|(own, (_, leader))| leader.last_index.saturating_sub(own.applied_index));
             Replica {
                 id: member.replica.0,
                 node: member.node.0,
                 role: role.into(),
                 applied_index: report.map(|report| report.applied_index),
                 last_log_index: report.map(|report| report.last_index),
-                lag: report
-                    .zip(leader)
-                    .map(|(report, (_, leader))| leader.last_index.saturating_sub(report.applied_index)),
+                lag,
+                catching_up: lag > Some(0) && report.is_some_and(ReplicaReport::is_catching_up),
             }
         });
         replicas.collect()

@@ -153,6 +153,8 @@ impl GroupProblems {
         for (id, name, leader, replicas) in tables.chain([catalog]) {
             let voters = || replicas.iter().filter(|replica| replica.role() != Role::Learner);
             let is_voting = |replica: &&Replica| alive.contains(&replica.node);
+            // The number of entries is not enough, because a few large ones can take many seconds to copy.
+            let is_behind = |it: &Replica| it.catching_up || it.lag.is_none_or(|lag| lag > REPLICA_LAG_MAX);
             let members = voters().filter(|replica| status.nodes.iter().any(|node| node.id == replica.node));
             let lacks_majority =
                 2 * voters().filter(is_voting).count() <= voters().count() || without_majority.contains(&id);
@@ -167,9 +169,7 @@ impl GroupProblems {
                 groups.without_majority.insert(name);
             } else if leader == 0 {
                 groups.without_leader.insert(name);
-            } else if voters().filter(is_voting).any(|replica| replica.lag.is_none_or(|lag| lag > REPLICA_LAG_MAX))
-                || lacks_replica
-            {
+            } else if voters().filter(is_voting).any(is_behind) || lacks_replica {
                 groups.incomplete.insert(name);
             }
         }
@@ -365,8 +365,9 @@ mod tests {
 
     #[test]
     fn cluster_is_healthy_only_if_it_can_tolerate_a_node_failure() {
-        let incomplete: [fn(&mut StatusReply); 4] = [
+        let incomplete: [fn(&mut StatusReply); 5] = [
             |status| status.partitions[0].replicas[1].lag = None,
+            |status| status.partitions[0].replicas[1].catching_up = true,
             |status| status.partitions[0].replicas[1].lag = Some(REPLICA_LAG_MAX + 1),
             |status| status.partitions[0].replicas[1].set_role(Role::Learner),
             |status| status.nodes.truncate(4),

@@ -305,6 +305,7 @@ fn replicas_as_json(replicas: &[Replica]) -> Value {
         json!({
             "id": replica.id, "node": replica.node, "role": replica.role().as_str_name().to_lowercase(),
             "applied_index": replica.applied_index, "last_log_index": replica.last_log_index, "lag": replica.lag,
+            "catching_up": replica.catching_up,
         })
     });
     replicas.collect()

@@ -2,7 +2,7 @@
 
 use crate::{
     balance,
-    catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
+    catalog::{Answer, CATCHING_UP, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
     health, heartbeat,
     host::Host,
     members::{self, change_members, transfer_leadership},
@@ -14,7 +14,7 @@ use stator_environment::{BoxFuture, DiskError, Family, Handler, KeyRange};
 use stator_item::{IndexNumber, NodeId, PartitionId, ReplicaId};
 use stator_partition::PartitionState;
 use stator_replica::CapacityRequest;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 /// Timeout for handling a request as the leader. The sender's own timeout is shorter.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +100,10 @@ pub(crate) fn report(client: &CatalogClient, host: &Host) -> Report {
         let counts = replica.applied(PartitionState::counts).unwrap_or_default();
         let items = counts.iter().find(|count| count.index == IndexNumber::ITEMS).copied().unwrap_or_default();
         let report = replica_report(*partition, replica.group(), (items.items, items.bytes))?;
-        let backlogs = if report.leads { replica.backlogs.by_consumer() } else { BTreeMap::new() };
+        if !report.leads {
+            return Some(report);
+        }
+        let backlogs = replica.backlogs.by_consumer();
         let lags_ms = backlogs.into_iter().map(|(consumer, backlog)| (consumer.to_owned(), backlog.age_ms(now_ms)));
         Some(ReplicaReport { lags_ms: lags_ms.collect(), ..report })
     });
@@ -127,6 +130,7 @@ pub(crate) fn led_partitions(client: &CatalogClient, host: &Host) -> Vec<Partiti
 
 fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u64)) -> Option<ReplicaReport> {
     let status = group.status().ok()?;
+    let is_catching_up = !status.leadership.leads && !group.has_caught_up();
     Some(ReplicaReport {
         partition,
         replica: group.replica(),
@@ -137,7 +141,7 @@ fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u
         applied_index: status.applied.map_or(0, |applied| applied.index),
         items,
         bytes,
-        lags_ms: BTreeMap::new(),
+        lags_ms: is_catching_up.then(|| (CATCHING_UP.to_owned(), 0)).into_iter().collect(),
     })
 }
 

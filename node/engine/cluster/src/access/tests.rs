@@ -144,6 +144,23 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
 }
 
 #[test]
+fn restarted_follower_reports_that_it_is_catching_up_while_it_has_not_heard_from_its_leader() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3]).await;
+        let table = cluster.table(spec("t"), 1).await;
+        let partition = cluster.partitions(table)[0];
+        submit(&cluster.node(1), table, write("a")).await.unwrap();
+        sleep(SECOND).await;
+        assert!((1..=3).all(|id| !cluster.replica(id, partition).unwrap().is_catching_up()));
+
+        let catalog = cluster.catalog();
+        cluster.stop(3);
+        cluster.start_with_catalog(3, &catalog).await;
+        assert!(cluster.replica(3, partition).unwrap().is_catching_up());
+    });
+}
+
+#[test]
 fn node_lists_a_prepared_transaction_as_unfinished_until_it_is_aborted() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;

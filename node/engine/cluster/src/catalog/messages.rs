@@ -172,8 +172,20 @@ pub struct ReplicaReport {
     pub items: u64,
     pub bytes: u64,
     /// The lag of each change log consumer, by name: the age in milliseconds of its oldest unprocessed change, or 0 if
-    /// it has none. Empty on followers.
+    /// it has none. Followers have no consumers, but see [`ReplicaReport::is_catching_up`].
     pub lags_ms: BTreeMap<String, u64>,
+}
+
+/// The key in a follower's `lags_ms` that marks it as catching up. A new field would need a new cluster format, and so
+/// would be missing during a rolling upgrade, when the operator needs it most. Older nodes ignore a follower's lags.
+pub(crate) const CATCHING_UP: &str = "raft";
+
+impl ReplicaReport {
+    /// Returns whether this is a follower that has not applied the entries which were committed two seconds before its
+    /// last contact with the leader, or that has had no contact yet.
+    pub fn is_catching_up(&self) -> bool {
+        self.lags_ms.contains_key(CATCHING_UP)
+    }
 }
 
 pub(crate) fn encode(value: &impl Record) -> bytes::Bytes {
