@@ -27,7 +27,8 @@ pub struct BenchArgs {
     pub no_discovery: bool,
 
     /// Send each request for a single partition key directly to a node of its partition. Each of the --connections
-    /// then connects to every node, but still has one request in flight
+    /// then connects to every node, but still has one request in flight. With --no-discovery, list every node in
+    /// --endpoints
     #[arg(long)]
     pub route_by_partition: bool,
 
