@@ -26,7 +26,7 @@ SECTIONS = {
     "node": Section(small_tables.node, 1.4, 1.4),
     "cache": Section(cache.cache, 0.5, 0.3),
     "ranges": Section(small_tables.ranges, 1.1, 1.1),
-    "large": Section(large_tables.large, 18, 18),
+    "large": Section(large_tables.large, 28, 33),
     "latency": Section(small_tables.latency, 3.5, 0),
     "partitions": Section(small_tables.partitions, 1.8, 1.8),
     "ycsb": Section(small_tables.ycsb, 3.2, 1.1),

@@ -140,5 +140,5 @@ def node(run):
 
 
 def ranges(run):
-    # Each of the two tables is larger than the block cache.
+    # Each of the two tables is larger than the block cache. A baseline may give more of the same memory to its cache.
     compare_builds(run, [["query", "scan"]], run.items(200_000), from_files=True, memory_mib=512)
