@@ -144,7 +144,7 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
 }
 
 #[test]
-fn restarted_follower_reports_that_it_is_catching_up_while_it_has_not_heard_from_its_leader() {
+fn restarted_follower_reports_that_it_is_catching_up_until_it_has_contact_with_its_leader() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
         let table = cluster.table(spec("t"), 1).await;
