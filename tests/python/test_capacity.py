@@ -27,8 +27,23 @@ def enforcing(request, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def no_retry_client(enforcing):
-    """A client that does not retry."""
-    return enforcing.client(node=-1, attempts_max=1)
+    """A client that does not retry. Its CreateTable returns only once the balancer has no leader left to move, because
+    a new leader forgets the debts of the old one.
+    """
+
+    def has_even_leaders():
+        status = enforcing.nodes[0].status()
+        leaders = [status["catalog_leader"], *(partition["leader"] for partition in status["partitions"])]
+        counts = [leaders.count(node["id"]) for node in status["nodes"]]
+        return None not in leaders and max(counts) - min(counts) <= 1
+
+    def wait_for_leaders(**_):
+        clusters.wait_until(has_even_leaders, description="evenly spread leaders")
+
+    client = enforcing.client(node=-1, attempts_max=1)
+    if len(enforcing.nodes) > 1:
+        client.meta.events.register("after-call.dynamodb.CreateTable", wait_for_leaders)
+    return client
 
 
 def create(client, read=1, write=1, index=None, **more):
