@@ -89,8 +89,9 @@ fn run_client<T>(command: impl Future<Output = Result<T, ServerError>>) -> Resul
     runtime.map_err(ServerError::io("cannot start the runtime"))?.block_on(command)
 }
 
-/// Maximum number of blocking threads, which limits how many disk reads run concurrently.
-const BLOCKING_THREADS_MAX: usize = 64;
+/// Maximum number of blocking threads. Clients' disk reads take at most 96, so some always remain for flushes and
+/// snapshots.
+const BLOCKING_THREADS_MAX: usize = 128;
 
 /// Builds the multi-threaded runtime of a node.
 fn serving_runtime(threads: usize) -> Result<tokio::runtime::Runtime, ServerError> {

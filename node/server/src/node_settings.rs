@@ -94,6 +94,7 @@ impl NodeSettings {
         settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
         settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
+        settings.replica.read_threads_max = read_threads_max();
         settings.replica.stream_quota_bytes = self.tables.stream_quota.0;
         settings.replica.throttling = self.tables.throttling;
         settings
@@ -123,6 +124,12 @@ impl NodeSettings {
             ..Default::default()
         }
     }
+}
+
+/// Returns the number of threads for each queue of disk reads. A core serves about 4,000 such reads a second, so four
+/// threads keep it busy on a network disk that takes 1 ms for a read.
+fn read_threads_max() -> usize {
+    std::thread::available_parallelism().map_or(0, |cores| 4 * cores.get()).clamp(8, 48)
 }
 
 /// Settings for communication with other nodes.

@@ -25,7 +25,7 @@ use stator_catalog::{CatalogRefusal, Change, ClusterIdentity, FIRST_NODE, FIRST_
 use stator_consensus::{Activity, Failure, Groups};
 use stator_environment::{Environment, Network, RaftLog, Regions, Rows, Service, Task};
 use stator_item::{NodeId, PartitionId};
-use stator_replica::{Meters, RegionClocks};
+use stator_replica::{DiskReads, Meters, RegionClocks};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -115,6 +115,7 @@ impl Node {
             request_tokens: Arc::default(),
             cluster_format: Arc::default(),
             effects_memory: Arc::default(),
+            disk_reads: DiskReads::default(),
             claims: Arc::default(),
             region_clocks: Arc::default(),
             settings: deps.replica_settings,

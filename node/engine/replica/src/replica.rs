@@ -5,6 +5,7 @@ use crate::{
     backlogs::Backlogs,
     bulk_load::{BulkLoad, IngestionLock, SortedRuns},
     claims::{Claim, Claims},
+    disk_reads::DiskReads,
     effects_memory::EffectsMemory,
     expiry_pass::ExpiryPass,
     leader::Leader,
@@ -67,6 +68,7 @@ pub struct ReplicaDeps {
     /// The cluster's format in this node's copy of the catalog, or 0 before the node has a copy.
     pub cluster_format: Arc<AtomicU32>,
     pub effects_memory: Arc<EffectsMemory>,
+    pub disk_reads: DiskReads,
     pub claims: Arc<Claims>,
     /// Set to the reason when the node must stop because rows can no longer be read or written.
     pub failure: Arc<watch::Sender<Option<String>>>,

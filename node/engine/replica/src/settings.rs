@@ -16,6 +16,8 @@ pub struct Settings {
     /// Time budget for evaluating one batch of commands. Once it is used up, the remaining writes to large items move
     /// to the next batch.
     pub batch_time_slice: Duration,
+    /// Maximum number of threads that read single items from disk, and also of those that read ranges. At least 1.
+    pub read_threads_max: usize,
     /// How often a leader checks for expired command ids and request tokens.
     pub cleanup_interval: Duration,
     /// Memory limit in bytes for the request tokens of all replicas on the node. Above it, leaders throttle
@@ -41,6 +43,7 @@ impl Default for Settings {
             entries_in_flight_max: 4,
             commands_ahead_min: 64,
             batch_time_slice: Duration::from_millis(50),
+            read_threads_max: 8,
             cleanup_interval: Duration::from_secs(5),
             request_tokens_bytes_max: 256 << 20,
             effects_bytes_max: 256 << 20,

@@ -5,6 +5,7 @@
 
 use crate::{
     claims::{Claim, ItemRange, StoredReplica},
+    disk_reads::DiskReads,
     effects_memory::EffectsMemory,
     metering::Metering,
     metrics::Metrics,
@@ -96,6 +97,7 @@ pub(crate) struct Shared {
     health: Health,
     pub request_tokens: RequestTokens,
     pub effects_memory: Arc<EffectsMemory>,
+    pub disk_reads: DiskReads,
     pub retirement: Retirement,
 }
 
@@ -167,6 +169,7 @@ impl Shared {
             },
             request_tokens: RequestTokens::new(deps.request_tokens.clone(), deps.cluster_format.clone()),
             effects_memory: deps.effects_memory.clone(),
+            disk_reads: deps.disk_reads.clone(),
             retirement: Retirement::new(deps.claims.clone()),
         };
         shared.reload()?;

@@ -193,6 +193,7 @@ impl Node {
             request_tokens: Arc::default(),
             cluster_format: Arc::default(),
             effects_memory: Arc::default(),
+            disk_reads: crate::DiskReads::default(),
             claims: Arc::default(),
             failure: Arc::default(),
         };
