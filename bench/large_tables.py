@@ -1,24 +1,21 @@
-"""The sections that run one node under a memory limit that includes the page cache.
-
-The databases run one after another, so that the disk holds only one table at a time.
-"""
+"""The sections that run one node under a memory limit that includes the page cache."""
 
 import shutil
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from measuring import log
 
 from . import generator, mongodb, servers
 from .memory_limit import memory_limit
-from .run import ITEM_BYTES, BenchError, data_folder
+from .run import ITEM_BYTES, BenchError, alternate, data_folder
 
 ITEMS = 4_000_000
 BATCH_ITEMS = 25
 SLICE_SECONDS = 15
-READ_SECONDS = 5
-READ_ROUNDS = 3
+READ_SECONDS = 3
+READ_ROUNDS = 6
 
 
 def limit_mib(run):
@@ -33,7 +30,7 @@ def loaded(run, database, items):
         if shutil.disk_usage(folder).free < (needed := 3 * items * ITEM_BYTES + 2**30):
             raise BenchError(f"{needed / 1e9:.0f} GB of free disk are needed. Set TMPDIR to a folder on a larger disk.")
     log(f"  loading {items:,} items into {database}")
-    with memory_limit(limit_mib(run)) as wrapper:
+    with memory_limit(database, limit_mib(run)) as wrapper:
         if database == "mongodb":
             with mongodb.mongodb(run, limit_mib(run) // 2, wrapper) as server:
                 server.load([], items)
@@ -77,24 +74,31 @@ def write(run, server, measure, workload, items):
     }
 
 
-def measure_table(run, database, items, *, overwrites, puts, reads):
-    """Loads a table, overwrites it `overwrites` times in batches, and then measures `puts` puts and the `reads`."""
+def measure_tables(run, databases, items, *, overwrites, puts, reads):
+    """Loads a table into each database, overwrites it `overwrites` times, and measures `puts` puts and the `reads`.
+
+    All databases finish a step before the next begins, so that the measurements to compare are close in time.
+    """
     record = partial(run.record, items=items, limit_mib=limit_mib(run))
-    with loaded(run, database, items) as (server, measure):
-        writes = [("batch-write", overwrites * items)] if overwrites else []
-        for workload, count in [*writes, ("put", puts)]:
-            sample = write(run, server, measure, workload, count)
-            record(sample | {"directory_per_byte": server.directory_bytes() / (items * ITEM_BYTES)})
+    writes = [("batch-write", overwrites * items)] if overwrites else []
+    with ExitStack() as stack:
+        tables = [stack.enter_context(loaded(run, database, items)) for database in databases]
+        # Stator's puts directly follow its overwrites. In a pause it would flush their last items, and nothing would
+        # count that work.
+        for number, (workload, count) in enumerate([*writes, ("put", puts)], start=1):
+            for server, measure in alternate(tables, number):
+                sample = write(run, server, measure, workload, count)
+                record(sample | {"directory_per_byte": server.directory_bytes() / (items * ITEM_BYTES)})
         for workload in reads:
-            for _ in range(READ_ROUNDS):
-                record(measure(workload, run.seconds(READ_SECONDS)))
+            for number in range(READ_ROUNDS):
+                for _, measure in alternate(tables, number):
+                    record(measure(workload, run.seconds(READ_SECONDS)))
 
 
 def large(run):
     # The puts must fill the write buffers several times, or most of their compaction would never happen.
     items = run.items(ITEMS)
-    for build in run.builds:
-        measure_table(run, build, items, overwrites=2, puts=items // 4, reads=["strong-get", "scan"])
+    measure_tables(run, run.builds, items, overwrites=2, puts=items // 4, reads=["strong-get", "scan"])
 
 
 def sizes(run):
@@ -103,4 +107,4 @@ def sizes(run):
         for database in [*run.builds, "mongodb"]:
             # MongoDB's load generator is slower, and its costs need fewer writes to show: it has no compaction.
             puts = run.items(100_000 if database == "mongodb" else 500_000)
-            measure_table(run, database, run.items(ITEMS * share), overwrites=0, puts=puts, reads=["strong-get"])
+            measure_tables(run, [database], run.items(ITEMS * share), overwrites=0, puts=puts, reads=["strong-get"])

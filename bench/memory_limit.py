@@ -11,12 +11,12 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 
 @contextmanager
-def memory_limit(mib):
+def memory_limit(name, mib):
     """Yields a command prefix that enters the cgroup. Its processes must exit before the block ends."""
     with ExitStack() as stack:
         try:
             parent, (limit_file, limit), (swap_file, swap) = _settings(mib * 2**20)
-            folder = parent / f"stator-bench-{os.getpid()}"
+            folder = parent / f"stator-bench-{os.getpid()}-{name}"
             folder.mkdir()
             stack.callback(folder.rmdir)
             (folder / limit_file).write_text(str(limit))
