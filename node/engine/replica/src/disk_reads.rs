@@ -6,7 +6,10 @@
 use parking_lot::Mutex;
 use stator_commands::{Command, admission::AdmittedRead, caches::Load};
 use stator_environment::Environment;
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+};
 use tokio::sync::oneshot;
 
 /// A node's queues of disk reads. Each has its own threads, so that single items do not wait behind long scans.
@@ -29,9 +32,19 @@ impl DiskReads {
     }
 }
 
-type Read = Box<dyn FnOnce() + Send>;
+struct Read {
+    run: Box<dyn FnOnce() + Send>,
+    /// Dead once the request that waits for the result is cancelled.
+    request: Weak<()>,
+}
 
-/// Reads in their order of arrival. Each belongs to a request, so the memory limits of requests bound the queue.
+impl Read {
+    fn is_cancelled(&self) -> bool {
+        self.request.strong_count() == 0
+    }
+}
+
+/// Reads in their order of arrival. The queue holds only the reads since the oldest request that still waits.
 #[derive(Clone, Default)]
 pub(crate) struct ReadQueue(Arc<Mutex<State>>);
 
@@ -52,12 +65,9 @@ impl ReadQueue {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = oneshot::channel();
-        let read = move || {
-            if !sender.is_closed() {
-                drop(sender.send(read()));
-            }
-        };
-        if let Some(reader) = self.push(Box::new(read), threads_max) {
+        let request = Arc::new(());
+        let read = Read { run: Box::new(move || drop(sender.send(read()))), request: Arc::downgrade(&request) };
+        if let Some(reader) = self.push(read, threads_max) {
             // The reader gets its own task, because it serves other requests even if this one is cancelled.
             environment.tasks.spawn("disk-reads", environment.tasks.run_blocking(Box::new(|| reader.run())));
         }
@@ -67,6 +77,8 @@ impl ReadQueue {
     /// Adds a read. Returns a new reader, unless there are `readers_max` already.
     fn push(&self, read: Read, readers_max: usize) -> Option<Reader> {
         let mut state = self.0.lock();
+        // A stalled disk blocks all readers, so the reads of requests that timed out would otherwise pile up.
+        while state.waiting.pop_front_if(|read| read.is_cancelled()).is_some() {}
         state.waiting.push_back(read);
         (state.readers < readers_max).then(|| {
             state.readers += 1;
@@ -84,7 +96,9 @@ struct Reader {
 impl Reader {
     fn run(mut self) {
         while let Some(read) = self.next() {
-            read();
+            if !read.is_cancelled() {
+                (read.run)();
+            }
         }
     }
 
@@ -144,9 +158,22 @@ mod tests {
     fn cancelled_read_is_skipped_and_its_thread_serves_the_next_read() {
         simulate(1, async {
             let (queue, (environment, _)) = (ReadQueue::default(), slow_disk());
-            let cancelled = queue.run(&environment, 1, || panic!("a cancelled read must not run"));
-            assert!(cancelled.now_or_never().is_none());
-            assert_eq!(queue.run(&environment, 1, || 7).await, Some(7));
+            let mut cancelled = Box::pin(queue.run(&environment, 1, || panic!("a cancelled read must not run")));
+            let mut next = Box::pin(queue.run(&environment, 1, || 7));
+            assert!((&mut cancelled).now_or_never().is_none() && (&mut next).now_or_never().is_none());
+            drop(cancelled);
+            assert_eq!(next.await, Some(7));
+        });
+    }
+
+    #[test]
+    fn cancelled_reads_do_not_pile_up_while_the_disk_stalls() {
+        simulate(1, async {
+            let (queue, (environment, _)) = (ReadQueue::default(), slow_disk());
+            for _ in 0..100 {
+                assert!(queue.run(&environment, 1, || ()).now_or_never().is_none());
+            }
+            assert_eq!(queue.0.lock().waiting.len(), 1);
         });
     }
 
@@ -164,7 +191,9 @@ mod tests {
     #[tokio::test]
     async fn queue_serves_new_reads_after_a_read_panicked() {
         let (queue, environment) = (ReadQueue::default(), Environment::system());
-        let reader = queue.push(Box::new(|| panic!("a failing read")), 1).expect("the queue has no reader yet");
+        let request = Arc::new(());
+        let read = Read { run: Box::new(|| panic!("a failing read")), request: Arc::downgrade(&request) };
+        let reader = queue.push(read, 1).expect("the queue has no reader yet");
         assert!(environment.blocking(|| reader.run()).await.is_none());
         assert_eq!(environment.timeout(Duration::from_secs(60), queue.run(&environment, 1, || 7)).await, Some(Some(7)));
     }
