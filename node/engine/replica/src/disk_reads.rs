@@ -162,7 +162,7 @@ mod tests {
             let mut next = Box::pin(queue.run(&environment, 1, || 7));
             assert!((&mut cancelled).now_or_never().is_none() && (&mut next).now_or_never().is_none());
             drop(cancelled);
-            assert_eq!(next.await, Some(7));
+            assert_eq!(environment.timeout(Duration::from_secs(1), next).await, Some(Some(7)));
         });
     }
 
