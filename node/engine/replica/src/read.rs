@@ -21,7 +21,7 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
     if reply.as_ref().is_err_and(is_not_in_memory) {
         shared.metrics.reads_from_disk.inc();
         let reader = (shared.clone(), request.clone());
-        let queue = shared.disk_reads.queue_for(&request.command);
+        let queue = shared.waiting_reads.for_disk.queue_for(&request.command);
         let read = move || read_within(&reader.0, &reader.1, MaxReadTier::Disk);
         let read = queue.run(&shared.environment, shared.settings.read_threads_max, read).await;
         reply = read.unwrap_or_else(|| Ok(unavailable("the disk read did not complete")));

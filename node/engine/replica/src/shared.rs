@@ -89,16 +89,22 @@ pub(crate) struct Shared {
     /// No item of the partition expires before this Unix time in seconds, or 0 if unknown. This saves leaders from
     /// repeatedly scanning thousands of idle partitions.
     pub no_expiry_before_s: Arc<AtomicU64>,
-    /// The number of stream reads that are waiting for a record.
-    pub waiting_reads: AtomicUsize,
+    pub waiting_reads: WaitingReads,
     /// The caches that receive invalidations while this replica leads.
     pub watchers: Watchers,
     apply_results: ApplyResults,
     health: Health,
     pub request_tokens: RequestTokens,
     pub effects_memory: Arc<EffectsMemory>,
-    pub disk_reads: DiskReads,
     pub retirement: Retirement,
+}
+
+/// The reads that cannot be answered at once.
+pub(crate) struct WaitingReads {
+    /// The node's queues of reads that missed the block cache.
+    pub for_disk: DiskReads,
+    /// The number of this replica's stream reads that are waiting for a record.
+    pub for_records: AtomicUsize,
 }
 
 /// Data that applying log entries produces besides the partition's state.
@@ -158,7 +164,7 @@ impl Shared {
             progress: watch::Sender::new(Progress::default()),
             feed_status: watch::Sender::new(ChangeFeedStatus::default()),
             no_expiry_before_s: Arc::default(),
-            waiting_reads: AtomicUsize::new(0),
+            waiting_reads: WaitingReads { for_disk: deps.disk_reads.clone(), for_records: AtomicUsize::new(0) },
             watchers: Watchers::default(),
             apply_results: ApplyResults::default(),
             health: Health {
@@ -169,7 +175,6 @@ impl Shared {
             },
             request_tokens: RequestTokens::new(deps.request_tokens.clone(), deps.cluster_format.clone()),
             effects_memory: deps.effects_memory.clone(),
-            disk_reads: deps.disk_reads.clone(),
             retirement: Retirement::new(deps.claims.clone()),
         };
         shared.reload()?;

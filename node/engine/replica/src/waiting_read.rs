@@ -20,14 +20,14 @@ struct WaitSlot<'a>(&'a Shared);
 impl<'a> WaitSlot<'a> {
     fn acquire(shared: &'a Shared) -> Option<WaitSlot<'a>> {
         let slot = WaitSlot(shared);
-        let before = shared.waiting_reads.fetch_add(1, Ordering::Relaxed);
+        let before = shared.waiting_reads.for_records.fetch_add(1, Ordering::Relaxed);
         (before < WAITING_MAX).then_some(slot)
     }
 }
 
 impl Drop for WaitSlot<'_> {
     fn drop(&mut self) {
-        self.0.waiting_reads.fetch_sub(1, Ordering::Relaxed);
+        self.0.waiting_reads.for_records.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
