@@ -61,6 +61,9 @@ def _item(key):
 
 
 class MongoDb(Server):
+    # The eviction threads of an idle MongoDB 8.3 used 0.15 cores.
+    IDLE_CORES_MAX = 0.5
+
     def __init__(self, server, connection):
         super().__init__(server.name, server.processes, server.ports, server.folder)
         self.connection = connection

@@ -38,6 +38,8 @@ class Server:
     ports: list
     folder: Path
 
+    IDLE_CORES_MAX = 0.05
+
     @property
     def pids(self):
         return [process.pid for process in self.processes]
@@ -70,7 +72,7 @@ class Server:
             cpu, written = self.usage()
             time.sleep(seconds)
             cpu_after, written_after = self.usage()
-            return cpu_after - cpu < 0.05 * seconds and written_after - written < 2**20
+            return cpu_after - cpu < self.IDLE_CORES_MAX * seconds and written_after - written < 2**20
 
         self.wait_until(is_idle, "the end of compaction", IDLE_SECONDS_MAX)
 
