@@ -89,8 +89,8 @@ fn run_client<T>(command: impl Future<Output = Result<T, ServerError>>) -> Resul
     runtime.map_err(ServerError::io("cannot start the runtime"))?.block_on(command)
 }
 
-/// Maximum number of blocking threads. Clients' disk reads take at most 96, so some always remain for flushes and
-/// snapshots.
+/// Maximum number of blocking threads. The two queues of disk reads take at most 48 each, which leaves 32 for other
+/// work.
 const BLOCKING_THREADS_MAX: usize = 128;
 
 /// Builds the multi-threaded runtime of a node.

@@ -127,7 +127,7 @@ impl NodeSettings {
 }
 
 /// Returns the number of threads for each queue of disk reads. A core serves about 4,000 such reads a second, so four
-/// threads keep it busy on a network disk that takes 1 ms for a read.
+/// threads keep it busy on a network disk that takes 1 ms for a read. Both queues must fit in the blocking pool.
 fn read_threads_max() -> usize {
     std::thread::available_parallelism().map_or(0, |cores| 4 * cores.get()).clamp(8, 48)
 }

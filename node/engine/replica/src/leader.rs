@@ -364,7 +364,7 @@ impl Leader {
             let rows = shared.rows.clone();
             // Ignore read errors here. Evaluation will hit the same error and handle it.
             let read = move || keys.iter().for_each(|key| drop(rows.get(Family::Items, key)));
-            shared.waiting_reads.for_disk.items.run(&shared.environment, shared.settings.read_threads_max, read).await;
+            crate::read::on_disk(&shared, &shared.waiting_reads.for_disk.items, queued.request.deadline, read).await;
             queued.read_tier = MaxReadTier::Disk;
             queued
         }));

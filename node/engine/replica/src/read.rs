@@ -2,6 +2,7 @@
 //! run on any replica that has caught up.
 
 use crate::{
+    disk_reads::ReadQueue,
     request::{Consistency, Request},
     rows::{LiveRows, ViewedRows, is_not_in_memory},
     shared::Shared,
@@ -23,8 +24,11 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
         let reader = (shared.clone(), request.clone());
         let queue = shared.waiting_reads.for_disk.queue_for(&request.command);
         let read = move || read_within(&reader.0, &reader.1, MaxReadTier::Disk);
-        let read = queue.run(&shared.environment, shared.settings.read_threads_max, read).await;
-        reply = read.unwrap_or_else(|| Ok(unavailable("the disk read did not complete")));
+        let Some(read) = on_disk(shared, queue, request.deadline, read).await else {
+            time_left(shared, request)?;
+            return unavailable("the disk read did not complete");
+        };
+        reply = read;
     }
     reply.unwrap_or_else(|error| {
         // If the replica's rows were deleted during the read, the error looks like corruption, so first check whether
@@ -35,6 +39,21 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
         shared.fail(&error);
         unavailable("the partition's rows cannot be read")
     })
+}
+
+/// Runs `read` in `queue`. Returns `None` if `deadline` passes first, a read panicked, or the node is stopping.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    shared: &Shared,
+    queue: &ReadQueue,
+    deadline: Duration,
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let environment = &shared.environment;
+    let clock = environment.clock.clone();
+    let left = deadline.saturating_sub(clock.elapsed());
+    // The timeout alone does not cancel the read while nothing polls it, as in a leader that accepts no commands.
+    let read = move || (clock.elapsed() < deadline).then(read);
+    environment.timeout(left, queue.run(environment, shared.settings.read_threads_max, read)).await??
 }
 
 fn read_within(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> Answer {

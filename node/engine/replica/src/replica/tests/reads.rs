@@ -279,3 +279,16 @@ async fn number_of_waiting_stream_reads_is_limited() {
         assert_eq!(join_all(sent).await.iter().filter(|(_, time)| *time == 3 * SECOND).count(), 1_024);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn read_that_waits_for_the_disk_fails_at_its_deadline() {
+    let host = Setup::default().single_voter().await;
+    host.send(put("a", 1)).await.unwrap();
+    for command in reads() {
+        host.node.disk.flush().unwrap();
+        let request = Request { deadline: host.node.clock.elapsed() + 2 * MS, ..host.node.request(command) };
+        assert_eq!(timed(host.submit(request)).await, (Err(Refusal::DeadlinePassed), 2 * MS));
+        sleep(SECOND).await;
+    }
+    assert_eq!(host.number("a").await, Some(1));
+}
