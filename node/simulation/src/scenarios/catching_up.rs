@@ -269,7 +269,8 @@ async fn read_until_dropped(ctx: &ScenarioContext, id: NodeId) -> Option<String>
         reads.extend(ctx.start_request(id, Operation::GetItem, eventual_get()));
         sleep(Duration::from_millis(1)).await;
         life.set_blocking_time(None);
-        sleep(Duration::from_millis(100)).await;
+        // Start the next read when this one ends. An earlier read would share its thread, and end with it.
+        sleep(Duration::from_millis(451)).await;
     }
     sleep(Duration::from_secs(1)).await;
     for read in reads {
