@@ -1,0 +1,303 @@
+//! The writes that an entity accepts, and their replies.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use stator_item::Token;
+
+/// Identifies an entity. Only a [`Commit`] can create it again in the day after its deletion.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct EntityId {
+    /// The token under which all rows of the entity are stored. Several entities may share it.
+    pub token: Token,
+    /// Distinguishes the entities of one token.
+    pub id: u128,
+}
+
+/// The way in which a delivery reaches its receiver.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Mode {
+    /// The delivery waits for a receiver to claim it, until its retention ends.
+    Pull,
+    /// The partition's leader sends the delivery to its target. It does not expire, so it can serve as a timer.
+    Push,
+}
+
+/// Identifies a delivery within its entity. Numbers rise and are never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct DeliveryId {
+    /// The delivery's mode.
+    pub mode: Mode,
+    /// The delivery's number.
+    pub number: u64,
+}
+
+/// The proof of a claim. It is valid until the delivery is claimed again, expires or is removed. It cannot reschedule
+/// a delivery whose group has been claimed again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The claimed delivery.
+    pub delivery: DeliveryId,
+    /// The number of claims of the delivery so far, including this one.
+    pub attempt: u32,
+}
+
+/// The settings of an entity.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Settings {
+    /// Rises with each change, so that a delayed older version is ignored.
+    pub version: u64,
+    /// The age at which pulled deliveries expire. A change also applies to existing deliveries.
+    pub retention_ms: u64,
+    /// The size beyond which the entity refuses new messages.
+    pub bytes_max: u64,
+    /// The destination of pulled deliveries that are claimed too often.
+    pub dead_letter: Option<DeadLetter>,
+}
+
+/// A dead-letter policy, like the `RedrivePolicy` of SQS.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DeadLetter {
+    /// The number of claims after which a delivery is redirected instead of claimed.
+    pub claims_max: u32,
+    /// The target, as in [`Action::Redirect`].
+    pub target: Bytes,
+}
+
+/// A change of one entity. It takes effect completely or not at all.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Write {
+    /// Creates the entity, or replaces its settings with a newer version.
+    Configure(Settings),
+    /// Stores messages.
+    Append(Append),
+    /// Hides due deliveries from other receivers for some time.
+    Claim(Claim),
+    /// Ends or extends claims.
+    Settle(Vec<Settlement>),
+    /// Changes state rows together with messages, if the state is unchanged.
+    Commit(Commit),
+    /// Makes all existing pulled deliveries expire.
+    Purge,
+    /// Deletes the entity with all its messages. [`Write::Trim`] frees the rows.
+    Delete,
+    /// Removes expired rows. [`plan_trim`](crate::Reader::plan_trim) builds it.
+    Trim(Trim),
+    /// Removes those of the markers that have expired.
+    ExpireMarkers(Vec<MarkerId>),
+}
+
+/// The arguments of [`Write::Append`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Append {
+    /// The version of the settings from which the caller chose the deliveries, if the choice depends on them.
+    pub settings_version: Option<u64>,
+    /// The messages, in order.
+    pub messages: Vec<NewMessage>,
+}
+
+/// A message to store.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NewMessage {
+    /// The payload, in the service's encoding. It is stored once for all deliveries.
+    pub body: Bytes,
+    /// The number of services that the message has passed, for the detection of loops.
+    pub hops: u8,
+    /// If set, the message is dropped when one with this id was stored in the last five minutes.
+    pub deduplication_id: Option<Bytes>,
+    /// Set if another entity or a table pushes the message, which must then be stored exactly once.
+    pub origin: Option<Origin>,
+    /// At least one delivery.
+    pub deliveries: Vec<NewDelivery>,
+}
+
+/// The position of a message in a sender's order. The sender must have at most one batch in flight.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    /// Identifies the sender. For an entity, this is its id with the group of the delivery.
+    pub sender: Bytes,
+    /// Rises with each message of the sender. For an entity, this is the number of the delivery.
+    pub sequence: u64,
+    /// The time at which the sender created the delivery.
+    pub created_ms: u64,
+}
+
+/// A delivery to create.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NewDelivery {
+    /// The delivery's mode.
+    pub mode: Mode,
+    /// The receiver, in the service's encoding. Empty if the entity has only one.
+    pub target: Bytes,
+    /// The deliveries of a group are claimed in order, one batch at a time. Each mode has its own groups.
+    pub group: Option<Bytes>,
+    /// The time from which the delivery can be claimed.
+    pub due: DueTime,
+}
+
+/// A due time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum DueTime {
+    /// This many milliseconds after the write.
+    After(u64),
+    /// This time, or the time of the write if that is later.
+    At(u64),
+}
+
+/// The arguments of [`Write::Claim`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    /// The mode of the candidates.
+    pub mode: Mode,
+    /// The result of a scan of the due index. Candidates that are no longer due are skipped.
+    pub candidates: Vec<Candidate>,
+    /// The most deliveries to claim.
+    pub count_max: u32,
+    /// The most bytes of bodies to claim. The first delivery is claimed even if it is larger.
+    pub bytes_max: u64,
+    /// The time for which the deliveries are hidden.
+    pub timeout_ms: u64,
+}
+
+/// An entry of the due index that a [`Claim`] can take.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Candidate {
+    /// The number of a delivery without a group.
+    Delivery(u64),
+    /// A group, which stands for its oldest deliveries.
+    Group(Bytes),
+}
+
+/// The end or extension of one claim.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Settlement {
+    /// The claim.
+    pub receipt: Receipt,
+    /// The change of the delivery.
+    pub action: Action,
+}
+
+/// The change that a [`Settlement`] makes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Action {
+    /// Removes the delivery, and the message with its last delivery.
+    Delete,
+    /// Sets a new due time, to retry the delivery or to extend the claim.
+    Reschedule(DueTime),
+    /// Replaces the delivery with a pushed one for this target. The target is also its group.
+    Redirect(Bytes),
+}
+
+/// The arguments of [`Write::Commit`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Commit {
+    /// The settings with which to create the entity if it does not exist, or is deleted and trimmed.
+    pub create: Option<Settings>,
+    /// The [state version](crate::Header::state_version) that the caller read, or 0 if there was no header.
+    pub state_version: u64,
+    /// If set, the commit's first message gets this number, so that its state can name its deliveries. The commit fails
+    /// if the number is below [`Header::next_number`](crate::Header::next_number), or more than 2^32 above it.
+    pub first_number: Option<u64>,
+    /// The names and new values of state rows. `None` deletes a row.
+    pub states: Vec<(Bytes, Option<Bytes>)>,
+    /// Claims to end or extend. The commit fails unless all their receipts are valid.
+    pub settlements: Vec<Settlement>,
+    /// Deliveries to remove, whether claimed or not. Missing ones are ignored.
+    pub cancellations: Vec<DeliveryId>,
+    /// New due times for deliveries without a group, whether claimed or not. The commit fails if one is missing.
+    pub reschedules: Vec<(DeliveryId, DueTime)>,
+    /// Messages to store.
+    pub messages: Vec<NewMessage>,
+    /// Whether to delete the entity, like [`Write::Delete`].
+    pub delete: bool,
+}
+
+/// The arguments of [`Write::Trim`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Trim {
+    pub(crate) deliveries: Vec<DeliveryId>,
+    pub(crate) states: Vec<Bytes>,
+    /// No pulled delivery other than `deliveries` has a lower number.
+    pub(crate) next_number: u64,
+    /// No pulled delivery other than `deliveries` was created earlier.
+    pub(crate) next_created_ms: u64,
+}
+
+/// Identifies a marker: a row that lets an entity recognize a repeated message until the row expires.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum MarkerId {
+    /// Holds the number of the message with this deduplication id.
+    Deduplication(Bytes),
+    /// Holds the highest sequence number from this sender.
+    Sender(Bytes),
+}
+
+/// The reply to a successful [`Write`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// The reply to a write without results.
+    Done,
+    /// The result for each message of an append or a commit.
+    Appended(Vec<Appended>),
+    /// The claimed deliveries. The bodies are [read](crate::Reader::message) separately, to keep the reply small.
+    Claimed(Vec<Claimed>),
+    /// For each settlement, whether its receipt was valid. An invalid receipt has no effect.
+    Settled(Vec<bool>),
+}
+
+/// The result of appending one message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Appended {
+    /// The message got this number, and its deliveries got the following numbers.
+    Stored(u64),
+    /// The message with this number had the same deduplication id.
+    Duplicate(u64),
+    /// The entity has already received this sequence number, or a higher one, from the sender. A message that was
+    /// too old before can also get this result, so a sender must give up old deliveries itself.
+    AlreadyReceived,
+    /// The sender's delivery is older than [`DELIVERY_AGE_MAX_MS`](crate::DELIVERY_AGE_MAX_MS), and was not stored.
+    TooOld,
+}
+
+/// A claimed delivery.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claimed {
+    /// The proof of the claim.
+    pub receipt: Receipt,
+    /// The number of the message.
+    pub message: u64,
+    /// The time of the first claim of the delivery.
+    pub first_claim_ms: u64,
+}
+
+/// The reason why a [`Write`] had no effect.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    /// The entity was never created, or is deleted.
+    #[error("the entity does not exist")]
+    NoSuchEntity,
+    /// The caller chose the deliveries from settings that have changed.
+    #[error("the entity's settings are now at version {current}: read them again and retry")]
+    StaleSettings {
+        /// The entity's version of the settings.
+        current: u64,
+    },
+    /// The write would grow the entity beyond [`Settings::bytes_max`].
+    #[error("the entity is full: receive or delete its messages, and retry")]
+    Full,
+    /// A condition of a commit is false, or the deleted entity that it would create again is not yet trimmed.
+    #[error("the entity has changed since it was read: read it again and retry")]
+    Conflict,
+    /// The write is malformed or exceeds a limit.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl DueTime {
+    /// Returns the due time for a write at `now_ms`.
+    pub(crate) fn resolve(self, now_ms: u64) -> u64 {
+        match self {
+            DueTime::After(delay_ms) => now_ms.saturating_add(delay_ms),
+            DueTime::At(time_ms) => time_ms.max(now_ms),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Evaluates the writes of an entity.
+
+mod append;
+mod claim;
+mod cleanup;
+mod commit;
+mod deliveries;
+mod rows;
+mod settle;
+mod validate;
+
+use crate::{
+    Commit, DueSubject, EntityId, Header, KeySpace, Mode, Refusal, Reply, Settings, Write, keys::EntityKeys,
+    records::Group,
+};
+use bytes::Bytes;
+use rows::BufferedRows;
+use stator_rows::{ReadError, RowWrite};
+use std::collections::BTreeMap;
+
+/// Reads a row of the `Items` column family. It must see all earlier writes, whether they are applied or not.
+pub type ReadRowFn<'a> = &'a mut dyn FnMut(&[u8]) -> Result<Option<Bytes>, ReadError>;
+
+/// The result of a successful write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Evaluated {
+    /// The reply for the caller.
+    pub reply: Reply,
+    /// The rows to write in one batch. Empty if the write changes nothing.
+    pub rows: Vec<RowWrite>,
+}
+
+/// Computes the reply and the row writes of `write`, at the cluster's time `now_ms`.
+///
+/// The outer error means that a row is unreadable or corrupt. Appends and claims are not idempotent, so the caller must
+/// deduplicate their retries.
+pub fn evaluate(
+    space: KeySpace,
+    entity: EntityId,
+    write: &Write,
+    now_ms: u64,
+    read_row: ReadRowFn<'_>,
+) -> Result<Result<Evaluated, Refusal>, ReadError> {
+    match run(space.of(entity), write, now_ms, BufferedRows::new(read_row)) {
+        Ok(evaluated) => Ok(Ok(evaluated)),
+        Err(Error::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Error::Read(error)) => Err(error),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+fn run(keys: EntityKeys, write: &Write, now_ms: u64, mut rows: BufferedRows<'_>) -> Result<Evaluated, Error> {
+    validate::write(write)?;
+    let stored: Option<Header> = rows.get(&keys.header())?;
+    let header = match (&stored, write) {
+        // Markers can outlive the header.
+        (_, Write::ExpireMarkers(markers)) => {
+            cleanup::expire_markers(keys, markers, now_ms, &mut rows)?;
+            return Ok(Evaluated { reply: Reply::Done, rows: rows.into_writes() });
+        }
+        (Some(header), _) if header.deleted_ms.is_none() => header.clone(),
+        (Some(header), Write::Trim(_) | Write::Delete) => header.clone(),
+        (Some(header), Write::Commit(Commit { create: Some(settings), .. })) => {
+            if header.counts.bytes > 0 {
+                return Err(Refusal::Conflict.into());
+            }
+            Header { settings: settings.clone(), deleted_ms: None, trim_due_ms: None, ..header.clone() }
+        }
+        (None, Write::Configure(settings) | Write::Commit(Commit { create: Some(settings), .. })) => {
+            Header::new(settings.clone(), now_ms)
+        }
+        // Leave a tombstone, because the write that creates the entity may still be in flight.
+        (None, Write::Delete) => {
+            Header::new(Settings { version: 0, retention_ms: 0, bytes_max: 0, dead_letter: None }, now_ms)
+        }
+        _ => return Err(Refusal::NoSuchEntity.into()),
+    };
+    let mut entity = Entity { keys, now_ms, header, groups: BTreeMap::new(), rows };
+    let reply = entity.dispatch(write)?;
+    let rows = entity.finish(stored.as_ref())?;
+    validate::rows(&rows)?;
+    Ok(Evaluated { reply, rows })
+}
+
+/// An entity during one write. Its header and groups are encoded once, by [`Entity::finish`].
+struct Entity<'a> {
+    keys: EntityKeys,
+    now_ms: u64,
+    header: Header,
+    /// The stored and the current value of each group that the write has read.
+    groups: BTreeMap<(Mode, Bytes), (Group, Group)>,
+    rows: BufferedRows<'a>,
+}
+
+impl Entity<'_> {
+    fn dispatch(&mut self, write: &Write) -> Result<Reply, Error> {
+        match write {
+            Write::Append(append) => return Ok(Reply::Appended(self.append(append)?)),
+            Write::Claim(claim) => return Ok(Reply::Claimed(self.claim(claim)?)),
+            Write::Settle(settlements) => return Ok(Reply::Settled(self.settle(settlements)?)),
+            Write::Commit(commit) => return Ok(Reply::Appended(self.commit(commit)?)),
+            Write::Configure(settings) => self.configure(settings),
+            Write::Purge => self.purge(),
+            Write::Delete => self.delete(),
+            Write::Trim(trim) => self.trim(trim)?,
+            Write::ExpireMarkers(_) => {}
+        }
+        Ok(Reply::Done)
+    }
+
+    fn configure(&mut self, settings: &Settings) {
+        if settings.version <= self.header.settings.version {
+            return;
+        }
+        if settings.retention_ms < self.header.settings.retention_ms && self.header.counts.pulled > 0 {
+            self.schedule_trim(self.now_ms);
+        }
+        self.header.settings = settings.clone();
+    }
+
+    /// Refuses a write that leaves the entity above its limit and larger than before. A full entity must still accept
+    /// repeated messages, and commits that shrink it.
+    fn check_growth(&self, bytes_before: u64) -> Result<(), Refusal> {
+        let bytes = self.header.counts.bytes;
+        if bytes > bytes_before && bytes > self.header.settings.bytes_max { Err(Refusal::Full) } else { Ok(()) }
+    }
+
+    fn finish(mut self, stored: Option<&Header>) -> Result<Vec<RowWrite>, ReadError> {
+        self.write_groups()?;
+        let trim_due_ms = stored.and_then(|header| header.trim_due_ms);
+        self.rows.move_due(self.keys, DueSubject::Trim, trim_due_ms, self.header.trim_due_ms);
+        if self.header.deleted_ms.is_some() && self.header.trim_due_ms.is_none() {
+            self.rows.delete(self.keys.header());
+        } else if stored != Some(&self.header) {
+            self.rows.put(self.keys.header(), &self.header);
+        }
+        Ok(self.rows.into_writes())
+    }
+}
+
+fn subtract(count: &mut u64, amount: u64) -> Result<(), ReadError> {
+    *count = count.checked_sub(amount).ok_or_else(|| ReadError::damaged("entity", "a count is below its rows"))?;
+    Ok(())
+}

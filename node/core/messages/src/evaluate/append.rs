@@ -1,0 +1,98 @@
+//! Stores messages, and drops the repeated ones.
+
+use super::{Entity, Error};
+use crate::{
+    Append, Appended, DAY_MS, DEDUPLICATION_MS, DELIVERY_AGE_MAX_MS, Delivery, DueSubject, MarkerId, Message,
+    NewMessage, Origin, Refusal, SENDER_MEMORY_MS, cleanup_ms,
+    records::{Marker, References, row_bytes},
+};
+use stator_rows::ReadError;
+
+impl Entity<'_> {
+    pub(super) fn append(&mut self, append: &Append) -> Result<Vec<Appended>, Error> {
+        let (current, bytes_before) = (self.header.settings.version, self.header.counts.bytes);
+        if append.settings_version.is_some_and(|version| version < current) {
+            return Err(Refusal::StaleSettings { current }.into());
+        }
+        let appended = self.append_messages(&append.messages)?;
+        self.check_growth(bytes_before)?;
+        Ok(appended)
+    }
+
+    pub(super) fn append_messages(&mut self, messages: &[NewMessage]) -> Result<Vec<Appended>, ReadError> {
+        messages.iter().map(|message| self.append_message(message)).collect()
+    }
+
+    fn append_message(&mut self, message: &NewMessage) -> Result<Appended, ReadError> {
+        if let Some(origin) = &message.origin
+            && let Some(dropped) = self.advance_sender(origin)?
+        {
+            return Ok(dropped);
+        }
+        let Some(id) = message.deduplication_id.clone().map(MarkerId::Deduplication) else {
+            return self.store(message).map(Appended::Stored);
+        };
+        let old: Option<Marker> = self.rows.get(&self.keys.marker(&id))?;
+        if let Some(marker) = old.filter(|marker| marker.expiry_ms > self.now_ms) {
+            return Ok(Appended::Duplicate(marker.value));
+        }
+        let number = self.store(message)?;
+        self.set_marker(id, old, Marker { value: number, expiry_ms: self.now_ms.saturating_add(DEDUPLICATION_MS) });
+        Ok(Appended::Stored(number))
+    }
+
+    /// Records the sender's sequence number. Returns the result of the message if it must not be stored.
+    fn advance_sender(&mut self, origin: &Origin) -> Result<Option<Appended>, ReadError> {
+        let id = MarkerId::Sender(origin.sender.clone());
+        let old: Option<Marker> = self.rows.get(&self.keys.marker(&id))?;
+        if old.is_some_and(|marker| origin.sequence <= marker.value) {
+            return Ok(Some(Appended::AlreadyReceived));
+        }
+        if origin.created_ms.saturating_add(DELIVERY_AGE_MAX_MS) <= self.now_ms {
+            return Ok(Some(Appended::TooOld));
+        }
+        // Round up to a whole day, so that a busy sender does not move its entry in the cleanup index with each batch.
+        let expiry_ms = self.now_ms.max(origin.created_ms).saturating_add(SENDER_MEMORY_MS);
+        let expiry_ms = expiry_ms.div_ceil(DAY_MS).saturating_mul(DAY_MS).max(old.map_or(0, |old| old.expiry_ms));
+        self.set_marker(id, old, Marker { value: origin.sequence, expiry_ms });
+        Ok(None)
+    }
+
+    fn set_marker(&mut self, id: MarkerId, old: Option<Marker>, new: Marker) {
+        self.rows.put(self.keys.marker(&id), &new);
+        self.rows.move_due(
+            self.keys,
+            DueSubject::Marker(id),
+            old.map(|old| cleanup_ms(old.expiry_ms)),
+            Some(cleanup_ms(new.expiry_ms)),
+        );
+    }
+
+    /// Writes a message and its deliveries. Returns the message's number.
+    fn store(&mut self, new: &NewMessage) -> Result<u64, ReadError> {
+        let (number, created_ms) = self.allocate_number();
+        self.header.counts.bytes += row_bytes(new.body.len());
+        self.rows.put(self.keys.message(number), &Message { created_ms, hops: new.hops, body: new.body.clone() });
+        let is_shared = new.deliveries.len() > 1;
+        if is_shared {
+            self.rows.put(self.keys.references(number), &References(new.deliveries.len() as u64));
+        }
+        for delivery in &new.deliveries {
+            let row = Delivery {
+                message: number,
+                body_bytes: new.body.len(),
+                target: delivery.target.clone(),
+                group: delivery.group.clone(),
+                created_ms,
+                due_ms: delivery.due.resolve(self.now_ms),
+                attempts: 0,
+                first_claim_ms: None,
+                is_shared,
+                is_cancelled: false,
+                next: None,
+            };
+            self.insert_delivery(delivery.mode, row)?;
+        }
+        Ok(number)
+    }
+}

@@ -1,0 +1,82 @@
+//! Purges and deletes an entity, and removes expired rows.
+//!
+//! A purge or deletion only changes the header, which takes effect at once. Trims then free the rows in small batches.
+
+use super::{Entity, rows::BufferedRows};
+use crate::{
+    DeliveryId, DueSubject, MarkerId, Mode, TOMBSTONE_MS, Trim, cleanup_ms, keys::EntityKeys, records::Marker,
+};
+use stator_rows::ReadError;
+
+impl Entity<'_> {
+    /// Makes sure that a trim is due no later than `due_ms`.
+    pub(super) fn schedule_trim(&mut self, due_ms: u64) {
+        self.header.trim_due_ms = Some(self.header.trim_due_ms.map_or(due_ms, |earlier| earlier.min(due_ms)));
+    }
+
+    pub(super) fn purge(&mut self) {
+        if self.header.counts.pulled > 0 {
+            self.header.purged_below = self.header.next_number;
+            self.schedule_trim(self.now_ms);
+        }
+    }
+
+    pub(super) fn delete(&mut self) {
+        if self.header.deleted_ms.is_none() {
+            self.header.deleted_ms = Some(self.now_ms);
+            self.header.state_version += 1;
+            self.schedule_trim(self.now_ms);
+        }
+    }
+
+    pub(super) fn trim(&mut self, trim: &Trim) -> Result<(), ReadError> {
+        let mut next = (trim.next_number, trim.next_created_ms);
+        for &id in &trim.deliveries {
+            if let Some(delivery) = self.delivery(id)?
+                && !(self.header.is_expired(id, &delivery, self.now_ms) && self.remove(id, &delivery)?)
+            {
+                // The retention has grown since the scan.
+                next = (id.number, delivery.created_ms);
+                break;
+            }
+            let trimmed_below = &mut self.header.trimmed_below[id.mode as usize];
+            *trimmed_below = id.number.saturating_add(1).max(*trimmed_below);
+        }
+        if self.header.deleted_ms.is_some() {
+            trim.states.iter().try_for_each(|name| self.set_state(name, None))?;
+        }
+        self.header.trim_due_ms = self.next_trim_ms(next);
+        Ok(())
+    }
+
+    /// Returns the time of the next trim, given lower bounds for the oldest pulled delivery. It uses the current header
+    /// rather than a time from the scan, because a purge or a shorter retention may have come in between.
+    fn next_trim_ms(&self, (number, created_ms): (u64, u64)) -> Option<u64> {
+        let (counts, now_ms) = (self.header.counts, self.now_ms);
+        match self.header.deleted_ms {
+            Some(_) if counts.bytes > 0 => Some(now_ms),
+            Some(deleted_ms) => Some(deleted_ms.saturating_add(TOMBSTONE_MS)).filter(|end_ms| *end_ms > now_ms),
+            None if counts.pulled == 0 => None,
+            None => {
+                let expiry_ms = self.header.expiry_ms(DeliveryId { mode: Mode::Pull, number }, created_ms)?;
+                Some(cleanup_ms(expiry_ms).max(now_ms))
+            }
+        }
+    }
+}
+
+pub(super) fn expire_markers(
+    keys: EntityKeys,
+    markers: &[MarkerId],
+    now_ms: u64,
+    rows: &mut BufferedRows<'_>,
+) -> Result<(), ReadError> {
+    for id in markers {
+        let key = keys.marker(id);
+        if let Some(marker) = rows.get::<Marker>(&key)?.filter(|marker| marker.expiry_ms <= now_ms) {
+            rows.delete(key);
+            rows.move_due(keys, DueSubject::Marker(id.clone()), Some(cleanup_ms(marker.expiry_ms)), None);
+        }
+    }
+    Ok(())
+}

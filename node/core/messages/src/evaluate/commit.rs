@@ -1,0 +1,62 @@
+//! Changes the state rows of an entity together with its messages.
+
+use super::{Entity, Error, subtract};
+use crate::{Appended, Commit, Delivery, DeliveryId, DueTime, Refusal, State, records::row_bytes};
+use bytes::Bytes;
+use stator_rows::ReadError;
+
+impl Entity<'_> {
+    pub(super) fn commit(&mut self, commit: &Commit) -> Result<Vec<Appended>, Error> {
+        let bytes_before = self.header.counts.bytes;
+        // With an invalid receipt the state would advance but its timer would remain, and take effect a second time.
+        if commit.state_version != self.header.state_version || self.settle(&commit.settlements)?.contains(&false) {
+            return Err(Refusal::Conflict.into());
+        }
+        self.header.state_version += 1;
+        commit.cancellations.iter().try_for_each(|id| self.cancel(*id))?;
+        commit.reschedules.iter().try_for_each(|(id, due)| self.move_timer(*id, *due))?;
+        commit.states.iter().try_for_each(|(name, value)| self.set_state(name, value.clone()))?;
+        if let Some(number) = commit.first_number {
+            if number.checked_sub(self.header.next_number).is_none_or(|skipped| skipped > 1 << 32) {
+                return Err(Refusal::Conflict.into());
+            }
+            self.header.next_number = number;
+        }
+        let appended = self.append_messages(&commit.messages)?;
+        self.check_growth(bytes_before)?;
+        if commit.delete {
+            self.delete();
+        }
+        Ok(appended)
+    }
+
+    fn cancel(&mut self, id: DeliveryId) -> Result<(), ReadError> {
+        if let Some(delivery) = self.delivery(id)?
+            && !self.remove(id, &delivery)?
+        {
+            self.rows.put(self.keys.delivery(id), &Delivery { is_cancelled: true, due_ms: self.now_ms, ..delivery });
+        }
+        Ok(())
+    }
+
+    fn move_timer(&mut self, id: DeliveryId, due: DueTime) -> Result<(), Error> {
+        let delivery = self.delivery(id)?.ok_or(Refusal::Conflict)?;
+        if delivery.group.is_some() {
+            return Err(Refusal::Invalid("a delivery in a group needs a claim to be rescheduled".to_owned()).into());
+        }
+        Ok(self.reschedule(id, delivery, due.resolve(self.now_ms))?)
+    }
+
+    pub(super) fn set_state(&mut self, name: &[u8], value: Option<Bytes>) -> Result<(), ReadError> {
+        let key = self.keys.state(name);
+        if let Some(State(old)) = self.rows.get(&key)? {
+            subtract(&mut self.header.counts.bytes, row_bytes(name.len() + old.len()))?;
+            self.rows.delete(key.clone());
+        }
+        if let Some(value) = value {
+            self.header.counts.bytes += row_bytes(name.len() + value.len());
+            self.rows.put(key, &State(value));
+        }
+        Ok(())
+    }
+}

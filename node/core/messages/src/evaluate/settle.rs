@@ -1,0 +1,35 @@
+//! Ends or extends claims.
+
+use super::Entity;
+use crate::{Action, Settlement};
+use stator_rows::ReadError;
+
+impl Entity<'_> {
+    /// Returns for each settlement whether its receipt was valid.
+    pub(super) fn settle(&mut self, settlements: &[Settlement]) -> Result<Vec<bool>, ReadError> {
+        settlements.iter().map(|settlement| self.settle_one(settlement)).collect()
+    }
+
+    fn settle_one(&mut self, Settlement { receipt, action }: &Settlement) -> Result<bool, ReadError> {
+        let id = receipt.delivery;
+        let Some(delivery) = self.delivery(id)? else { return Ok(false) };
+        let is_latest_claim = receipt.attempt > 0 && receipt.attempt == delivery.attempts;
+        if !is_latest_claim || self.header.is_expired(id, &delivery, self.now_ms) {
+            return Ok(false);
+        }
+        match action {
+            Action::Delete => _ = self.remove(id, &delivery)?,
+            Action::Redirect(target) => self.redirect(id, delivery, target)?,
+            Action::Reschedule(due) => {
+                // A later, smaller batch has taken over the group. Extending this claim would give it two receivers.
+                if let Some(name) = &delivery.group
+                    && id.number > self.group(id.mode, name)?.batch_last
+                {
+                    return Ok(false);
+                }
+                self.reschedule(id, delivery, due.resolve(self.now_ms))?;
+            }
+        }
+        Ok(true)
+    }
+}

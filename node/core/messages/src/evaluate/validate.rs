@@ -1,0 +1,93 @@
+//! Checks the limits that bound the work and the size of one write.
+
+use crate::{
+    Action, BATCH_MAX, DELIVERIES_MAX, NAME_BYTES_MAX, NewMessage, ROWS_BYTES_MAX, Refusal, Settings, Settlement,
+    WRITE_BYTES_MAX, Write,
+    records::{delivery_bytes, row_bytes},
+};
+use bytes::Bytes;
+use stator_rows::RowWrite;
+
+pub(super) fn write(write: &Write) -> Result<(), Refusal> {
+    match write {
+        Write::Configure(new) => settings(new),
+        Write::Append(append) => total_bytes(messages(&append.messages)?),
+        Write::Claim(claim) => {
+            batch("candidates", claim.candidates.len())?;
+            batch("deliveries to claim", claim.count_max as usize)
+        }
+        Write::Settle(all) => settlements(all),
+        Write::Commit(commit) => {
+            commit.create.iter().try_for_each(settings)?;
+            settlements(&commit.settlements)?;
+            batch("cancellations", commit.cancellations.len())?;
+            batch("reschedules", commit.reschedules.len())?;
+            batch("state rows", commit.states.len())?;
+            let mut bytes = messages(&commit.messages)?;
+            for (state, value) in &commit.states {
+                name(state)?;
+                bytes += row_bytes(state.len() + value.as_ref().map_or(0, Bytes::len));
+            }
+            total_bytes(bytes)
+        }
+        Write::Trim(trim) => batch("rows to trim", trim.deliveries.len() + trim.states.len()),
+        Write::ExpireMarkers(markers) => batch("markers", markers.len()),
+        Write::Purge | Write::Delete => Ok(()),
+    }
+}
+
+/// Checks the result of a write. It includes the existing rows of the groups that the write appends to.
+pub(super) fn rows(rows: &[RowWrite]) -> Result<(), Refusal> {
+    let bytes: usize = rows.iter().map(|row| row.key.len() + row.value.as_ref().map_or(0, Bytes::len)).sum();
+    at_most("bytes of changed rows in one write", bytes as u64, ROWS_BYTES_MAX)
+}
+
+fn settings(settings: &Settings) -> Result<(), Refusal> {
+    settings.dead_letter.iter().try_for_each(|dead_letter| name(&dead_letter.target))
+}
+
+fn settlements(settlements: &[Settlement]) -> Result<(), Refusal> {
+    batch("settlements", settlements.len())?;
+    settlements.iter().try_for_each(|settlement| match &settlement.action {
+        Action::Redirect(target) => name(target),
+        Action::Delete | Action::Reschedule(_) => Ok(()),
+    })
+}
+
+/// Returns the size of the messages and their deliveries.
+fn messages(messages: &[NewMessage]) -> Result<u64, Refusal> {
+    batch("messages", messages.len())?;
+    let deliveries: usize = messages.iter().map(|message| message.deliveries.len()).sum();
+    at_most("deliveries in one write", deliveries as u64, DELIVERIES_MAX as u64)?;
+    let mut bytes = 0;
+    for message in messages {
+        if message.deliveries.is_empty() {
+            return Err(Refusal::Invalid("a message has no delivery: give it one, or leave it out".to_owned()));
+        }
+        message.deduplication_id.iter().try_for_each(name)?;
+        message.origin.iter().try_for_each(|origin| name(&origin.sender))?;
+        bytes += row_bytes(message.body.len());
+        for delivery in &message.deliveries {
+            name(&delivery.target)?;
+            delivery.group.iter().try_for_each(name)?;
+            bytes += delivery_bytes(&delivery.target, delivery.group.as_ref());
+        }
+    }
+    Ok(bytes)
+}
+
+fn batch(items: &str, count: usize) -> Result<(), Refusal> {
+    at_most(format_args!("{items} in one write"), count as u64, BATCH_MAX as u64)
+}
+
+fn name(name: &Bytes) -> Result<(), Refusal> {
+    at_most("bytes in a name", name.len() as u64, NAME_BYTES_MAX as u64)
+}
+
+fn total_bytes(bytes: u64) -> Result<(), Refusal> {
+    at_most("bytes in one write", bytes, WRITE_BYTES_MAX)
+}
+
+fn at_most(unit: impl std::fmt::Display, count: u64, limit: u64) -> Result<(), Refusal> {
+    if count > limit { Err(Refusal::Invalid(format!("there are {count} {unit}: use at most {limit}"))) } else { Ok(()) }
+}

@@ -1,0 +1,58 @@
+//! Durable messages and timers: the state machine on which queues, topics and schedules are built.
+//! `docs/design/messages.md` explains the design.
+//!
+//! An *entity*, such as a queue, is a set of rows under one token. It holds *messages*, and each message has one
+//! *delivery* for each of its receivers. A delay, a visibility timeout, a retry and a timer are all the *due time* of
+//! a delivery.
+//!
+//! [`evaluate()`] turns a [`Write`] into row writes. Like every command of a partition, it reads only single rows. The
+//! scans that find its candidates are in [`Reader`]. All times are in milliseconds since the Unix epoch.
+
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+#![warn(missing_docs)]
+
+mod commands;
+mod evaluate;
+mod keys;
+mod read;
+mod records;
+#[cfg(test)]
+mod tests;
+
+pub use commands::*;
+pub use evaluate::{Evaluated, ReadRowFn, evaluate};
+pub use keys::{DueEntry, DueIndex, DueSubject, KeySpace};
+pub use read::{DuePage, Reader};
+pub use records::{Counts, Delivery, Header, Message, State};
+
+use std::time::Duration;
+
+const DAY_MS: u64 = Duration::from_hours(24).as_millis() as u64;
+
+/// The most messages, candidates, settlements or state rows in one write.
+pub const BATCH_MAX: usize = 500;
+/// The most deliveries of one group in one claim. It bounds the size of the group's row, which each append rewrites.
+pub const GROUP_BATCH_MAX: usize = 100;
+/// The most deliveries that one write creates.
+pub const DELIVERIES_MAX: usize = 20_000;
+/// The most bytes in a target, a group, a deduplication id, a sender id or the name of a state row.
+pub const NAME_BYTES_MAX: usize = 1_024;
+/// The most bytes of new messages and state in one write. It equals the size of the largest transaction.
+pub const WRITE_BYTES_MAX: u64 = 4 << 20;
+/// The most bytes of all rows that one write changes, which must fit in a Raft entry.
+const ROWS_BYTES_MAX: u64 = 12 << 20;
+
+/// The time for which an entity remembers a deduplication id. This is the interval of SQS's FIFO queues.
+pub const DEDUPLICATION_MS: u64 = 5 * 60 * 1_000;
+/// The age at which a receiver refuses a delivery from another entity, because it may have forgotten the sender.
+pub const DELIVERY_AGE_MAX_MS: u64 = 14 * DAY_MS;
+/// The least time for which an entity remembers an idle sender. The additional day allows for differing clocks.
+const SENDER_MEMORY_MS: u64 = DELIVERY_AGE_MAX_MS + DAY_MS;
+/// The time for which the header of a deleted entity remains, so that a delayed write cannot create the entity again.
+const TOMBSTONE_MS: u64 = DAY_MS;
+
+/// Returns the time in the cleanup index for a row that expires at `expiry_ms`. It is a whole second, so that the rows
+/// of a busy entity are removed in batches.
+fn cleanup_ms(expiry_ms: u64) -> u64 {
+    expiry_ms.div_ceil(1_000).saturating_mul(1_000)
+}
