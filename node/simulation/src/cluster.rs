@@ -240,7 +240,7 @@ impl Cluster {
             network,
             regions,
             rows: machine.disk.rows.clone(),
-            log: machine.disk.log.clone(),
+            log: machine.disk.log_of(life.clone()),
             settings: self.settings.cluster.clone(),
             replica_settings: self.settings.replica.clone(),
             consensus_settings: self.settings.consensus.clone(),

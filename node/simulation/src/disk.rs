@@ -1,8 +1,10 @@
 //! A simulated node's disk. Syncs take time, and a crash loses unsynced data.
 
-use crate::world::World;
+use crate::{tasks::Incarnation, world::World};
+use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{DiskError, Environment};
+use stator_environment::{DiskError, DoneCallback, Environment, RaftLog, ReplicaLogState};
+use stator_item::ReplicaId;
 use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
 use std::{
     sync::{
@@ -88,6 +90,11 @@ impl Disk {
         *self.user.lock() = Some(environment);
     }
 
+    /// Returns the log as `process` sees it.
+    pub(crate) fn log_of(&self, process: Arc<Incarnation>) -> Arc<dyn RaftLog> {
+        Arc::new(ProcessLog { log: self.log.clone(), process })
+    }
+
     /// Detaches the disk from its process, and discards data that was not durable, according to `kind`.
     pub fn crash(&self, kind: CrashKind) {
         *self.user.lock() = None;
@@ -111,6 +118,59 @@ impl Disk {
     /// Sets the maximum duration of a sync.
     pub fn set_speed(&self, max: Duration) {
         *self.sync_max.lock() = max;
+    }
+}
+
+/// A log that ignores the writes of its process once that has ended. A workload that called the node directly keeps
+/// running the node's code after a crash, because the workload's task does not belong to the process.
+struct ProcessLog {
+    log: Arc<MemoryLog>,
+    process: Arc<Incarnation>,
+}
+
+impl ProcessLog {
+    fn write(&self, write: impl FnOnce(&MemoryLog)) {
+        if self.process.is_alive() {
+            write(&self.log);
+        }
+    }
+}
+
+impl RaftLog for ProcessLog {
+    fn replicas(&self) -> Vec<ReplicaId> {
+        self.log.replicas()
+    }
+
+    fn state(&self, replica: ReplicaId) -> ReplicaLogState {
+        self.log.state(replica)
+    }
+
+    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
+        self.write(|log| log.append(replica, entries, done));
+    }
+
+    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback) {
+        self.write(|log| log.save_vote(replica, vote, done));
+    }
+
+    fn truncate_after(&self, replica: ReplicaId, index: u64) {
+        self.write(|log| log.truncate_after(replica, index));
+    }
+
+    fn purge(&self, replica: ReplicaId, index: u64, mark: Bytes) {
+        self.write(|log| log.purge(replica, index, mark));
+    }
+
+    fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError> {
+        self.log.read(replica, start, end, bytes_max)
+    }
+
+    fn remove(&self, replica: ReplicaId, done: DoneCallback) {
+        self.write(|log| log.remove(replica, done));
+    }
+
+    fn size(&self) -> u64 {
+        self.log.size()
     }
 }
 

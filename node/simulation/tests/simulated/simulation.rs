@@ -1,8 +1,10 @@
 //! Tests the simulation itself: it is deterministic and can detect bugs. In addition, `make test-seeds` runs hundreds
 //! of seeds with `stator-sim`.
 
+use stator_assembly::AllSettings;
+use stator_catalog::{BillingSpec, Change, TableSpec};
 use stator_simulation::{
-    run::{RunSettings, run},
+    run::{RunSettings, run, run_reliable},
     shrink::shrink,
     swarm::mix,
 };
@@ -63,4 +65,20 @@ fn stale_reads_from_an_overlong_leader_lease_are_detected() {
     let caught = caught.expect("300 seeds did not show a stale read");
     let (all, (left, smallest)) = (caught.faults.len(), shrink(caught, &settings));
     assert!(left.len() < all && !smallest.violations.is_empty(), "{left:?} of {all} faults");
+}
+
+/// No task would sync such a write, so the disk would appear to hang for the node's next process.
+#[test]
+fn workload_that_calls_a_crashed_node_writes_nothing_to_its_log() {
+    run_reliable(1, AllSettings::default(), async |cluster| {
+        let id = cluster.add(1.0).await.expect("the node starts");
+        let node = cluster.node(id).expect("the node runs");
+        cluster.crash(id);
+        let table = Box::new(TableSpec::plain("late", "pk", BillingSpec::OnDemand { throughput: None }));
+        let change = Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid: Vec::new() };
+        let timeout = Duration::from_secs(1);
+        let changed = tokio::time::timeout(timeout, node.change(change, node.deadline(timeout))).await;
+        assert!(!matches!(changed, Ok(Ok(_))));
+        assert_eq!(cluster.disk(id, |disk| disk.log.waiting()), Some(0));
+    });
 }
