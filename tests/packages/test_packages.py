@@ -11,7 +11,7 @@ import pytest
 from cluster import wait_until
 from user import DIST, ROOT_VARIABLES, User, from_guide, line_from_guide, make_certificate, packaged
 
-DEV = from_guide("make package").splitlines()[-1]
+DEV = from_guide("pip install").splitlines()[-1]
 
 
 def by_pip(folder):
