@@ -11,7 +11,7 @@ use crate::target::{AnyTarget, Target, endpoint_from_env};
 use stator_admin::client::{self, CALL_TIMEOUT, Channel, client, endpoint, open_socket};
 use stator_proto::admin::admin_client::AdminClient;
 use stator_server::{error::ServerError, settings::data_directory};
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 use tonic::{Code, Status};
 
 /// Connects to a node through its client port if an endpoint is set, and through the local admin socket otherwise.
@@ -49,9 +49,20 @@ pub async fn socket_channel(target: &Target, call_timeout: Duration) -> Result<C
     Ok(open_socket(&data, call_timeout).await?)
 }
 
-/// Converts a failed admin call into an error that carries the node's message unchanged.
+/// Returns the message of a failed admin call unchanged, or an explanation if the connection broke during the reply.
+pub fn failure_message(status: &Status) -> &str {
+    // Only a status that tonic has made from a local transport error has a source.
+    if status.source().is_some() {
+        "the connection to the node was lost during the call: check the node with `stator status`, and restart it or \
+         use another node"
+    } else {
+        status.message()
+    }
+}
+
+/// Converts a failed admin call into an error that carries its [`failure_message`].
 pub fn call_failed(status: Status) -> ServerError {
-    ServerError::Administration(status.message().to_owned())
+    ServerError::Administration(failure_message(&status).to_owned())
 }
 
 /// Like [`call_failed`], but for a call that changes the cluster. After a timeout or a lost connection, adds a warning
@@ -60,7 +71,7 @@ pub fn change_failed(status: Status) -> ServerError {
     match status.code() {
         Code::Unknown | Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal => {
             let advice = "The change may have been made, or may still be made: check before you repeat the command";
-            ServerError::Administration(format!("{}\n{advice}", status.message()))
+            ServerError::Administration(format!("{}\n{advice}", failure_message(&status)))
         }
         _ => call_failed(status),
     }
@@ -75,5 +86,14 @@ mod tests {
         let is_uncertain = |status| change_failed(status).to_string().contains("may still be made");
         assert!(is_uncertain(Status::unavailable("no majority")) && is_uncertain(Status::unknown("no answer")));
         assert!(!is_uncertain(Status::not_found("no such key")));
+    }
+
+    #[test]
+    fn lost_connection_is_reported_with_advice_instead_of_the_transport_error() {
+        let lost = || Status::from_error("h2 protocol error".into());
+        for text in [call_failed(lost()).to_string(), change_failed(lost()).to_string()] {
+            assert!(text.contains("`stator status`") && !text.contains("h2"), "{text}");
+        }
+        assert_eq!(call_failed(Status::unknown("no answer")).to_string(), "no answer");
     }
 }

@@ -5,7 +5,7 @@ mod files;
 mod restore;
 
 use super::{
-    connection::{call_failed, change_failed, socket_channel},
+    connection::{call_failed, change_failed, failure_message, socket_channel},
     meter::Meter,
 };
 use crate::{
@@ -119,7 +119,10 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
 /// Returns the error for a failed progress poll. It explains that the cluster continues the operation without this
 /// command.
 fn poll_failed(status: &tonic::Status, advice: &str) -> ServerError {
-    ServerError::Administration(format!("{}. The operation continues in the background: {advice}", status.message()))
+    ServerError::Administration(format!(
+        "{}. The operation continues in the background: {advice}",
+        failure_message(status)
+    ))
 }
 
 /// Returns a location in the form in which it is sent to a node.

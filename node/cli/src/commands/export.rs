@@ -3,7 +3,7 @@
 
 mod progress;
 
-use super::connection::{call_failed, connect};
+use super::connection::{call_failed, connect, failure_message};
 use crate::{args::Target, output};
 use clap::{Args, ValueEnum};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -260,7 +260,9 @@ fn node_unresponsive() -> ExportStepError {
 
 fn failure(status: Status) -> ExportStepError {
     match status.code() {
-        Code::Unavailable | Code::Unknown | Code::Internal => ExportStepError::Unavailable(status.message().to_owned()),
-        _ => ExportStepError::Permanent(status.message().to_owned()),
+        Code::Unavailable | Code::Unknown | Code::Internal => {
+            ExportStepError::Unavailable(failure_message(&status).to_owned())
+        }
+        _ => ExportStepError::Permanent(failure_message(&status).to_owned()),
     }
 }
