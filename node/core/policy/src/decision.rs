@@ -124,7 +124,12 @@ pub(crate) fn decide_layers<'p>(
 ) -> Result<(), Denial> {
     let decision = combine(evaluation, layers, resource_policy);
     // A `Deny` may have been missed after the budget ran out. As in IAM, an error is an implicit deny.
-    if evaluation.budget.is_exhausted() { Err(Denial::Implicit(Layer::Identity)) } else { decision }
+    let decision = if evaluation.budget.is_exhausted() { Err(Denial::Implicit(Layer::Identity)) } else { decision };
+    // A service or a web identity has no identity-based policies, so only the resource's policy could allow it.
+    if decision == Err(Denial::Implicit(Layer::Identity)) && !evaluation.request.caller.is_in_account() {
+        return Err(Denial::Implicit(resource_policy.map_or(Layer::Resource, Layer::of_resource_policy)));
+    }
+    decision
 }
 
 fn combine<'p>(

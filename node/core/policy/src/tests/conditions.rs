@@ -208,3 +208,13 @@ fn decision_that_exceeds_its_budget_denies() {
     assert!(is_allowed(&ada(), &statements, &Keys::default().with("test:key", ["a".repeat(2_048)])));
     assert!(!is_allowed(&ada(), &statements, &Keys::default().with("test:key", ["a".repeat(400_000)])));
 }
+
+#[test]
+fn resource_tags_whose_keys_differ_only_in_case_satisfy_an_allow_only_if_their_values_agree() {
+    let allow = statement("Allow", r#"{"ForAnyValue:StringEquals": {"aws:ResourceTag/stage": "test"}}"#);
+    for (other, expected) in [("test", true), ("live", false)] {
+        let tags = [("Stage".to_owned(), "test".to_owned()), ("stage".to_owned(), other.to_owned())];
+        let keys = Keys::default().with_resource_tags(&tags.into());
+        assert_eq!(is_allowed(&ada(), &allow, &keys), expected, "{other}");
+    }
+}

@@ -85,6 +85,13 @@ fn layers_and_resource_policy_combine_as_in_iam() {
 }
 
 #[test]
+fn denial_of_a_service_names_the_resource_policy_if_the_resource_has_none() {
+    let service = caller("events.amazonaws.com");
+    let request = request(&service, "sqs:SendMessage", "arn:aws:sqs:eu-central-1:000000000000:jobs");
+    assert_eq!(decide(&request, &Permissions::default(), None), Err(Implicit(Resource)));
+}
+
+#[test]
 fn assuming_a_role_always_needs_an_allow_in_the_trust_policy() {
     for (name, identity, (effect, kind, principal), expected) in [
         ("user", NONE, ("Allow", "AWS", ADA), Ok(())),

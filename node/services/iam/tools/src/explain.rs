@@ -14,7 +14,7 @@ use crate::{
 };
 use stator_aws::arn::Arn;
 use stator_dynamodb_api::operation::ItemAccess;
-use stator_policy::{Action, Context, Keys, Kind, NamedPolicy, Request, explain};
+use stator_policy::{Action, Context, Keys, Kind, NamedPolicy, Request, explain, find_tag};
 use std::collections::BTreeMap;
 
 /// The condition keys that the evaluator derives, so that a given value would be ignored.
@@ -124,10 +124,10 @@ impl Simulation<'_> {
             let text = table.policy.filter(|_| !is_exempt);
             text.map(|text| subject.parse(self.resource, text, Kind::Resource)).transpose()?
         };
-        let mut resource_keys = Keys::default();
-        for (key, value) in entity.map_or(table.tags, tags) {
-            resource_keys = resource_keys.with(&format!("aws:ResourceTag/{key}"), [&value]);
-            resource_keys = resource_keys.with(&format!("iam:ResourceTag/{key}"), entity.map(|_| &value));
+        let resource_tags = entity.map_or(table.tags, tags);
+        let mut resource_keys = Keys::default().with_resource_tags(&resource_tags);
+        for key in resource_tags.keys().filter(|_| entity.is_some()) {
+            resource_keys = resource_keys.with(&format!("iam:ResourceTag/{key}"), find_tag(&resource_tags, key));
         }
         let given = self.given_keys()?;
         let value = |key: &str| given.values(key).first().map(|text| text.to_string());

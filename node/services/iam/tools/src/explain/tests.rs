@@ -159,3 +159,14 @@ fn leading_keys_on_all_indexes_get_a_warning() {
         assert_eq!(run_with(&statement, "Query").text.contains("tests leading keys on index/*"), has_warning);
     }
 }
+
+#[test]
+fn tags_whose_keys_differ_only_in_case_satisfy_a_deny_unless_their_values_agree() {
+    let deny = r#"{"Effect": "Deny", "Principal": "*", "Action": "dynamodb:*", "Resource": "*",
+        "Condition": {"StringEquals": {"aws:ResourceTag/stage": "live"}}}"#;
+    for (other, is_allowed) in [("test", true), ("demo", false)] {
+        let tags = [("stage".into(), "test".into()), ("Stage".into(), other.into())].into();
+        let report = run("GetItem", TABLE, &[], TableState { policy: Some(policy(deny)), tags }).unwrap();
+        assert_eq!(report.is_allowed, is_allowed, "{}", report.text);
+    }
+}
