@@ -239,6 +239,11 @@ fn bus_steps(known: Option<&Arc<Bus>>, name: &str, bus: &Bus) -> Vec<Step> {
     if known.is_none_or(|known| lacks_tags(&known.tags, &bus.tags)) {
         steps.push(Step { resource, change: Some(restore(BTreeMap::new())) });
     }
+    // `Restore` does not set the description of an existing bus, and the default bus always exists.
+    if bus.description.is_some() && known.is_some_and(|known| known.description.is_none()) {
+        let change = BusChange::SetDescription { name: name.into(), description: bus.description.clone() };
+        steps.push(Step { resource: format!("description of event bus {name}"), change: Some(change.into()) });
+    }
     for (rule_name, rule) in &bus.rules {
         let known = known.and_then(|known| known.rules.get(rule_name));
         if known.is_none_or(|known| !is_restored_rule(known, rule)) {
@@ -418,5 +423,18 @@ mod tests {
     fn schedule_of_a_deleted_or_replaced_group_does_not_belong_to_the_snapshot() {
         let groups = [(DEFAULT_GROUP, 0), ("reminders", 7), ("reminders", 6), ("deleted", 5)];
         assert_eq!(groups.map(|(name, id)| sample().has_group(name, id)), [true, true, false, false]);
+    }
+
+    #[test]
+    fn restore_sets_the_description_of_the_default_bus_unless_it_has_one() {
+        let mut catalog = new_cluster();
+        for description in ["first", "second"] {
+            let bus = Arc::new(Bus { description: Some(description.to_owned()), ..Bus::default() });
+            let events = EventResources { buses: [(DEFAULT_BUS.to_owned(), bus)].into(), ..Default::default() };
+            assert!(restore(&mut catalog, &events, true, usize::MAX).is_empty());
+            assert!(events.steps(&catalog, true, || 0).is_empty());
+            let restored = catalog.section::<Buses>().bus(DEFAULT_BUS).and_then(|bus| bus.description.as_deref());
+            assert_eq!(restored, Some("first"));
+        }
     }
 }
