@@ -3,6 +3,7 @@
 //! Source: Amazon SNS Developer Guide, "Amazon SNS message filtering" and "Filter policy constraints".
 
 use crate::message::{AttributeKind, Message};
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use stator_sns_state::{Protocol, Subscription, attribute};
 use stator_trigger::filter::{Filter, PATTERN_CHARACTERS_MAX};
@@ -21,15 +22,27 @@ const OR: &str = "$or";
 pub struct FilterPolicy {
     pattern: Filter,
     applies_to_body: bool,
+    /// The top-level keys of all alternatives.
+    names: Vec<String>,
+}
+
+/// A message's body or attributes as JSON.
+enum Parsed {
+    /// An object, and the names of the attributes that it lacks because they are unrepresentable.
+    Object(Value, Vec<String>),
+    /// Valid JSON that a [`Value`] cannot hold: it has an unpaired surrogate, a huge number or too many levels.
+    Unrepresentable,
+    /// No attributes, or a body that is not a JSON object.
+    Absent,
 }
 
 /// A message in the forms that filter policies match. Each form is built at most once.
 pub struct FilterInput<'a> {
     message: &'a Message,
-    attributes: OnceCell<Option<Value>>,
-    default_body: OnceCell<Option<Value>>,
+    attributes: OnceCell<Parsed>,
+    default_body: OnceCell<Parsed>,
     /// The bodies of a message with a text for each protocol, indexed by the protocol.
-    bodies: [OnceCell<Option<Value>>; Protocol::ALL.len()],
+    bodies: [OnceCell<Parsed>; Protocol::ALL.len()],
 }
 
 impl FilterPolicy {
@@ -46,12 +59,13 @@ impl FilterPolicy {
         if combinations(&object, 1) > COMBINATIONS_MAX {
             return Err(format!("Filter policy is too complex: it may have {COMBINATIONS_MAX} combinations of values"));
         }
+        let names = names(&object);
         let compact = Value::from(object).to_string();
         if compact.chars().count() > PATTERN_CHARACTERS_MAX {
             return Err(format!("a filter policy may have {PATTERN_CHARACTERS_MAX} characters, without white space"));
         }
         let pattern = Filter::parse([compact.as_str()]).map_err(|error| error.to_string())?;
-        Ok(FilterPolicy { pattern, applies_to_body })
+        Ok(FilterPolicy { pattern, applies_to_body, names })
     }
 
     /// Parses the subscription's policy, if it has one.
@@ -62,7 +76,7 @@ impl FilterPolicy {
 
     /// Returns whether a subscription with this protocol receives the message. As in AWS, no policy matches a message
     /// without attributes, or a body that is not a JSON object. A message that takes too many comparisons matches, so
-    /// that it is not lost.
+    /// that it is not lost. So does one for which the policy needs valid JSON that a [`Value`] cannot hold.
     pub fn matches(&self, input: &FilterInput<'_>, protocol: Protocol) -> bool {
         self.matches_within(input, protocol, &mut Budget(u64::MAX)) != Some(false)
     }
@@ -71,13 +85,17 @@ impl FilterPolicy {
     /// Returns `None` once that is spent.
     pub fn matches_within(&self, input: &FilterInput<'_>, protocol: Protocol, shared: &mut Budget) -> Option<bool> {
         let message = input.message;
-        let parse = || serde_json::from_str(message.text_for(protocol)).ok().filter(Value::is_object);
+        let parse = || parse_body(message.text_for(protocol));
         let json = match self.applies_to_body {
             true if message.texts.contains_key(&protocol) => input.bodies[protocol as usize].get_or_init(parse),
             true => input.default_body.get_or_init(parse),
             false => input.attributes.get_or_init(|| attribute_values(message)),
         };
-        let Some(json) = json else { return Some(false) };
+        let json = match json {
+            Parsed::Object(json, omitted) if !self.names.iter().any(|name| omitted.contains(name)) => json,
+            Parsed::Object(..) | Parsed::Unrepresentable => return Some(true),
+            Parsed::Absent => return Some(false),
+        };
         let limit = MATCH_STEPS_MAX.min(shared.0);
         let mut own = Budget(limit);
         let is_match = self.pattern.matches_within(json, &mut own) != Some(false);
@@ -93,13 +111,33 @@ impl<'a> FilterInput<'a> {
     }
 }
 
+/// Returns whether a text is valid JSON that starts with `bracket`.
+fn is_json(text: &str, bracket: char) -> bool {
+    text.trim_start().starts_with(bracket) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+fn parse_body(text: &str) -> Parsed {
+    match serde_json::from_str(text) {
+        Ok(object) => Parsed::Object(Value::Object(object), Vec::new()),
+        Err(_) if is_json(text, '{') => Parsed::Unrepresentable,
+        Err(_) => Parsed::Absent,
+    }
+}
+
 /// Returns the attributes as a JSON object, without binary values and malformed arrays.
-fn attribute_values(message: &Message) -> Option<Value> {
+fn attribute_values(message: &Message) -> Parsed {
+    let mut omitted = Vec::new();
     let values = message.attributes.iter().filter_map(|(name, attribute)| {
         let text = std::str::from_utf8(&attribute.value).ok()?;
         let value = match attribute.kind()? {
             AttributeKind::String => text.into(),
-            AttributeKind::StringArray => Value::Array(serde_json::from_str(text).ok()?),
+            AttributeKind::StringArray => {
+                let array = serde_json::from_str::<Vec<Value>>(text).ok();
+                if array.is_none() && is_json(text, '[') {
+                    omitted.push(name.clone());
+                }
+                Value::Array(array?)
+            }
             AttributeKind::Number => {
                 serde_json::from_str(text).ok().or_else(|| text.parse::<f64>().ok().map(Value::from))?
             }
@@ -107,12 +145,17 @@ fn attribute_values(message: &Message) -> Option<Value> {
         };
         Some((name.clone(), value))
     });
-    (!message.attributes.is_empty()).then(|| Value::Object(values.collect()))
+    let object = Value::Object(values.collect());
+    if message.attributes.is_empty() { Parsed::Absent } else { Parsed::Object(object, omitted) }
 }
 
 /// Returns the policies that a `$or` member lists.
 fn alternatives(object: &Map<String, Value>) -> impl Iterator<Item = &Map<String, Value>> {
     object.get(OR).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object)
+}
+
+fn names(object: &Map<String, Value>) -> Vec<String> {
+    object.keys().cloned().chain(alternatives(object).flat_map(names)).collect()
 }
 
 fn is_nested(object: &Map<String, Value>) -> bool {
