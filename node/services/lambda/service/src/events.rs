@@ -138,7 +138,14 @@ async fn store(
     message.deduplication_id = queued.delivery.as_ref().map(|_| queued.event.request_id.clone().into());
     message.origin = origin.cloned();
     let placement = origin.map_or(Placement::PreferLocal, |origin| Placement::ByKey(&origin.sender));
-    append(functions, queued, (placement, message), deadline).await
+    append(functions, queued, (placement, message), WhenFull::Discard, deadline).await
+}
+
+/// The handling of a message for a destination whose entity is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenFull {
+    Discard,
+    Fail,
 }
 
 /// Appends the message that encodes `queued` to an entity of its function. Fails with `Refused` if the function of an
@@ -147,6 +154,7 @@ async fn append(
     functions: &Functions,
     queued: &QueuedEvent,
     (placement, message): (Placement<'_>, NewMessage),
+    when_full: WhenFull,
     deadline: Deadline,
 ) -> Result<(), LambdaError> {
     let entity = match queued.delivery {
@@ -163,7 +171,9 @@ async fn append(
     match outcome {
         Ok(_) => Ok(()),
         // Give up the message, because waiting for a dead destination would hold up the function's other events.
-        Err(MessagesError::Refused(refusal @ (Refusal::Full | Refusal::NoSuchEntity))) if queued.delivery.is_some() => {
+        Err(MessagesError::Refused(refusal @ (Refusal::Full | Refusal::NoSuchEntity)))
+            if queued.delivery.is_some() && (when_full == WhenFull::Discard || refusal != Refusal::Full) =>
+        {
             Destinations::report_loss(functions, queued, &format!("cannot store the result for a retry: {refusal}"));
             Ok(())
         }

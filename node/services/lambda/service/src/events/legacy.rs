@@ -8,7 +8,7 @@
 //! written before the item and deleted before it. So an item with missing chunks is a copy of a finished event.
 
 use super::{
-    Attempts, Delivery, EventProcessor, QueuedEvent, Retry, STEP_TIMEOUT,
+    Attempts, Delivery, EventProcessor, QueuedEvent, Retry, STEP_TIMEOUT, WhenFull,
     entities::{self, Placement},
 };
 use crate::{Functions, control::change_error, destinations::Destinations, invoke::Event};
@@ -22,7 +22,7 @@ use stator_item::{Item, Number, TableId, Value};
 use stator_lambda_api::LambdaError;
 use stator_lambda_state::{FunctionId, LambdaCatalog};
 use stator_system_tables::{SystemItems, number, text};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const EVENT_QUEUES: u64 = 16;
 /// The number of queues for messages to destinations.
@@ -34,7 +34,7 @@ const CHUNKS_MAX: u64 = 8;
 /// The most events that a node runs or moves at a time, and that it reads from a queue in one poll.
 const EVENTS_MAX: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval between polls once all events have been moved.
+/// The interval between the passes over all queues that move events.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 fn queue_name(queue: u64) -> String {
@@ -86,6 +86,8 @@ pub(crate) async fn store(functions: &Functions, queued: &QueuedEvent, by: Deadl
 /// Runs or moves the events in the queues whose partitions this node leads, until the node stops.
 pub(crate) async fn run(functions: Arc<Functions>) {
     let (items, in_flight, mut polls) = (&functions.code.items, InFlight::new(EVENTS_MAX), 0);
+    // The last range key of each queue in this pass, so that items that cannot move yet do not hold up later ones.
+    let mut cursors = BTreeMap::<String, String>::new();
     loop {
         let is_moving = functions.tables.catalog().format() >= MESSAGES_FORMAT;
         let (table, mut is_idle) = (items.existing_table(SystemTable::FunctionEvents), is_moving);
@@ -97,23 +99,35 @@ pub(crate) async fn run(functions: Arc<Functions>) {
                 continue;
             };
             let after_now = Value::String(format!("{:015}", functions.environment.clock.wall_ms() + 1));
-            let range = ((!is_moving).then_some(RangeCondition::Less(after_now)), None);
+            let after_cursor = cursors.get(&name).map(|key| RangeCondition::Greater(Value::String(key.clone())));
+            let range = (if is_moving { after_cursor } else { Some(RangeCondition::Less(after_now)) }, None);
             // An eventually consistent read does not wake a quiescent Raft group.
             let (limit, deadline) = (EVENTS_MAX as u64, functions.deadline(STEP_TIMEOUT));
             let Ok(page) = items.query(table, &name, range, limit, Consistency::Eventual, deadline).await else {
                 continue;
             };
             for key in page.items.iter().filter_map(|item| text(item, SystemTable::RANGE)) {
+                is_idle = false;
+                if in_flight.is_full() {
+                    break;
+                }
+                if is_moving {
+                    cursors.insert(name.clone(), key.to_owned());
+                }
                 let (owner, name, range) = (functions.clone(), name.clone(), key.to_owned());
                 let task = async move {
                     if let Err(error) = (Queue { functions: &owner, table, name }).handle(&range).await {
                         tracing::warn!(%error, "cannot process an event from before the upgrade; will retry");
-                        owner.environment.sleep(IDLE_POLL_INTERVAL).await;
+                        if !is_moving {
+                            owner.environment.sleep(IDLE_POLL_INTERVAL).await;
+                        }
                     }
                 };
                 in_flight.spawn(&*functions.environment.tasks, "function event", key.to_owned(), task);
-                is_idle = false;
             }
+        }
+        if is_idle {
+            cursors.clear();
         }
         functions.environment.sleep(if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
@@ -207,7 +221,7 @@ impl Queue<'_> {
     }
 }
 
-/// Stores an event in its function's entity. A repetition within five minutes is dropped.
+/// Stores an event in its function's entity. A repetition within five minutes is dropped. Fails if the entity is full.
 async fn move_event(
     functions: &Functions,
     queued: &QueuedEvent,
@@ -217,7 +231,7 @@ async fn move_event(
     let (id, mut message) = (&queued.event.request_id, entities::new_message(queued, attempts, due_ms));
     message.deduplication_id = Some(id.clone().into());
     let new = (Placement::ByKey(id.as_bytes()), message);
-    match super::append(functions, queued, new, functions.deadline(STEP_TIMEOUT)).await {
+    match super::append(functions, queued, new, WhenFull::Fail, functions.deadline(STEP_TIMEOUT)).await {
         Err(LambdaError::Refused(_)) => {
             Destinations::report_discard(functions, queued, "FunctionDeleted", false);
             Ok(())

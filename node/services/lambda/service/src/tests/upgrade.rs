@@ -61,3 +61,37 @@ fn upgrade_moves_waiting_events_and_results_with_their_due_times_and_counts() {
         assert_eq!(cluster.wait_for_runs(5).await[4].request_id, "late");
     });
 }
+
+#[test]
+fn move_of_results_to_a_full_entity_waits_and_does_not_hold_up_other_functions() {
+    use crate::events::{Delivery, QueuedEvent, entities, legacy};
+    simulate(3, async {
+        let cluster = Cluster::start(1).await;
+        cluster.create("g", None).await;
+        let (functions, entity) = (cluster.functions(), entities::of_destinations(cluster.function("f").id));
+        let delay_max_ms = functions.settings.wait_max().as_millis() as u64;
+        let settings = |version, bytes_max| stator_messages::Settings {
+            version,
+            retention_ms: u64::MAX,
+            bytes_max,
+            delay_max_ms,
+            dead_letter: None,
+        };
+        functions.messages.configure(entity, settings(delay_max_ms, 0), cluster.deadline()).await.unwrap();
+        // More than a page of results for `f` precedes the one for `g`.
+        for (index, name) in std::iter::repeat_n("f", 200).chain(["g"]).enumerate() {
+            let (request_id, now_ms) = (format!("{index:03}"), functions.environment.clock.wall_ms());
+            let delivery =
+                Delivery { arn: arn("sqs", name), role: ROLE.into(), request_id: request_id.clone(), error: None };
+            let event = Event { request_id, payload: "{}".into(), trace_id: String::new(), client_context: None };
+            let queued = QueuedEvent {
+                delivery: Some(delivery),
+                ..QueuedEvent::new(&cluster.function(name), None, event, now_ms)
+            };
+            legacy::store(functions, &queued, cluster.deadline()).await.unwrap();
+        }
+        assert_eq!(cluster.wait_for_sent(1).await[0].0, arn("sqs", "g"));
+        functions.messages.configure(entity, settings(delay_max_ms + 1, 1 << 30), cluster.deadline()).await.unwrap();
+        cluster.wait_for_sent(201).await;
+    });
+}
