@@ -62,7 +62,10 @@ pub trait EntityHandler: Send + Sync + 'static {
     /// Makes one attempt to push a batch, and returns the settlements of its deliveries. The claims are extended while
     /// the future runs. It may be dropped once all receipts are invalid, as when another node has claimed the batch.
     ///
-    /// A delivery that is left out is pushed again a few seconds later, unless the handler has removed it with a
+    /// If the settlements delete or redirect only the first deliveries, they are stored, and then the rest is pushed
+    /// under the same claim, which uses up no attempt.
+    ///
+    /// Any other omitted delivery is pushed again a few seconds later, unless the handler has removed it with a
     /// [commit](crate::Messages::commit). That commit must be its last step, and must not settle by rescheduling.
     fn push<'a>(&'a self, batch: &'a Batch, targets: &'a Targets) -> BoxFuture<'a, Vec<Settlement>>;
 }

@@ -30,7 +30,9 @@ mod tests;
 pub use client::{Messages, MessagesError};
 pub use handler::{Batch, Definition, EntityHandler, Kind, RETRY_DELAY_MAX, SENDER_AGE_MAX_MS, retry_delay};
 pub use receive::ReceiveOptions;
-pub use target::{Attribute, Envelope, SendError, SendResults, Sender, Target, Targets, send_results};
+pub use target::{
+    Attribute, Envelope, SendError, SendResults, Sender, Target, Targets, send_results, stop_after_refusals,
+};
 
 use dispatcher::Dispatcher;
 use prometheus_client::registry::Registry;

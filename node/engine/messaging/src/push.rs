@@ -1,11 +1,13 @@
 //! Pushes one batch: claims it, calls its handler while extending the claim, and settles it.
 
-use crate::{Batch, EntityHandler, Messages, MessagesError, dispatcher::Slot, metrics::KindLabel, retry_delay};
+use crate::{
+    Batch, EntityHandler, Messages, MessagesError, Targets, dispatcher::Slot, metrics::KindLabel, retry_delay,
+};
 use futures::future::{Either, select};
 use stator_commands::messages::Receive;
 use stator_environment::BoxFuture;
 use stator_messages::{Action, Claim, DueTime, Mode, Refusal, Settlement};
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{borrow::Cow, pin::pin, sync::Arc, time::Duration};
 
 /// The time for which a claim hides a batch. After its node has died, the batch waits this long for another.
 const CLAIM_TIMEOUT_MS: u64 = 10_000;
@@ -38,10 +40,35 @@ pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64
     dispatcher.metrics.push_delay.get_or_create(&label).observe(Duration::from_millis(delay_ms).as_secs_f64());
 
     let batch = Batch { entity, deliveries, age_ms };
-    let push = handler.push(&batch, &dispatcher.targets);
+    let push = Box::pin(push_in_parts(messages, &*handler, &batch, &dispatcher.targets));
     let Some(settlements) = with_extensions(messages, &batch, push).await else { return };
-    if let Err(error) = settle(messages, &batch, settlements).await {
-        tracing::warn!(kind = kind.name, %error, "cannot store the result of a delivery, so it may be repeated");
+    settle(messages, &batch, kind.name, settlements).await;
+}
+
+/// Calls the handler again for as long as it removes only the first deliveries. Returns the settlements left to store.
+async fn push_in_parts(
+    messages: &Messages,
+    handler: &dyn EntityHandler,
+    batch: &Batch,
+    targets: &Targets,
+) -> Vec<Settlement> {
+    let mut rest = Cow::Borrowed(batch);
+    loop {
+        let mut settlements = handler.push(&rest, targets).await;
+        let count = settlements.len();
+        let removes_first = settlements.iter().zip(&rest.deliveries).all(|(one, stored)| {
+            one.receipt == stored.receipt() && matches!(one.action, Action::Delete | Action::Redirect(_))
+        });
+        if count == 0 || count >= rest.deliveries.len() || !removes_first {
+            return settlements;
+        }
+        // A valid extension proves that no other claim has taken over, even if the write had to be repeated.
+        let action = Action::Reschedule(DueTime::After(CLAIM_TIMEOUT_MS));
+        settlements.push(Settlement { receipt: rest.deliveries[count].receipt(), action });
+        if settle(messages, batch, handler.kind().name, settlements).await.last() != Some(&true) {
+            return Vec::new();
+        }
+        rest.to_mut().deliveries.drain(..count);
     }
 }
 
@@ -67,16 +94,20 @@ async fn with_extensions<T>(messages: &Messages, batch: &Batch, mut push: BoxFut
     }
 }
 
-async fn settle(messages: &Messages, batch: &Batch, settlements: Vec<Settlement>) -> Result<(), MessagesError> {
+/// Returns for each settlement whether its receipt was valid, or an empty list if the write failed.
+async fn settle(messages: &Messages, batch: &Batch, kind: &str, settlements: Vec<Settlement>) -> Vec<bool> {
     let mut attempts = 0;
     while !settlements.is_empty() {
         attempts += 1;
         match messages.settle(batch.entity, settlements.clone(), messages.deadline(REQUEST_TIMEOUT)).await {
-            Ok(_) | Err(MessagesError::Refused(Refusal::NoSuchEntity)) => break,
-            Err(error @ MessagesError::Refused(_)) => return Err(error),
-            Err(error) if attempts == SETTLE_ATTEMPTS_MAX => return Err(error),
+            Ok(valid) => return valid,
+            Err(MessagesError::Refused(Refusal::NoSuchEntity)) => break,
+            Err(error) if attempts == SETTLE_ATTEMPTS_MAX || matches!(error, MessagesError::Refused(_)) => {
+                tracing::warn!(kind, %error, "cannot store the result of a delivery, so it may be repeated");
+                break;
+            }
             Err(_) => messages.environment.sleep(retry_delay(attempts)).await,
         }
     }
-    Ok(())
+    Vec::new()
 }

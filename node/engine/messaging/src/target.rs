@@ -60,7 +60,7 @@ impl From<MessagesError> for SendError {
     }
 }
 
-/// For each message of a batch, whether the target has stored it, or else the reason why it never will.
+/// For each of the first messages of a batch, whether the target has stored it, or else the reason for its refusal.
 pub type SendResults = Vec<Result<(), String>>;
 
 /// Returns the results of a target's append.
@@ -72,13 +72,28 @@ pub fn send_results(appended: &[Appended]) -> SendResults {
     appended.iter().map(result).collect()
 }
 
+/// Returns the checked messages of a batch up to the end of the first run of refusals.
+///
+/// A later message must wait until the sender has settled those refusals. It would advance the sender's marker, so a
+/// refused message that is valid in a retry would be dropped as already received.
+pub fn stop_after_refusals<T>(checked: impl Iterator<Item = Result<T, String>>) -> Vec<Result<T, String>> {
+    let mut first = Vec::new();
+    for result in checked {
+        if result.is_ok() && matches!(first.last(), Some(Err(_))) {
+            break;
+        }
+        first.push(result);
+    }
+    first
+}
+
 /// Accepts messages for the resources of one service.
 pub trait Target: Send + Sync + 'static {
     /// Stores at most 100 messages durably and in order, for the resource with this ARN. Their bodies have at most
     /// 3 MiB in total. It must call [`Sender::authorize`] first, and must refuse an ARN of another region or account.
     ///
-    /// A topic or bus may return results for only the first messages, but at least one. The caller sends the rest
-    /// again, with the same origins.
+    /// It may return results for only the first messages, but at least one, and must [stop after
+    /// refusals](stop_after_refusals). The caller settles those, and then sends the rest with the same origins.
     fn send<'a>(
         &'a self,
         arn: &'a str,

@@ -57,6 +57,9 @@ pub fn check_target(text: &str, message_group: Option<&str>, owner: &Owner) -> R
             ));
         }
     };
+    if arn.partition != "aws" {
+        return Err(format!("{text} is in another partition. Use an ARN that starts with arn:aws:."));
+    }
     if (arn.region, arn.account_id) != (&owner.region, &owner.account_id) {
         let Owner { region, account_id } = owner;
         return Err(format!("{text} is in another region or account. Use a resource of {account_id} in {region}."));

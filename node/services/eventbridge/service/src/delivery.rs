@@ -59,6 +59,12 @@ enum Outcome {
     Failed(Failure),
 }
 
+impl Outcome {
+    fn is_failure(&self) -> bool {
+        matches!(self, Outcome::Failed(_))
+    }
+}
+
 impl EntityHandler for Deliverer {
     fn kind(&self) -> Kind {
         BUS
@@ -100,21 +106,18 @@ impl Deliverer {
             self.count("target_removed", batch.deliveries.len());
             return batch.settle_all(&Action::Delete);
         };
-        let outcomes = self.attempt(&route, batch, &events, targets).await;
-        let has_failure = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Failed(_)));
-        let may_be_stale = has_failure && !self.is_current(&route).await;
-        let last_delivered = outcomes.iter().rposition(|outcome| matches!(outcome, Outcome::Delivered));
-        let settle = |(position, (stored, outcome)): (usize, (&Stored, Outcome))| {
-            // A target that has stored a later event would drop a retry as a repetition.
-            let may_retry = route.address.failure.is_some() || last_delivered < Some(position);
-            let action = match outcome {
-                Outcome::Failed(_) if may_be_stale && may_retry => self.action(&route, stored, Outcome::Retry),
-                Outcome::Failed(failure) if may_be_stale => route.dead_letter(failure),
-                outcome => self.action(&route, stored, outcome),
-            };
-            Settlement { receipt: stored.receipt(), action }
+        let mut outcomes = self.attempt(&route, batch, &events, targets).await;
+        if let Some(first_failure) = outcomes.iter().position(Outcome::is_failure)
+            && !self.is_current(&route).await
+        {
+            outcomes.truncate(first_failure);
+            outcomes.resize(events.len(), Outcome::Retry);
+        }
+        let settle = |(stored, outcome): (&Stored, Outcome)| Settlement {
+            receipt: stored.receipt(),
+            action: self.action(&route, stored, outcome),
         };
-        batch.deliveries.iter().zip(outcomes).enumerate().map(settle).collect()
+        batch.deliveries.iter().zip(outcomes).map(settle).collect()
     }
 
     /// Returns whether the catalog's leader confirms the settings of a route's target. Giving an event up is final, so
@@ -126,6 +129,7 @@ impl Deliverer {
     }
 
     /// Sends a batch in as many parts as its payloads need, so that each claim is a real attempt of every delivery.
+    /// The outcomes end after the first failures, which must be settled before the target stores a later event.
     async fn attempt(
         &self,
         route: &Arc<Route>,
@@ -134,10 +138,11 @@ impl Deliverer {
         targets: &Targets,
     ) -> Vec<Outcome> {
         let (mut outcomes, mut next, mut budget) = (vec![Outcome::Retry; events.len()], 0, INLINE_READ_BYTES);
-        while next < events.len() {
+        while next < events.len() && !outcomes[..next].iter().any(Outcome::is_failure) {
             let (mut envelopes, mut positions, mut bytes) = (Vec::new(), Vec::new(), 0);
             while next < events.len() && bytes < SEND_BYTES_MAX {
                 match self.envelope(route, batch, (&batch.deliveries[next], &events[next]), &mut budget).await {
+                    Some(Ok(_)) if outcomes[..next].last().is_some_and(Outcome::is_failure) => break,
                     Some(Ok(envelope)) => {
                         bytes += envelope.body.len();
                         envelopes.push(envelope);
@@ -157,7 +162,7 @@ impl Deliverer {
                 result.map_or_else(|reason| failed(ErrorCode::InvalidParameter, &reason), |()| Outcome::Delivered)
             };
             let sent = match self.send(route, envelopes, targets).await {
-                Ok(results) if results.is_empty() => break,
+                Ok(results) if results.is_empty() => return outcomes,
                 Ok(results) => {
                     // Events without a result start the next part.
                     next = positions.get(results.len()).copied().unwrap_or(next);
@@ -173,6 +178,7 @@ impl Deliverer {
             };
             positions.into_iter().zip(sent).for_each(|(position, outcome)| outcomes[position] = outcome);
         }
+        outcomes.truncate(next);
         outcomes
     }
 
@@ -343,6 +349,12 @@ impl Route {
                 ErrorCode::Loop,
                 "an event that a rule has sent to a bus cannot go to another bus",
             ));
+        }
+        // Each shard has its own marker. With a new path, a retry could go to a shard that has stored a later event.
+        if let (Some("kinesis"), Some(path), Some(origin)) =
+            (service, &self.target.partition_key_path, &mut envelope.origin)
+        {
+            origin.sender = [&origin.sender[..], &hashed_uuid(path).0.to_be_bytes()[..]].concat().into();
         }
         // As at AWS, the default partition key is the event's id.
         let partition_key = (service == Some("kinesis")).then(|| Uuid(event.id).to_string());

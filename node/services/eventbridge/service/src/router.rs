@@ -91,6 +91,7 @@ impl Router {
     }
 
     /// Puts events on a bus in order, and adds their results to `results`. After an error, the rest have no result.
+    /// Events with an origin also [stop after refusals](stator_messaging::stop_after_refusals).
     pub async fn put(
         &self,
         name: &str,
@@ -99,7 +100,7 @@ impl Router {
         by: Deadline,
     ) -> Result<(), PutError> {
         let (mut catalog, mut is_fresh) = (self.messages.tables.catalog(), false);
-        while results.len() < events.len() {
+        while results.len() < events.len() && !must_wait(&events[results.len()], results) {
             let outcome = match catalog.section::<Buses>().bus(name) {
                 Some(bus) => self.put_some(bus, is_fresh, &events[results.len()..], by).await,
                 None => Err(PutError::Messages(Refusal::NoSuchEntity.into())),
@@ -135,6 +136,9 @@ impl Router {
         let write_at = by.0 - by.0.saturating_sub(clock.elapsed()) / 2;
         for event in events {
             let matched = self.deliveries_for(&event.json, &rules, &mut budget, by).await?;
+            if matched.is_ok() && must_wait(event, &results) {
+                break;
+            }
             let matched = matched.map(|deliveries| message_for(event, bus, deliveries));
             if let Ok(Some(message)) = &matched {
                 bytes += message.bytes();
@@ -237,6 +241,10 @@ impl Router {
         let (mut events, mut accepted, owner) = (Vec::new(), Vec::new(), owner(&catalog));
         for ((envelope, entry), denial) in envelopes.iter().zip(entries).zip(denials) {
             let entry = denial.map_or_else(|| entry.map_err(|error| error.message), Err);
+            // The sender must settle a refusal before a later event is stored.
+            if entry.is_ok() && envelope.origin.is_some() && matches!(accepted.last(), Some(Err(_))) {
+                break;
+            }
             accepted.push(entry.map(|entry| {
                 let Envelope { id, trace_id, hops, origin, .. } = envelope.clone();
                 let (json, is_forwarded) = (entry.to_event(id, &owner, now_ms), entry.is_forwarded());
@@ -265,6 +273,11 @@ impl Target for Router {
     ) -> BoxFuture<'a, Result<SendResults, SendError>> {
         Box::pin(self.receive(arn, sender, messages, deadline))
     }
+}
+
+/// Returns whether the sender of an event must first settle the refusal of the previous one.
+fn must_wait(event: &NewEvent, earlier: &[Result<(), EntryError>]) -> bool {
+    event.origin.is_some() && earlier.last().is_some_and(Result::is_err)
 }
 
 /// Returns the condition keys of `events:PutEvents` for one event.

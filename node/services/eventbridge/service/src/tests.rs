@@ -80,6 +80,7 @@ impl Fixture {
         let nodes = TestNodes::start(3, move |jobs, registry| {
             let mut messaging = Messaging::new(jobs, &Settings { policies_are_enforced: false, ..Settings::default() });
             messaging.add_target("sqs", target.clone());
+            messaging.add_target("kinesis", target.clone());
             crate::start_jobs(jobs, &mut messaging, registry);
             let router = Router::new(messaging.messages.clone());
             messaging.start(jobs, registry);
@@ -410,4 +411,12 @@ fn send_to_a_bus_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
             assert_eq!(sent.is_ok(), is_allowed, "{sent:?}");
         }
     });
+}
+
+#[test]
+fn target_in_another_partition_is_refused() {
+    let owner = stator_aws::arn::Owner::new("r", "1");
+    for arn in ["arn:awsx:lambda:r:1:function:f", "arn:aws-cn:sqs:r:1:q"] {
+        assert!(stator_eventbridge_delivery::check_target(arn, None, &owner).is_err(), "{arn}");
+    }
 }

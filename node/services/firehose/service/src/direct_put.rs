@@ -8,7 +8,9 @@ use stator_environment::BoxFuture;
 use stator_firehose_api::{RECORD_BYTES_MAX, stream_arn};
 use stator_firehose_state::{DeliveryStream, DeliveryStreams, LOG_KIND, Source};
 use stator_messages::{Append, Appended, NewMessage, Origin, Refusal, Settings};
-use stator_messaging::{Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results};
+use stator_messaging::{
+    Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results, stop_after_refusals,
+};
 use stator_policy::Action;
 
 /// The settings of the log. The retention is AWS's.
@@ -89,13 +91,15 @@ impl FirehoseTarget {
         if let Source::Kinesis { .. } = stream.source {
             return Err(SendError::Denied(WRONG_SOURCE.to_owned()));
         }
-        let fits = |envelope: &Envelope| envelope.body.len() <= RECORD_BYTES_MAX;
-        let records = envelopes.iter().filter(|one| fits(one)).map(|one| record(one.body.clone(), one.origin.clone()));
-        let mut stored = match append(&self.0, stream, records.collect(), by).await {
+        let checked = stop_after_refusals(envelopes.iter().map(|one| {
+            let too_large = || format!("a record of Firehose can have at most {RECORD_BYTES_MAX} bytes");
+            (one.body.len() <= RECORD_BYTES_MAX).then_some(one).ok_or_else(too_large)
+        }));
+        let records = checked.iter().flatten().map(|one| record(one.body.clone(), one.origin.clone())).collect();
+        let mut stored = match append(&self.0, stream, records, by).await {
             Err(MessagesError::Refused(Refusal::NoSuchEntity)) => return Err(SendError::NotFound),
             appended => send_results(&appended?).into_iter(),
         };
-        let too_large = || Err(format!("a record of Firehose can have at most {RECORD_BYTES_MAX} bytes"));
-        Ok(envelopes.iter().map_while(|one| if fits(one) { stored.next() } else { Some(too_large()) }).collect())
+        Ok(checked.into_iter().map_while(|one| if one.is_ok() { stored.next() } else { Some(one.map(drop)) }).collect())
     }
 }

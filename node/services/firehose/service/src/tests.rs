@@ -383,17 +383,18 @@ fn target_stores_a_repeated_batch_once_and_a_paused_stream_keeps_it_until_its_up
             origin: Some(Origin { sender: "rule".into(), sequence, created_ms: target.0.age_ms() }),
             ..Envelope::default()
         };
-        let send = async |region: &str| {
+        let send = async |region: &str, first: u64| {
             let arn = format!("arn:aws:firehose:{region}:{ACCOUNT_ID}:deliverystream/s1");
-            let sent =
-                target.send(&arn, &Sender::trusted(), (1..4).map(envelope).collect(), target.0.deadline(TIMEOUT)).await;
+            let sent = target
+                .send(&arn, &Sender::trusted(), (first..4).map(envelope).collect(), target.0.deadline(TIMEOUT))
+                .await;
             sent.map(|results| results.iter().map(Result::is_ok).collect::<Vec<_>>())
         };
         assert_eq!(
-            [send(REGION).await, send(REGION).await],
-            [Ok(vec![false, true, true]), Ok(vec![false, true, true])]
+            [send(REGION, 1).await, send(REGION, 2).await, send(REGION, 2).await],
+            [Ok(vec![false]), Ok(vec![true, true]), Ok(vec![true, true])]
         );
-        assert_eq!(send("other").await, Err(SendError::NotFound));
+        assert_eq!(send("other", 1).await, Err(SendError::NotFound));
         sleep(Duration::from_secs(3)).await;
         assert!(bucket.objects().is_empty());
         fixture.change(FirehoseChange::Update { id: 1, version: 1, destination: stream.destination.into() }).await;

@@ -91,6 +91,10 @@ impl StreamTarget {
             let record = Record { partition_key, data: envelope.body.clone() };
             let result = record.check();
             if result.is_ok() {
+                // The sender must settle a refusal before a later record is stored.
+                if results.last().is_some_and(Result::is_err) {
+                    break;
+                }
                 let record = NewRecord { record, explicit_hash_key: None, hops: envelope.hops };
                 records.push((record, envelope.origin.clone()));
             }

@@ -78,7 +78,8 @@ impl Deliverer {
             let (outcome, error) = match sent.as_ref().map(|results| results.get(index)) {
                 Ok(Some(Ok(()))) => ("delivered", None),
                 Ok(Some(Err(reason))) => ("dropped", Some(reason.clone())),
-                Ok(None) => ("retried", None),
+                // The rest is pushed once these settlements are stored.
+                Ok(None) => break,
                 Err(SendError::Unavailable(reason)) if !batch.is_too_old(stored) => ("retried", Some(reason.clone())),
                 Err(error) => ("dropped", Some(error.to_string())),
             };

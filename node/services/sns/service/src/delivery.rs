@@ -24,7 +24,7 @@ use stator_item::NodeId;
 use stator_messages::{Action, Append, DueTime, EntityId, NewMessage, Settlement, Stored};
 use stator_messaging::{
     Batch, Definition, EntityHandler, Kind, Messages, Messaging, SendError, SendResults, Sender, Targets, retry_delay,
-    send_results,
+    send_results, stop_after_refusals,
 };
 use stator_sns_api::attributes::dead_letter_queue;
 use stator_sns_state::{Id, Topics};
@@ -123,7 +123,7 @@ impl Deliverer {
         Some(self.settle(batch, (&recipient, route), sent).await)
     }
 
-    /// Sends a batch to a queue or a function, in the name of the topic.
+    /// Sends a batch to a queue or a function, in the name of the topic. The results end after the first refusals.
     async fn send(
         &self,
         batch: &Batch,
@@ -139,20 +139,19 @@ impl Deliverer {
             numbered.map(|(payload, number)| recipient.envelope(payload, number, destination)).collect()
         };
         let rendered = self.render(recipient, render).await.ok_or_else(|| unavailable("the node is stopping"))?;
-        let (mut envelopes, mut results) = (Vec::new(), Vec::new());
-        for (stored, envelope) in batch.deliveries.iter().zip(rendered) {
-            results.push(envelope.and_then(|mut envelope| {
-                if destination == Destination::Endpoint {
-                    check_hops(stored)?;
-                }
-                if envelope.body.len() > BODY_BYTES_MAX {
-                    return Err("the notification is too large".to_owned());
-                }
-                (envelope.hops, envelope.origin) = (stored.message.hops.saturating_add(1), batch.origin(stored));
-                envelopes.push(envelope);
-                Ok(())
-            }));
-        }
+        let checked = stop_after_refusals(batch.deliveries.iter().zip(rendered).map(|(stored, envelope)| {
+            let mut envelope = envelope?;
+            if destination == Destination::Endpoint {
+                check_hops(stored)?;
+            }
+            if envelope.body.len() > BODY_BYTES_MAX {
+                return Err("the notification is too large".to_owned());
+            }
+            (envelope.hops, envelope.origin) = (stored.message.hops.saturating_add(1), batch.origin(stored));
+            Ok(envelope)
+        }));
+        let mut envelopes = Vec::new();
+        let results: SendResults = checked.into_iter().map(|one| one.map(|valid| envelopes.push(valid))).collect();
         if envelopes.is_empty() {
             return Ok(results);
         }
@@ -165,10 +164,7 @@ impl Deliverer {
             sent = targets.send(arn, &sender, envelopes, self.deadline()).await;
         }
         let mut sent = sent?.into_iter();
-        for result in results.iter_mut().filter(|result| result.is_ok()) {
-            *result = sent.next().ok_or_else(|| unavailable("the target did not answer for every message"))?;
-        }
-        Ok(results)
+        Ok(results.into_iter().map_while(|one| if one.is_ok() { sent.next() } else { Some(one) }).collect())
     }
 
     /// Moves a batch from the topic to the entity of an HTTP subscription.
@@ -192,8 +188,8 @@ impl Deliverer {
         (recipient, route): (&Recipient, Route),
         sent: Result<SendResults, SendError>,
     ) -> Vec<Settlement> {
-        // A delivery without a result is retried.
-        let results: Vec<Option<Result<(), String>>> = match sent {
+        // A delivery with `None` is retried.
+        let mut results: Vec<Option<Result<(), String>>> = match sent {
             Ok(results) => results.into_iter().map(Some).collect(),
             Err(SendError::Unavailable(reason)) => {
                 let subscription = &recipient.subscription_arn;
@@ -207,9 +203,11 @@ impl Deliverer {
         };
         let has_failure = results.iter().any(|result| matches!(result, Some(Err(_))));
         let may_be_stale = has_failure && !self.is_current(recipient).await;
-        let last_delivered = results.iter().rposition(|result| matches!(result, Some(Ok(()))));
+        if may_be_stale {
+            results.resize(batch.deliveries.len(), None);
+        }
         let is_dead_letter = matches!(route, Route::DeadLetter(_));
-        let settlements = batch.deliveries.iter().zip(results).enumerate().map(|(position, (stored, result))| {
+        let settlements = batch.deliveries.iter().zip(results).map(|(stored, result)| {
             let action = match result {
                 Some(Ok(())) => {
                     if is_dead_letter {
@@ -220,8 +218,6 @@ impl Deliverer {
                     Action::Delete
                 }
                 Some(Err(reason)) if !may_be_stale => self.give_up(recipient, !is_dead_letter, &reason),
-                // A subscriber that has stored a later message would drop a retry as a repetition.
-                Some(Err(_)) if !is_dead_letter && Some(position) < last_delivered => dead_letter(recipient),
                 Some(Err(_)) | None => {
                     self.count(recipient, "retried", 1);
                     Action::Reschedule(DueTime::After(retry_delay(stored.delivery.attempts).as_millis() as u64))

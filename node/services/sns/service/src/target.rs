@@ -45,7 +45,11 @@ impl Target for TopicTarget {
                     Err(_) => None,
                 };
                 if let Some(stored) = stored {
+                    let has_refusal = stored.iter().any(Result::is_err);
                     results.extend(stored);
+                    if has_refusal {
+                        break;
+                    }
                     continue;
                 }
                 let unavailable = || SendError::Unavailable("the catalog's leader did not answer".to_owned());
@@ -84,6 +88,8 @@ impl TopicTarget {
         for envelope in envelopes {
             let overloaded = |Overloaded| SendError::Unavailable(Overloaded::MESSAGE.to_owned());
             let routed = match publication(topic, envelope) {
+                // The sender must settle a refusal before a later message is stored.
+                Ok(_) if matches!(results.last(), Some(Some(Err(_)))) => break,
                 Ok(new) => Ok(self.0.route(topic, new, &mut budget, deadline).await.map_err(overloaded)?),
                 Err(reason) => Err(reason),
             };

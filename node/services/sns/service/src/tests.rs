@@ -214,8 +214,11 @@ fn target_stores_a_repeated_batch_once_and_dead_letters_a_message_in_a_loop() {
                 ..Envelope::default()
             })
             .collect();
+        let refused = target.send(&topic, &Sender::trusted(), batch.clone(), api.messages.deadline(TIMEOUT)).await;
+        assert!(matches!(refused.unwrap()[..], [Err(_)]));
         for _ in 0..2 {
-            let results = target.send(&topic, &Sender::trusted(), batch.clone(), api.messages.deadline(TIMEOUT)).await;
+            let results =
+                target.send(&topic, &Sender::trusted(), batch[1..].to_vec(), api.messages.deadline(TIMEOUT)).await;
             assert_eq!(results.unwrap().iter().filter(|result| result.is_ok()).count(), 7);
         }
         wait_until("an empty topic", async || api.undelivered().await == 0).await;
@@ -384,5 +387,22 @@ fn target_that_cannot_filter_a_batch_within_the_deadline_stores_its_first_messag
         let results = target.send(&arn("sns", "t"), &Sender::trusted(), batch, deadline).await.unwrap();
         assert!((1..100).contains(&results.len()));
         assert_eq!(cluster.queues.bodies("a", results.len()).await.len(), results.len());
+    });
+}
+
+#[test]
+fn body_filter_passes_valid_json_that_cannot_be_parsed() {
+    simulate(1, async {
+        let cluster = Cluster::start(1).await;
+        let api = cluster.api(1);
+        let subscription = api.subscribe("sqs", &arn("sqs", "a")).await;
+        api.set(&subscription, "FilterPolicyScope", "MessageBody").await;
+        api.set(&subscription, "FilterPolicy", r#"{"k":["a"]}"#).await;
+        let nested = format!("{}{}", "[".repeat(130), "]".repeat(130));
+        let bodies = ["invalid", r#""\ud83d""#, "1e999", nested.as_str()].map(|x| format!(r#"{{"k":"a","x":{x}}}"#));
+        for body in &bodies {
+            api.publish(body).await;
+        }
+        assert_eq!(cluster.queues.bodies("a", 3).await, &bodies[1..]);
     });
 }

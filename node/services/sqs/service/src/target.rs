@@ -8,7 +8,9 @@ use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_gateway::find_tag;
 use stator_messages::{NewMessage, WRITE_BYTES_MAX};
-use stator_messaging::{Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results};
+use stator_messaging::{
+    Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results, stop_after_refusals,
+};
 use stator_policy::{Action, Context, Kind, Policy};
 use stator_sqs_api::{
     message::{Attribute, Content},
@@ -38,7 +40,7 @@ impl Context for TagKeys<'_> {
     }
 }
 
-/// A queue, and for each envelope its message or the reason why the queue does not accept it.
+/// A queue, and for each of the first envelopes its message or the reason why the queue does not accept it.
 type Prepared = (Arc<Queue>, Vec<Result<NewMessage, String>>);
 
 impl Target for QueueTarget {
@@ -91,7 +93,7 @@ impl QueueTarget {
         let now_ms = self.messages.environment.clock.wall_ms();
         sender.authorize(catalog, SEND_MESSAGE, (arn, policy.as_deref()), &TagKeys(queue), now_ms)?;
         let sender_id = sender.user_id().unwrap_or_else(|| identity.account_id.clone());
-        Ok((queue.clone(), all.iter().map(|envelope| new_message(queue, &sender_id, envelope)).collect()))
+        Ok((queue.clone(), stop_after_refusals(all.iter().map(|envelope| new_message(queue, &sender_id, envelope)))))
     }
 
     async fn store(&self, catalog: &Catalog, prepared: Prepared, by: Deadline) -> Result<SendResults, MessagesError> {

@@ -83,3 +83,36 @@ fn batch_that_a_bus_cannot_match_within_one_deadline_arrives_in_parts() {
         assert_eq!(fixture.received("q", 40).await.len(), 40);
     });
 }
+
+#[test]
+fn failed_event_is_settled_before_the_next_one_is_sent() {
+    simulate(5, async {
+        let fixture = Fixture::start().await;
+        let target = Target { dead_letter_arn: Some(queue("dead").arn), ..queue("slow") };
+        fixture.put_rule(settings(PATTERN, None), vec![target]).await;
+        fixture.put(vec![NewEvent { hops: HOPS_MAX, ..event(0, "{}") }, event(1, "{}")]).await;
+        sleep(4).await;
+        assert_eq!(fixture.received("dead", 0).await.len(), 1);
+        fixture.received("dead", 2).await;
+        // Each event is claimed once for the target and once for the dead-letter queue.
+        assert_eq!(fixture.nodes.metric("stator_messages_pushed_total"), 4.0);
+    });
+}
+
+#[test]
+fn stream_target_with_a_new_partition_key_path_has_a_new_sender() {
+    simulate(6, async {
+        let fixture = Fixture::start().await;
+        fixture.change(settings(PATTERN, None)).await;
+        let mut senders = Vec::new();
+        for (index, path) in ["$.id", "$.id", "$.source"].into_iter().enumerate() {
+            let (arn, partition_key_path) = ("arn:aws:kinesis:::stream/s".to_owned(), Some(path.to_owned()));
+            fixture.change(put_target(Target { arn, partition_key_path, ..Target::default() })).await;
+            fixture.put_events(0..1).await;
+            let received = fixture.received("stream/s", index + 1).await;
+            senders.push(received[index].origin.clone().expect("an origin").sender);
+        }
+        assert_eq!(senders[0], senders[1]);
+        assert_ne!(senders[1], senders[2]);
+    });
+}

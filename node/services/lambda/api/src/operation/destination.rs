@@ -80,7 +80,8 @@ pub(super) fn check_destination(
         Destination::Bucket(_) => matches!(member, Member::OnFailure | Member::MappingOnFailure),
         Destination::Bus(_) => matches!(member, Member::OnSuccess | Member::OnFailure),
     };
-    Destination::parse(arn, owner).filter(is_allowed).map(Some).ok_or_else(|| {
+    let parsed = Destination::parse(arn, owner).filter(|_| arn.starts_with("arn:aws:"));
+    parsed.filter(is_allowed).map(Some).ok_or_else(|| {
         LambdaError::invalid(format!(
             "The destination {arn} in {name} is not supported: it must be the ARN of a function, a queue or topic that \
              is not FIFO, {others}or a table whose only key is a string hash key, in this region and account"

@@ -95,6 +95,10 @@ impl Target for FunctionTarget {
                     results.push(Err(format!("the event is larger than {EVENT_PAYLOAD_BYTES_MAX} bytes")));
                     continue;
                 }
+                // The sender must settle a refusal before a later event is stored.
+                if results.iter().any(Result::is_err) {
+                    break;
+                }
                 let placement = run.first().and_then(sender_of).map_or(Placement::PreferLocal, Placement::ByKey);
                 let entity = entities::of_events(&functions.messages, function.id, placement);
                 let new =

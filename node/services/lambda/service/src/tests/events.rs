@@ -156,7 +156,8 @@ fn target_stores_a_batch_that_is_repeated_through_all_nodes_once() {
             let (target, function) =
                 (FunctionTarget(cluster.nodes.services(node).clone()), arn("lambda", "function:f"));
             let results = target.send(&function, &Sender::trusted(), batch.clone(), cluster.deadline()).await.unwrap();
-            assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
+            assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false]);
+            target.send(&function, &Sender::trusted(), batch[2..].to_vec(), cluster.deadline()).await.unwrap();
         }
         sleep(Duration::from_secs(5)).await;
         let mut runs: Vec<_> =

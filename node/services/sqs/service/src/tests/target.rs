@@ -43,7 +43,7 @@ fn target_accepts_a_service_only_if_the_latest_policy_and_tags_allow_it() {
 }
 
 #[test]
-fn target_stores_a_repeated_batch_once_and_refuses_only_its_invalid_messages() {
+fn target_stores_a_repeated_batch_once_and_stops_after_its_invalid_messages() {
     simulate(1, async {
         let nodes = start(1).await;
         let api = nodes.services(1);
@@ -51,7 +51,7 @@ fn target_stores_a_repeated_batch_once_and_refuses_only_its_invalid_messages() {
         let attribute = Attribute { data_type: "Binary".to_owned(), value: vec![0; 9].into() };
         let envelope = |number: u64| Envelope {
             id: number.into(),
-            body: if number == 2 { vec![0xFF].into() } else { "a".into() },
+            body: if matches!(number, 2 | 3) { vec![0xFF].into() } else { "a".into() },
             attributes: [("a".to_owned(), attribute.clone())].into(),
             hops: 7,
             origin: Some(Origin { sender: "topic".into(), sequence: number, created_ms: api.messages.age_ms() }),
@@ -59,8 +59,9 @@ fn target_stores_a_repeated_batch_once_and_refuses_only_its_invalid_messages() {
         };
         for _ in 0..2 {
             let results = send(api, &arn("q"), &Sender::trusted(), (1..=6).map(envelope).collect()).await.unwrap();
-            assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true, true, true, true]);
+            assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false]);
         }
+        send(api, &arn("q"), &Sender::trusted(), (4..=7).map(envelope).collect()).await.unwrap();
         let found =
             api.messages.inspect(api.queue("q").entity, Mode::Pull, 1, api.gateway.request_deadline()).await.unwrap();
         assert_eq!((found.stats.ready, found.peeked[0].message.hops), (5, 7));

@@ -175,6 +175,7 @@ fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
         source(r#","DestinationConfig":{"OnSuccess":{}}"#),
         source(r#","KMSKeyArn":"arn:aws:kms:us-east-1:000000000000:key/k""#),
         source(r#","DestinationConfig":{"OnFailure":{"Destination":"arn:aws:sqs:us-east-1:000000000000:q.fifo"}}"#),
+        source(r#","DestinationConfig":{"OnFailure":{"Destination":"arn:awsx:lambda:us-east-1:000000000000:g"}}"#),
     ] {
         assert_eq!(error_parts(change(&catalog, &body)).0, 400, "{body}");
     }
