@@ -57,12 +57,10 @@ impl ShardQuery {
     }
 
     /// Returns the requested page of a stream's shards.
-    pub fn run(&self, stream: &Stream, now_ms: u64) -> Result<ListShardsOutput, KinesisError> {
+    pub fn run(&self, stream: &Stream) -> Result<ListShardsOutput, KinesisError> {
         describe::check_creation_time(stream, self.created_ms)?;
         // Use the time at which a shard was closed, because it accepts records for a moment after its children exist.
-        let has_ended = |shard: &Shard, time_ms: u64| {
-            stream.has_expired(shard, now_ms) || shard.closed_ms().is_some_and(|closed_ms| closed_ms < time_ms)
-        };
+        let has_ended = |shard: &Shard, time_ms: u64| shard.closed_ms().is_some_and(|closed_ms| closed_ms < time_ms);
         let is_selected = |shard: &&Shard| match self.filter {
             Filter::At(time_ms) => {
                 let is_finished = |parent| stream.shard(parent).is_none_or(|parent| has_ended(parent, time_ms));

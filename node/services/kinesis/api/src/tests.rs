@@ -47,9 +47,12 @@ fn error_name<T>(result: Result<T, KinesisError>) -> &'static str {
 /// Lists shards one at a time, and passes only the token for the later pages, as KCL does.
 fn list(filter: Value, now_ms: u64) -> Result<Vec<u32>, KinesisError> {
     let (mut request, mut all) = (json!({"StreamARN": ARN, "ShardFilter": filter, "MaxResults": 1}), Vec::new());
+    // The controller removes the expired shards.
+    let (full, mut retained) = (stream(), stream());
+    retained.shards.retain(|shard| !full.has_expired(shard, now_ms));
     loop {
         let input = ListShardsInput::parse(request.to_string().as_bytes())?;
-        let page = ShardQuery::new(&owner(), input)?.run(&stream(), now_ms)?;
+        let page = ShardQuery::new(&owner(), input)?.run(&retained)?;
         all.extend(page.shards.into_iter().flatten().filter_map(|shard| parse_shard_id(&shard.shard_id)));
         let Some(token) = page.next_token else { return Ok(all) };
         request = json!({"NextToken": token, "MaxResults": 1});

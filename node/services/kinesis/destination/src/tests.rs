@@ -9,7 +9,7 @@ use stator_commands::items::{Put, WriteOptions};
 use stator_item::{Item, Key, KeyPart, PartitionId, Timestamp, Token, Value, row::item_encoding};
 use stator_kinesis_shards::{LogRange, StoredRecord, complete_change, read};
 use stator_kinesis_state::*;
-use stator_messaging::{Messaging, Settings};
+use stator_messaging::{Messaging, SENDER_AGE_MAX_MS, Settings};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use std::{collections::BTreeMap, time::Duration};
@@ -224,6 +224,22 @@ fn disabling_reports_the_gap_if_the_stream_does_not_accept_the_last_changes() {
         cluster.put_round(1).await;
         cluster.update(DestinationUpdate::Disable(STREAM)).await;
         assert_eq!(cluster.destination().failure, Some(Failure::NotDrained));
+    });
+}
+
+#[test]
+fn change_that_reaches_the_senders_age_limit_fails_the_destination() {
+    run(1, 1, async |cluster| {
+        cluster.put_round(0).await;
+        sleep(Duration::from_secs(3)).await;
+        cluster.put_round(1).await;
+        // Restart the node, because a running one ignores a jump of its clock. A shard's limit is an hour longer.
+        cluster.nodes.kill(1);
+        sleep(Duration::from_secs(5)).await;
+        cluster.nodes.set_clocks_ahead(SENDER_AGE_MAX_MS.cast_signed());
+        cluster.nodes.restart(1).await;
+        sleep(Duration::from_secs(5)).await;
+        wait_until("the failure", async || cluster.destination().failure == Some(Failure::TooOld)).await;
     });
 }
 

@@ -5,6 +5,7 @@ use http_body_util::BodyExt;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, ReplyBody, Services};
+use stator_kinesis_state::{StreamChange, StreamUpdate, Streams};
 use stator_messaging::{Messages, Messaging};
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TestNodes};
 use std::{sync::Arc, time::Duration};
@@ -17,7 +18,7 @@ const SHARD: &str = "shardId-000000000000";
 
 /// The Kinesis API of one node, without authentication.
 #[derive(Clone)]
-struct Api(Arc<Gateway>);
+struct Api(Arc<Gateway>, Messages);
 
 /// Starts nodes with a stream of one shard. Returns them and the ARN of the stream's consumer.
 async fn start(count: u64) -> (TestNodes<Api>, Value) {
@@ -35,8 +36,8 @@ async fn start(count: u64) -> (TestNodes<Api>, Value) {
             settings: stator_gateway::Settings { authentication: Authentication::Anyone, ..Default::default() },
             audit: None,
         };
-        let kinesis = Kinesis::new(messages, REPLIES_BYTES_MAX, CancellationToken::new(), registry);
-        Api(Gateway::new(deps, Services::new(Arc::new(kinesis))))
+        let kinesis = Kinesis::new(messages.clone(), REPLIES_BYTES_MAX, CancellationToken::new(), registry);
+        Api(Gateway::new(deps, Services::new(Arc::new(kinesis))), messages)
     })
     .await;
     let (api, arn) = (nodes.services(1), stream_arn());
@@ -158,4 +159,43 @@ async fn consumer_that_stops_reading_does_not_delay_another() {
     let (other, started) = (api.call("RegisterStreamConsumer", input).await, Instant::now());
     let (_, last) = api.subscribe(&other["Consumer"]["ConsumerARN"], json!({"Type": "LATEST"})).await.unwrap();
     assert!(last["ChildShards"].is_array() && started.elapsed() < Duration::from_secs(1), "{last}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retried_increase_of_the_retention_configures_open_and_closed_shards_before_its_reply() {
+    let (nodes, _) = start(1).await;
+    let api = nodes.services(1);
+    let input = json!({"StreamName": "orders", "TargetShardCount": 2, "ScalingType": "UNIFORM_SCALING"});
+    api.call("UpdateShardCount", input).await;
+    let (messages, by) = (&api.1, api.0.request_deadline());
+    let stream = messages.tables.catalog().section::<Streams>().stream("orders").unwrap().clone();
+    let first_attempt = StreamChange::Update(stream.id, StreamUpdate::IncreaseRetention(48));
+    messages.tables.change(first_attempt.into(), by).await.unwrap();
+    let input = json!({"StreamName": "orders", "RetentionPeriodHours": 48});
+    api.send("IncreaseStreamRetentionPeriod", input).await.unwrap();
+    for shard in &stream.shards {
+        let state = messages.read(stream.entity(shard), Vec::new(), by).await.unwrap();
+        assert_eq!(state.map(|state| state.header.settings.retention_ms), Some(48 * 3_600_000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscription_at_a_timestamp_far_in_the_future_is_refused() {
+    let (nodes, consumer) = start(1).await;
+    let api = nodes.services(1);
+    let after = |seconds: u64| json!({"Type": "AT_TIMESTAMP", "Timestamp": api.1.age_ms() / 1_000 + seconds});
+    assert_eq!(api.subscribe(&consumer, after(600)).await.unwrap_err(), "InvalidArgumentException");
+    api.subscribe(&consumer, after(30)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscription_ends_without_further_records_when_the_tags_of_its_stream_change() {
+    let (nodes, consumer) = start(1).await;
+    let api = nodes.services(1);
+    let (mut events, _) = api.subscribe(&consumer, json!({"Type": "LATEST"})).await.unwrap();
+    api.send("AddTagsToStream", json!({"StreamName": "orders", "Tags": {"team": "other"}})).await.unwrap();
+    api.put().await;
+    while let Some((_, event)) = next(&mut events).await {
+        assert_eq!(event["Records"], json!([]));
+    }
 }

@@ -8,11 +8,11 @@ use stator_messaging::{Messages, MessagesError};
 use std::collections::BTreeMap;
 
 /// The capacity of the cache. An entry takes about 150 bytes.
-const ENTRIES_MAX: usize = 50_000;
+pub(crate) const ENTRIES_MAX: usize = 50_000;
 
 /// A cache of the last sequence number that each closed shard has from each sender. These numbers never change.
 #[derive(Default)]
-pub struct ClosedShards(Mutex<BTreeMap<(EntityId, Bytes), Option<u64>>>);
+pub struct ClosedShards(pub(crate) Mutex<BTreeMap<(EntityId, Bytes), Option<u64>>>);
 
 impl ClosedShards {
     pub(crate) async fn last_sequence(

@@ -17,7 +17,7 @@ mod target;
 mod tests;
 
 pub use closed::ClosedShards;
-pub use lifecycle::complete_change;
+pub use lifecycle::{complete_change, configure_shards};
 pub use put::{NewRecord, PUT_BYTES_MAX, PUT_RECORDS_MAX, put, put_once};
 pub use read::{ShardPage, StoredRecord, read, wait};
 pub use stator_messages::LogRange;
@@ -72,7 +72,7 @@ pub fn start_jobs(jobs: &mut Jobs, messaging: &mut Messaging, registry: &mut Reg
     let (messages, metrics) = (messaging.messages.clone(), metrics::Metrics::new(registry));
     messaging.add_handler(Arc::new(lifecycle::ShardHandler));
     messaging.add_target("kinesis", Arc::new(target::StreamTarget::new(messages.clone(), metrics.clone())));
-    jobs.run_controller(lifecycle::Controller { messages, metrics });
+    jobs.run_controller(lifecycle::Controller { messages, metrics, postponed: Default::default() });
 }
 
 /// Returns a stream from the leader's catalog. Use it to confirm that a shard does not exist.

@@ -1,6 +1,6 @@
 //! Stores records in the open shards of a stream.
 
-use crate::{ClosedShards, ShardError, fresh_stream, lifecycle::close};
+use crate::{ClosedShards, ShardError, fresh_stream, lifecycle::configure};
 use futures::future::{join_all, try_join_all};
 use stator_cluster::Deadline;
 use stator_kinesis_state::{
@@ -174,7 +174,7 @@ impl<'a> ShardWriter<'a> {
         // Close the predecessors here instead of waiting for the controller, so that resharding does not pause writes.
         if stream.status == StreamStatus::Updating {
             let closing = self.predecessors().filter(|old| old.state == ShardState::Closing);
-            try_join_all(closing.map(|old| close(messages, stream, old, by)).collect::<Vec<_>>()).await?;
+            try_join_all(closing.map(|old| configure(messages, stream, old, by)).collect::<Vec<_>>()).await?;
         }
         self.skip_stored_in_predecessors(messages, closed, by).await?;
         while !self.waiting.is_empty() {

@@ -258,3 +258,38 @@ fn send_to_a_stream_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
         }
     });
 }
+
+#[test]
+fn lookup_in_a_full_cache_of_closed_shards_evicts_one_entry() {
+    use crate::closed::ENTRIES_MAX;
+    run(1, true, async |cluster| {
+        let (old, cache, sender) = (cluster.stream(), ClosedShards::default(), bytes::Bytes::from("sender"));
+        let shard = old.entity(&old.shards[0]);
+        cluster.send(&old, &[1], cluster.client().age_ms()).await;
+        cluster.reshard(MERGE).await;
+        cache.0.lock().extend((0..ENTRIES_MAX).map(|number| ((shard, bytes::Bytes::from(number.to_string())), None)));
+        assert_eq!(cache.last_sequence(cluster.client(), shard, &sender, cluster.by()).await.unwrap(), Some(1));
+        assert_eq!(cache.0.lock().len(), ENTRIES_MAX);
+        assert!(cache.0.lock().contains_key(&(shard, sender)));
+    });
+}
+
+#[test]
+fn shard_that_was_closed_while_the_clocks_were_behind_stays_until_its_records_expire() {
+    run(1, true, async |cluster| {
+        // Create the table of messages first, so that the catalog does not see the later time.
+        cluster.put(&cluster.stream(), vec![record(0, 0)]).await;
+        cluster.0.set_clocks_ahead(10 * 3_600_000);
+        cluster.0.restart(1).await;
+        cluster.put(&cluster.stream(), vec![record(0, 1)]).await;
+        cluster.0.set_clocks_ahead(0);
+        cluster.reshard(MERGE).await;
+        cluster.0.set_clocks_ahead(25 * 3_600_000);
+        cluster.0.restart(1).await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(cluster.all_data().await, ["1"]);
+        cluster.0.set_clocks_ahead(35 * 3_600_000);
+        cluster.0.restart(1).await;
+        wait_until("the removal", async || cluster.stream().shards.len() == 1).await;
+    });
+}

@@ -122,7 +122,8 @@ impl Stream {
         u64::from(self.retention_hours) * 3_600_000
     }
 
-    /// Returns whether a shard was closed at least one retention before `now_ms`, so that all its records have expired.
+    /// Returns whether a shard was closed at least one retention before `now_ms`. It can still have unexpired records
+    /// if the clocks were behind when it was closed.
     pub fn has_expired(&self, shard: &Shard, now_ms: u64) -> bool {
         shard.closed_ms().is_some_and(|closed_ms| closed_ms.saturating_add(self.retention_ms()) <= now_ms)
     }

@@ -1,6 +1,6 @@
 //! The operations on the definitions of streams and their shards.
 
-use super::request::{Found, Request, action, tag_keys};
+use super::request::{Found, Request, action, failed, tag_keys};
 use stator_aws::pagination;
 use stator_gateway::{ANY_RESOURCE, Keys};
 use stator_kinesis_api::{
@@ -10,6 +10,7 @@ use stator_kinesis_api::{
     names,
     requests::{self, saturating_u32},
 };
+use stator_kinesis_shards::configure_shards;
 use stator_kinesis_state::{
     OPEN_SHARDS_MAX, STREAMS_MAX, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams, parse_shard_id,
 };
@@ -94,7 +95,7 @@ pub(super) async fn list_shards(
     input: ListShardsInput,
 ) -> Result<ListShardsOutput, KinesisError> {
     let query = ShardQuery::new(&request.owner, input)?;
-    query.run(&request.latest(&query.stream_arn).await?.stream, request.messages.age_ms())
+    query.run(&request.latest(&query.stream_arn).await?.stream)
 }
 
 pub(super) async fn set_retention(
@@ -103,7 +104,15 @@ pub(super) async fn set_retention(
     update: fn(u32) -> StreamUpdate,
 ) -> Result<(), KinesisError> {
     let arn = request.stream_arn(input.stream_name, input.stream_arn)?;
-    request.update_arn(&arn, update(saturating_u32(input.retention_period_hours))).await
+    let Found { stream, .. } = request.for_change(&arn, &Keys::default()).await?;
+    let update = update(saturating_u32(input.retention_period_hours));
+    let is_increase = matches!(update, StreamUpdate::IncreaseRetention(_));
+    request.update(&stream, update).await?;
+    // Do this even if the catalog is unchanged, because an earlier attempt may have failed here.
+    if is_increase {
+        configure_shards(request.messages, stream.id, request.deadline()).await.map_err(failed)?;
+    }
+    Ok(())
 }
 
 pub(super) async fn set_mode(request: &Request<'_>, input: UpdateStreamModeInput) -> Result<(), KinesisError> {

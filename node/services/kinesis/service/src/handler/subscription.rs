@@ -21,7 +21,7 @@ use stator_kinesis_api::{
     iterator::Position,
 };
 use stator_kinesis_shards as shards;
-use stator_kinesis_state::{Stream, StreamId, Streams, parse_shard_id};
+use stator_kinesis_state::{Stream, Streams, parse_shard_id};
 use stator_lambda_api::event_stream;
 use stator_messaging::Messages;
 use std::{
@@ -38,6 +38,8 @@ const LIFETIME: Duration = Duration::from_secs(5 * 60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest time between two checks whether another subscription has taken over.
 const TAKEOVER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How far a starting `Timestamp` may be in the future, because the client's clock may be ahead.
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a subscriber gets to read the end of its events at a shutdown or an eviction.
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
@@ -130,7 +132,8 @@ struct Subscription {
     messages: Messages,
     metrics: Arc<Metrics>,
     encoding: Encoding,
-    stream: StreamId,
+    /// The stream as it was when the subscription was authorized.
+    stream: Arc<Stream>,
     consumer_arn: String,
     registration: Registration,
     /// The monotonic time of the last check of `registration`.
@@ -151,7 +154,12 @@ pub(super) async fn subscribe(
     // AWS asks only for permission on the consumer, but a caller must not read a stream that denies it.
     request.call.check_not_denied(request.action, &Found { stream: stream.clone(), consumer: None }, &())?;
     let (shard, number) = (shard_index(&stream, &input.shard_id)?, start.sequence_number.as_deref());
-    let position = resolve(request, &stream, Position::new(shard, &start.r#type, number, start.timestamp)?).await?;
+    let position = Position::new(shard, &start.r#type, number, start.timestamp)?;
+    // A `ContinuationSequenceNumber` cannot carry the time to the next subscription.
+    if position.from_ms > request.now_ms().saturating_add(CLOCK_SKEW_MAX_MS) {
+        return Err(KinesisError::invalid("The Timestamp is in the future. Pass an earlier one, or use LATEST."));
+    }
+    let position = resolve(request, &stream, position).await?;
     end_dry_run(input.dry_run == Some(true))?;
     let (shared, messages) = (request.kinesis.subscriptions.clone(), request.messages);
     let slot = shared.slots.clone().try_acquire_owned().map_err(|_| {
@@ -164,7 +172,7 @@ pub(super) async fn subscribe(
         messages: messages.clone(),
         metrics: request.kinesis.metrics.clone(),
         encoding,
-        stream: stream.id,
+        stream: stream.clone(),
         consumer_arn,
         checked_at: messages.environment.clock.elapsed(),
         position,
@@ -217,6 +225,10 @@ impl Subscription {
         let mut outcome = reply.send(self.frame("initial-response", b"{}".to_vec())?).await;
         while outcome.is_ok() && !self.has_shard_ended && self.now() < end {
             let (event, mut reservation) = self.next_event(memory).await?;
+            // The subscriber's next call is authorized again, and continues after the last event that was sent.
+            if self.have_policies_or_tags_changed()? {
+                break;
+            }
             let frame = self.frame("SubscribeToShardEvent", event.to_json())?;
             drop(event);
             if let Some(Reservation { bytes, .. }) = &mut reservation {
@@ -234,9 +246,18 @@ impl Subscription {
     /// Returns the stream from this node's catalog. Fails if it or the consumer has been deleted.
     fn current_stream(&self) -> Result<Arc<Stream>, KinesisError> {
         match self.messages.tables.catalog().section::<Streams>().consumer_by_arn(&self.consumer_arn) {
-            Some((stream, _)) if stream.id == self.stream => Ok(stream.clone()),
+            Some((stream, _)) if stream.id == self.stream.id => Ok(stream.clone()),
             _ => Err(KinesisError::not_found(&self.consumer_arn)),
         }
+    }
+
+    fn have_policies_or_tags_changed(&self) -> Result<bool, KinesisError> {
+        let (old, new) = (&self.stream, &self.current_stream()?);
+        if Arc::ptr_eq(old, new) {
+            return Ok(false);
+        }
+        let [before, after] = [old, new].map(|stream| stream.consumers.iter().find(|it| it.arn == self.consumer_arn));
+        Ok(old.policy != new.policy || old.tags != new.tags || before != after)
     }
 
     fn frame(&self, name: &str, json: Vec<u8>) -> Result<Bytes, KinesisError> {
