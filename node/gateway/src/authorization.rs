@@ -176,6 +176,16 @@ impl Call<'_> {
         matches!(self.evaluate(action, resource, context), Ok(None))
     }
 
+    /// Like [`is_allowed`](Call::is_allowed), with the caller's current permissions in this node's catalog. This is for
+    /// requests that have waited. Returns `false` if the credential has expired or has been revoked.
+    pub fn is_still_allowed(&self, action: Action<'_>, resource: &impl Resource, context: &dyn Context) -> bool {
+        let Ok(sender) = self.sender().and_then(|old| self.gateway.authenticator.refresh(old)) else { return false };
+        // Use a new call, because the sender of a call can be replaced only once.
+        let call = Call::new(self.gateway, self.id, self.head, self.peer, self.received);
+        call.refreshed_sender.get_or_init(|| Box::new(sender));
+        call.is_allowed(action, resource, context)
+    }
+
     /// Decides an STS action with the role's trust policy, which is `None` if the role does not exist. `caller`
     /// replaces the request's caller. Pass it only for a web identity whose token has been verified.
     ///

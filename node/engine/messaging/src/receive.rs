@@ -78,12 +78,12 @@ impl Messages {
         self.receive_if(entity, options, || true).await
     }
 
-    /// Like [`receive`](Self::receive), but after a wait it claims deliveries only while `has_memory` returns `true`.
+    /// Like [`receive`](Self::receive), but after a wait it claims deliveries only while `may_claim` returns `true`.
     pub async fn receive_if(
         &self,
         entity: EntityId,
         options: ReceiveOptions,
-        has_memory: impl Fn() -> bool,
+        may_claim: impl Fn() -> bool,
     ) -> Result<Vec<Stored>, MessagesError> {
         let clock = &self.environment.clock;
         let until = clock.elapsed() + options.wait;
@@ -96,7 +96,7 @@ impl Messages {
         while let wait_ms @ 1.. = left().min(RECORD_WAIT_MAX).as_millis() as u64 {
             let deadline = self.deadline(RECORD_WAIT_MAX + options.request_timeout);
             if self.ask(entity, WaitForMessage { entity, wait_ms }, deadline).await? {
-                let deliveries = if has_memory() { self.receive_now(entity, options).await? } else { Vec::new() };
+                let deliveries = if may_claim() { self.receive_now(entity, options).await? } else { Vec::new() };
                 if !deliveries.is_empty() {
                     return Ok(deliveries);
                 }

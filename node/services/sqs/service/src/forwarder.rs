@@ -1,6 +1,6 @@
 //! Moves messages from one queue to another, exactly once: dead letters, and the messages of a redrive.
 
-use crate::{entity, metrics::MoveMetrics};
+use crate::{entity, metrics::MoveMetrics, move_tasks::MoveTasks};
 use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_environment::BoxFuture;
@@ -98,13 +98,19 @@ impl Forwarder {
             Arrival::DeadLetter(_) => _ = self.metrics.dead_letters.inc_by(count),
             Arrival::Redrive => _ = self.metrics.redriven_messages.inc_by(count),
             Arrival::Return => {
-                let (queue, destination) = (&queue.name, &route.destination);
                 tracing::warn!(
-                    queue,
-                    destination,
+                    queue = queue.name,
+                    destination = route.destination,
                     count,
                     "messages stay in their queue, as their destination was deleted or no longer allows them"
                 );
+                // Do this before the batch is settled, because the task waits for that and would then complete.
+                if route.dead_letter.is_none()
+                    && count > 0
+                    && let Err(error) = MoveTasks::subtract_returned(&self.messages, queue, count).await
+                {
+                    tracing::warn!(queue = queue.name, count, %error, "a redrive may count returned messages as moved");
+                }
             }
         }
         Ok(())

@@ -99,6 +99,21 @@ impl MoveTasks {
         Ok(MoveTasks { version: state.header.state_version, ..stored.unwrap_or_default() })
     }
 
+    /// Subtracts messages that have returned to `queue` from the count of their task. That is the newest task that has
+    /// moved any, because a task redirects nothing while earlier messages wait for their destination.
+    pub async fn subtract_returned(messages: &Messages, queue: &Queue, count: u64) -> Result<(), MessagesError> {
+        let by = messages.deadline(REQUEST_TIMEOUT);
+        for _ in 0..COMMIT_ATTEMPTS_MAX {
+            let mut tasks = MoveTasks::read(messages, queue, by).await?;
+            let Some(task) = tasks.all.iter_mut().find(|task| task.moved > 0) else { return Ok(()) };
+            task.moved = task.moved.saturating_sub(count);
+            if tasks.commit(messages, queue, (Vec::new(), None), by).await? {
+                return Ok(());
+            }
+        }
+        Err(Refusal::Conflict.into())
+    }
+
     /// Stores the tasks together with the settlement of the last timer and the delay of the next. Returns `false` if
     /// the tasks have changed since they were read, or the timer was claimed again.
     pub async fn commit(

@@ -1,7 +1,7 @@
 //! The operations on messages. Each sends one command to the queue's partition, and uses this node's copy of the
 //! catalog unless that leads to a failure.
 
-use super::request::{Found, Request, failed};
+use super::request::{Found, QueueResource, Request, failed};
 use crate::entity::{self, SEND_ATTEMPTS_MAX};
 use futures::FutureExt;
 use stator_aws::{Error, model::ToJson};
@@ -19,6 +19,7 @@ use stator_sqs_api::{
 };
 use stator_sqs_state::{MESSAGE_BYTES_MAX, Queue, Queues};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The time after which a long poll notices that its client has closed the connection.
 const CLOSE_DETECTION: Duration = Duration::from_millis(100);
@@ -170,6 +171,9 @@ impl Request<'_> {
                 Some(deliveries) => break deliveries,
                 None => queue = self.cached_queue(name).await?.queue,
             }
+            if self.is_access_revoked(&queue) {
+                break Vec::new();
+            }
         };
         self.sqs.metrics.received_messages.inc_by(deliveries.len() as u64);
         let messages = self.to_wire(&queue, &deliveries, &parameters.selection)?;
@@ -178,12 +182,27 @@ impl Request<'_> {
         Ok(json)
     }
 
-    /// Receives messages. A long poll also ends when its client has gone or the node shuts down, and it returns `None`
-    /// when its queue is deleted.
+    /// Returns whether this node's current catalog denies the request.
+    fn is_access_revoked(&self, queue: &Queue) -> bool {
+        let catalog = self.messages.tables.catalog();
+        let current = catalog.section::<Queues>().with_entity(queue.entity).map_or(queue, |current| current.as_ref());
+        !self.call.is_still_allowed(self.action, &QueueResource::of(current), &())
+    }
+
+    /// Receives messages. A long poll also ends when its client has gone or has lost its permission, or the node shuts
+    /// down. It returns `None` when its queue is deleted.
     async fn poll(&self, queue: &Queue, options: ReceiveOptions) -> Result<Option<Vec<Stored>>, MessagesError> {
-        let has_memory = || wait_for_end_of_overdraft(self.call).now_or_never().is_some();
+        let revoked = Notify::new();
+        let may_claim = || {
+            if self.is_access_revoked(queue) {
+                // End the poll, because the queue's other polls wait behind it. No claim is in flight at this point.
+                revoked.notify_one();
+                return false;
+            }
+            wait_for_end_of_overdraft(self.call).now_or_never().is_some()
+        };
         let (receiving, clock) =
-            (self.messages.receive_if(queue.entity, options, has_memory), &self.messages.environment.clock);
+            (self.messages.receive_if(queue.entity, options, may_claim), &self.messages.environment.clock);
         if options.wait.is_zero() {
             return receiving.await.map(Some);
         }
@@ -192,6 +211,7 @@ impl Request<'_> {
         let deliveries = tokio::select! {
             biased;
             deliveries = receiving => deliveries?,
+            () = revoked.notified() => Vec::new(),
             () = self.call.client_closed() => Vec::new(),
             () = self.sqs.settings.shutdown.cancelled() => Vec::new(),
             true = self.messages.tables.wait_until_catalog(&is_deleted, deadline) => return Ok(None),

@@ -248,3 +248,19 @@ fn redrive_can_be_started_and_cancelled_while_the_quota_refuses_clients() {
         wait_for_status(api, "q", "CANCELLED").await;
     });
 }
+
+#[test]
+fn redrive_whose_destination_is_deleted_fails_and_does_not_count_returned_messages() {
+    simulate(1, async {
+        let nodes = start(1).await;
+        let api = nodes.services(1);
+        create_pair(api, ("q", "dead"), 2).await;
+        set_bytes_max(api, "dead", 0).await;
+        api.call("StartMessageMoveTask", "", json!({ "SourceArn": arn("q"), "DestinationArn": arn("dead") })).await;
+        sleep(Duration::from_secs(5)).await;
+        assert!(api.peek("q").await.is_empty());
+        api.call("DeleteQueue", "dead", json!({})).await;
+        assert_eq!(wait_for_status(api, "q", "FAILED").await["ApproximateNumberOfMessagesMoved"], 0);
+        api.wait_for_depth("q", 2).await;
+    });
+}
