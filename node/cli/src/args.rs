@@ -160,6 +160,8 @@ pub enum Command {
         target: Target,
     },
     /// Send the object events of buckets to functions, queues, topics and EventBridge
+    #[command(after_help = "Unlike `stator status`, these commands need a Stator access key even with --data. Set \
+                            AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. `stator dev` accepts any key.")]
     Buckets {
         #[command(subcommand)]
         command: crate::commands::buckets::BucketsCommand,

@@ -215,18 +215,19 @@ fn store_settings(bucket: &str, url: &str) -> String {
     let target = bucket.to_ascii_uppercase().replace(['.', '-'], "_");
     format!(
         r#"The URL contains the token, and is shown only once. The store must be able to reach its host.
+If that host is one node of a cluster, replace it with a load balancer in front of all nodes.
 
   {url}
 
 SeaweedFS: write this to the filer's notification.toml, and restart the filer. For a further bucket, append
-&BUCKET=TOKEN to the endpoint, and add its path.
+&BUCKET=TOKEN to the endpoint, and add its path. SeaweedFS 4.18 does not retry: a failed request loses its event, and
+the filer logs the URL with its token. To catch up after outages, use `stator buckets poll` instead.
 
   [notification.webhook]
   enabled = true
   endpoint = "{url}"
   path_prefixes = ["/buckets/{bucket}/"]
   workers = 1
-  max_retries = 10
 
 MinIO: restart the server with these variables, and then run the command.
 

@@ -4,6 +4,7 @@ use super::connection::{any_channel, call_failed};
 use crate::{args::AnyTarget, output};
 use clap::{Args, ValueEnum};
 use stator_admin::client::REPLY_BYTES_MAX;
+use stator_admin_common::text;
 use stator_proto::usage::{GetUsageRequest, Period, usage_client::UsageClient};
 use stator_server::{error::ServerError, settings::time::timestamp_ms};
 use stator_usage_service::render::{Output, as_json, print};
@@ -20,7 +21,7 @@ pub struct UsageArgs {
     /// Start of the time range: a date in UTC, a timestamp, or a time ago such as 7d
     #[arg(long, value_name = "TIME", value_parser = time_ms)]
     since: Option<u64>,
-    /// End of the time range, which is excluded [default: now]
+    /// End of the time range, exclusive: 2026-04-01 ends with March 31 [default: now]
     #[arg(long, value_name = "TIME", value_parser = time_ms, requires = "since")]
     until: Option<u64>,
     /// Show each day or hour separately
@@ -61,7 +62,7 @@ pub async fn run(arguments: UsageArgs) -> Result<(), ServerError> {
         Some(By::Hour) => Period::Hour,
     };
     let (since_ms, until_ms) = month.map_or((since, until), |(start, end)| (Some(start), Some(end)));
-    let request = GetUsageRequest { since_ms, until_ms, by: by.into(), name: name.unwrap_or_default() };
+    let request = GetUsageRequest { since_ms, until_ms, by: by.into(), name: name.clone().unwrap_or_default() };
     let mut client = UsageClient::new(any_channel(&target).await?).max_decoding_message_size(REPLY_BYTES_MAX);
     let reply = client.get_usage(request).await.map_err(call_failed)?.into_inner();
     for node in &reply.unresponsive_nodes {
@@ -72,6 +73,9 @@ pub async fn run(arguments: UsageArgs) -> Result<(), ServerError> {
     }
     if json {
         output::line(&as_json(&reply).to_string());
+    } else if let Some(name) = name.filter(|_| reply.rows.is_empty()) {
+        let (since, until) = (text::date(reply.since_ms), text::date(reply.until_ms));
+        output::line(&format!("no name matches {name:?} in the usage from {since} until {until}"));
     } else {
         print(&Output { line: output::line, table: output::table }, &reply, by);
     }
@@ -81,7 +85,6 @@ pub async fn run(arguments: UsageArgs) -> Result<(), ServerError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_admin_common::text;
 
     #[test]
     fn month_ends_at_the_start_of_the_next_one() {

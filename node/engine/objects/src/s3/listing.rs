@@ -59,8 +59,13 @@ impl S3Objects {
             })?;
             // Callers paginate by the last key. With unsorted keys, they would miss objects or never finish.
             let keys = after.into_iter().chain(objects.iter().map(|object| object.key.as_str()));
-            if !keys.is_sorted_by(|a, b| a < b) || objects.iter().any(|object| !object.key.starts_with(prefix)) {
-                return Err(list_error("the server returned keys out of order or outside the requested prefix"));
+            if let Some((key, next_key)) = keys.clone().zip(keys.skip(1)).find(|(key, next_key)| key >= next_key) {
+                // The error omits the keys, because it reaches users without permission to list the bucket.
+                tracing::warn!(location = %self.name_of(prefix), ?key, ?next_key, "the store listed keys out of order");
+                return Err(list_error("the server returned keys out of order; see the log for the two keys"));
+            }
+            if objects.iter().any(|object| !object.key.starts_with(prefix)) {
+                return Err(list_error("the server returned keys outside the requested prefix"));
             }
             return Ok(objects);
         }

@@ -121,6 +121,19 @@ fn renamed_file_in_seaweedfs_is_removed_and_created() {
 }
 
 #[test]
+fn update_of_an_empty_file_in_seaweedfs_is_a_put_unless_only_its_metadata_changes() {
+    let entry = |mode: u32, tags: Value| json!({"name": "a", "attributes": {"file_mode": mode}, "extended": tags});
+    let events = |new: Value| {
+        let message = json!({"old_entry": entry(0o660, json!({})), "new_entry": new});
+        webhook::parse(json!({"key": "/buckets/pics/a", "message": message}).to_string().as_bytes())
+    };
+    let put = ObjectEvent::new("pics", "a", EventType::Put, Some((0, String::new())));
+    assert_eq!(events(entry(0o660, json!({}))), Ok(vec![put]));
+    assert_eq!(events(entry(0o660, json!({"X-Amz-Tagging-a": "Yg=="}))), Ok(vec![]));
+    assert_eq!(events(entry(0o600, json!({}))), Ok(vec![]));
+}
+
+#[test]
 fn record_has_the_encoded_key_and_the_sequencer_of_its_store_or_its_message() {
     let object = |name| {
         let record = recorded(name)[0].record(&Owner::new("us-east-1", "000000000000"), "id", (255, 0));

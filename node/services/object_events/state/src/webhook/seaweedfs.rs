@@ -19,7 +19,7 @@ pub(super) struct Change {
     new_parent_path: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(default)]
 struct Entry {
     name: String,
@@ -42,6 +42,9 @@ struct Attributes {
     file_size: u64,
     mtime: i64,
     md5: String,
+    /// Attributes that are independent of the content, such as the file's mode.
+    #[serde(flatten)]
+    other: BTreeMap<String, serde_json::Value>,
 }
 
 impl Change {
@@ -52,9 +55,11 @@ impl Change {
         let new_path = new_path.as_deref().unwrap_or(path);
         match (self.old_entry, self.new_entry) {
             (Some(old), Some(new)) if new_path == path => {
-                // Only the tags or other metadata have changed.
-                let is_same = old.chunks == new.chunks && old.attributes == new.attributes;
-                Vec::from_iter(new.event(path, true).filter(|_| !is_same))
+                // Two puts of an empty object in one second give equal entries. A change of tags never does, because
+                // SeaweedFS sends no event if they stay the same.
+                let is_repeated_put = new.attributes.file_size == 0 && old == new;
+                let is_write = is_repeated_put || old.content() != new.content();
+                Vec::from_iter(new.event(path, true).filter(|_| is_write))
             }
             (old, new) => {
                 let removal = old.and_then(|old| old.event(path, false));
@@ -65,6 +70,11 @@ impl Change {
 }
 
 impl Entry {
+    /// Returns the fields that stay the same when only tags or other metadata change.
+    fn content(&self) -> (&[Chunk], u64, i64, &str) {
+        (&self.chunks, self.attributes.file_size, self.attributes.mtime, &self.attributes.md5)
+    }
+
     fn text(&self, name: &str) -> Option<String> {
         String::from_utf8(STANDARD.decode(self.extended.get(name)?.as_ref()?).ok()?).ok()
     }
