@@ -33,13 +33,10 @@ struct InFlight<T> {
     entry: EntryNumber,
 }
 
-/// The keys and bytes that one Raft entry added to the leader's unapplied changes, for removal once the entry is
-/// applied.
+/// The size of the unapplied changes in one Raft entry.
 #[derive(Debug)]
 struct EntryContents {
     entry: EntryNumber,
-    rows: Vec<Bytes>,
-    ids: Vec<(Timestamp, CommandId)>,
     bytes: usize,
 }
 
@@ -138,12 +135,11 @@ impl Overlay {
         );
         (self.last_entry, self.last_number, self.last_timestamp) = (entry, entry, timestamp);
         if self.entries.back().is_none_or(|last| last.entry != entry) {
-            self.entries.push_back(EntryContents { entry, rows: Vec::new(), ids: Vec::new(), bytes: 0 });
+            self.entries.push_back(EntryContents { entry, bytes: 0 });
         }
         let contents = self.entries.back_mut().expect("the current entry was pushed above");
         for write in effects.items.iter().flat_map(|item| &item.rows).chain(&effects.rows) {
             self.rows.insert(write.key.clone(), InFlight { value: write.value.clone(), entry });
-            contents.rows.push(write.key.clone());
         }
         for change in &effects.parts {
             self.parts.add(entry, change);
@@ -151,7 +147,6 @@ impl Overlay {
         if let Some(dedup) = &effects.dedup_record {
             let key = (dedup.start_ts, dedup.id);
             self.dedup.insert(key, InFlight { value: dedup.outcome.clone(), entry });
-            contents.ids.push(key);
         }
         match &effects.state {
             Some(StateChange::Describe(table)) => {
@@ -174,16 +169,11 @@ impl Overlay {
         debug_assert!(entry <= self.last_entry, "an entry was applied that was never added to this overlay");
         self.applied_entry = self.applied_entry.max(entry);
         while let Some(contents) = self.entries.pop_front_if(|contents| contents.entry <= entry) {
-            for key in contents.rows {
-                if self.rows.get(&key).is_some_and(|row| row.entry <= entry) {
-                    self.rows.remove(&key);
-                }
-            }
-            for key in contents.ids {
-                self.dedup.remove(&key);
-            }
             self.bytes -= contents.bytes;
         }
+        // Only a few entries are in flight, so one pass is faster than a search for each key.
+        self.rows.retain(|_, row| row.entry > entry);
+        self.dedup.retain(|_, outcome| outcome.entry > entry);
         self.description.take_if(|description| description.entry <= entry);
         self.closed.take_if(|closed| *closed <= entry);
         self.low_water_mark_ms.take_if(|mark| mark.entry <= entry);
