@@ -20,7 +20,11 @@ use stator_item::{TableId, Token};
 use stator_jobs::{Consumer, PartitionLeader};
 use stator_messages::{DueEntry, DueIndex, EntityId};
 use stator_replica::{DueIndexes, ReplicaMessages};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// The most entries that one scan of an index reads.
@@ -55,6 +59,10 @@ pub(crate) struct Dispatcher {
 /// For each token whose due entries all belong to entities without room: the first entity, and the time of the scan.
 type Blocked = BTreeMap<Token, (EntityId, Duration)>;
 
+/// For each token, a reference that its tasks hold until their claims are answered. Until then their entries are
+/// still due, so every round would scan them again.
+type Claiming = BTreeMap<Token, Weak<()>>;
+
 impl Dispatcher {
     pub fn new(
         messages: Messages,
@@ -81,7 +89,7 @@ impl Dispatcher {
 
     async fn dispatch(self: &Arc<Self>, replica: &ReplicaMessages, indexes: &DueIndexes) -> Result<(), Refusal> {
         let (environment, mut progress) = (&self.messages.environment, self.progress.subscribe());
-        let (mut blocked, mut rounds) = (Blocked::new(), 0_usize);
+        let (mut blocked, mut claiming, mut rounds) = (Blocked::new(), Claiming::new(), 0_usize);
         loop {
             progress.borrow_and_update();
             let (now_ms, now) = (environment.clock.wall_ms(), environment.clock.elapsed());
@@ -91,15 +99,19 @@ impl Dispatcher {
             let first = rounds % due.len().max(1);
             due.rotate_left(first);
             blocked.retain(|_, (_, at)| now < *at + RESCAN_INTERVAL);
+            claiming.retain(|_, claims| claims.strong_count() > 0);
             for &(token, index) in &due {
                 match index {
                     DueIndex::Cleanup => self.start_cleanup(replica, indexes, token).await?,
+                    DueIndex::Deliveries(_) if claiming.contains_key(&token) => {}
                     DueIndex::Deliveries(_) if blocked.get(&token).is_some_and(|(first, _)| !self.has_room(*first)) => {
                     }
                     DueIndex::Deliveries(_) => {
                         let entries = indexes.scan(token, index, SCAN_ENTRIES_MAX).await?;
+                        let claims = Arc::new(());
+                        claiming.insert(token, Arc::downgrade(&claims));
                         blocked.remove(&token);
-                        blocked.extend(self.start_pushes(entries).map(|entity| (token, (entity, now))));
+                        blocked.extend(self.start_pushes(entries, claims).map(|entity| (token, (entity, now))));
                         // A scan in memory does not yield, and a round may have thousands.
                         tokio::task::yield_now().await;
                     }
@@ -125,7 +137,7 @@ impl Dispatcher {
     }
 
     /// Starts a task for each entry that gets a slot. Returns the first entity if none of them has room left.
-    fn start_pushes(self: &Arc<Self>, entries: Vec<DueEntry>) -> Option<EntityId> {
+    fn start_pushes(self: &Arc<Self>, entries: Vec<DueEntry>, claims: Arc<()>) -> Option<EntityId> {
         let mut entities: Vec<EntityId> = entries.iter().map(|entry| entry.entity).collect();
         entities.dedup();
         for DueEntry { due_ms, entity, subject } in entries {
@@ -135,7 +147,7 @@ impl Dispatcher {
             let (key, batch) = (handler.service.concurrency_key(entity), (entity, candidate));
             if handler.slots.lock().take(key, &batch) {
                 let slot = Slot { dispatcher: self.clone(), key, batch };
-                let task = push::run(slot, handler.service.clone(), due_ms);
+                let task = push::run(slot, handler.service.clone(), due_ms, claims.clone());
                 self.messages.environment.tasks.spawn("push", Box::pin(task));
             }
         }

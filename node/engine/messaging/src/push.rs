@@ -17,23 +17,24 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most attempts to store the settlements. If all fail, the batch is pushed again.
 const SETTLE_ATTEMPTS_MAX: u32 = 8;
 
-/// Pushes the batch of `slot`, whose entry was due at `due_ms`.
-pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64) {
+/// Pushes the batch of `slot`, whose entry was due at `due_ms`. Drops `claiming` once the claim is answered.
+pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64, claiming: Arc<()>) {
     let (dispatcher, kind) = (&slot.dispatcher, handler.kind());
     let (messages, (entity, candidate)) = (&dispatcher.messages, slot.batch.clone());
     let (count_max, bytes_max, age_ms) = (kind.batch_count_max, kind.batch_bytes_max, messages.age_ms());
     let claim =
         Claim { mode: Mode::Push, candidates: vec![candidate], count_max, bytes_max, timeout_ms: CLAIM_TIMEOUT_MS };
-    let deliveries =
-        match messages.ask(entity, Receive { entity, claim, age_ms }, messages.deadline(REQUEST_TIMEOUT)).await {
-            Ok(received) if received.had_candidates => received.deliveries,
-            // The entity is deleted, or its partition is unavailable. Pause, because the entry is still due.
-            Ok(_) | Err(_) => return messages.environment.sleep(retry_delay(1)).await,
-        };
+    let received = messages.ask(entity, Receive { entity, claim, age_ms }, messages.deadline(REQUEST_TIMEOUT)).await;
+    drop(claiming);
+    dispatcher.progress.send_replace(());
+    let deliveries = match received {
+        Ok(received) if received.had_candidates => received.deliveries,
+        // The entity is deleted, or its partition is unavailable. Pause, because the entry is still due.
+        Ok(_) | Err(_) => return messages.environment.sleep(retry_delay(1)).await,
+    };
     if deliveries.is_empty() {
         return;
     }
-    dispatcher.progress.send_replace(());
     let (label, delay_ms) =
         (KindLabel { kind: kind.name }, messages.environment.clock.wall_ms().saturating_sub(due_ms));
     dispatcher.metrics.pushed.get_or_create(&label).inc_by(deliveries.len() as u64);

@@ -3,24 +3,22 @@
 
 mod bounds;
 mod receive;
+mod reservations;
 mod scan;
 mod waiters;
 
 use crate::{Replica, request::Request, shared::Shared};
 use bounds::BoundsMap;
 use parking_lot::Mutex;
+use reservations::Reservations;
 use stator_commands::{Command, Refusal, Reply, messages::InspectEntity};
 use stator_consensus::Leadership;
 use stator_environment::Clock;
 use stator_item::{TableId, Token};
-use stator_messages::{Candidate, DueEntry, DueIndex, EntityId, KeySpace, Mode, Reader, Write};
+use stator_messages::{DueEntry, DueIndex, EntityId, KeySpace, Mode, Reader, Write};
 use stator_partition::{Attempt, resize};
 use stator_rows::{FamilyKind, ReadError, RowChange, RowWrites};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 use waiters::Waiters;
 
@@ -36,7 +34,7 @@ pub const QUOTA_RESERVE_DIVISOR: u64 = 10;
 pub(crate) struct MessageState {
     bounds: Mutex<BoundsMap>,
     /// The candidates of the claims that are not applied yet.
-    reserved: Mutex<BTreeMap<EntityId, BTreeSet<Candidate>>>,
+    reservations: Mutex<BTreeMap<EntityId, Reservations>>,
     /// The long polls for pulled deliveries.
     receivers: Waiters,
     /// The long polls for records.

@@ -11,9 +11,6 @@ use stator_messages::{BATCH_MAX, Candidate, DueIndex, EntityId, Mode};
 use stator_partition::Attempt;
 use std::{sync::Arc, time::Duration};
 
-/// The most entries that a receiver scans. If other receivers are claiming all of them, it tries again later.
-const SCAN_ENTRIES_MAX: usize = 4_096;
-
 /// Chooses candidates if the command has none, claims them, and reads the claimed messages.
 pub(super) async fn receive(
     replica: &Replica,
@@ -69,30 +66,35 @@ struct Reservation<'a> {
 impl Reservation<'_> {
     /// Reserves the first due candidates that are free. Returns whether any were due, free or not.
     async fn choose(&mut self, receive: &Receive, deadline: Duration) -> Result<bool, Refusal> {
-        let (all_reserved, entity) = (&self.shared.due.messages.reserved, self.entity);
+        let (all, entity) = (&self.shared.due.messages.reservations, self.entity);
         let count = (receive.claim.count_max as usize).min(BATCH_MAX);
-        let scan_count = count + all_reserved.lock().get(&entity).map_or(0, |reserved| reserved.len());
+        let scan_count = {
+            let mut all = all.lock();
+            let reservations = all.entry(entity).or_default();
+            let Some(scan_count) = reservations.scan_count(count) else {
+                self.candidates = reservations.reserve(count);
+                return Ok(true);
+            };
+            scan_count
+        };
         let key = (entity.token, DueIndex::Deliveries(receive.claim.mode));
-        let mut entries = scan::due(self.shared, key, scan_count.min(SCAN_ENTRIES_MAX), deadline).await?;
+        let mut entries = scan::due(self.shared, key, scan_count, deadline).await?;
         entries.retain(|entry| entry.entity == entity);
-        if entries.is_empty() {
-            return Ok(false);
-        }
-        let mut all_reserved = all_reserved.lock();
-        let reserved = all_reserved.entry(entity).or_default();
-        let due = entries.into_iter().filter_map(|entry| entry.subject.into_candidate());
-        self.candidates = due.filter(|candidate| reserved.insert(candidate.clone())).take(count).collect();
-        Ok(true)
+        let (has_due, mut all) = (!entries.is_empty(), all.lock());
+        let reservations = all.entry(entity).or_default();
+        reservations.refill(entries.into_iter().filter_map(|entry| entry.subject.into_candidate()));
+        self.candidates = reservations.reserve(count);
+        Ok(has_due)
     }
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut all_reserved = self.shared.due.messages.reserved.lock();
-        let Some(reserved) = all_reserved.get_mut(&self.entity) else { return };
-        self.candidates.iter().for_each(|candidate| _ = reserved.remove(candidate));
-        if reserved.is_empty() {
-            all_reserved.remove(&self.entity);
+        let mut all = self.shared.due.messages.reservations.lock();
+        let Some(reservations) = all.get_mut(&self.entity) else { return };
+        reservations.release(&self.candidates);
+        if reservations.is_empty() {
+            all.remove(&self.entity);
         }
     }
 }
