@@ -34,6 +34,8 @@ const SERVICE_PRINCIPAL: &str = "sns.amazonaws.com";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest body that is offered to a target. No queue or function accepts as much.
 const BODY_BYTES_MAX: usize = 3 << 20;
+/// The most notifications that are signed for one send. Those after a refusal must be signed again for the next.
+const SIGNATURES_MAX: usize = 16;
 /// The age from which a topic with a large backlog gives up failed deliveries. Healthy subscribers have none so old.
 const BACKLOG_AGE_MIN: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 3_600 });
 
@@ -123,7 +125,7 @@ impl Deliverer {
         Some(self.settle(batch, (&recipient, route), sent).await)
     }
 
-    /// Sends a batch to a queue or a function, in the name of the topic. The results end after the first refusals.
+    /// Sends the first deliveries of a batch to a queue or a function, in the name of the topic.
     async fn send(
         &self,
         batch: &Batch,
@@ -135,7 +137,8 @@ impl Deliverer {
         let unavailable = |reason: &str| SendError::Unavailable(reason.to_owned());
         let numbers: Vec<u64> = batch.deliveries.iter().map(|stored| stored.delivery.message).collect();
         let render = move |recipient: &Recipient| -> Vec<_> {
-            let numbered = payloads.into_iter().zip(numbers);
+            let count_max = if recipient.is_raw() { usize::MAX } else { SIGNATURES_MAX };
+            let numbered = payloads.into_iter().zip(numbers).take(count_max);
             numbered.map(|(payload, number)| recipient.envelope(payload, number, destination)).collect()
         };
         let rendered = self.render(recipient, render).await.ok_or_else(|| unavailable("the node is stopping"))?;

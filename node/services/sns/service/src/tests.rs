@@ -406,3 +406,22 @@ fn body_filter_passes_valid_json_that_cannot_be_parsed() {
         assert_eq!(cluster.queues.bodies("a", 3).await, &bodies[1..]);
     });
 }
+
+#[test]
+fn large_batch_of_signed_notifications_arrives_in_parts_and_in_order() {
+    simulate(1, async {
+        let cluster = Cluster::start(1).await;
+        let (api, queues) = (cluster.api(1), &cluster.queues);
+        let subscription = api.subscribe("sqs", &arn("sqs", "a")).await;
+        api.set(&subscription, "RawMessageDelivery", "false").await;
+        queues.errors.lock().insert(arn("sqs", "a"), SendError::Unavailable("full".into()));
+        for number in 0..40 {
+            api.publish(&format!("text {number}.")).await;
+        }
+        *queues.reply_delay.lock() = Duration::from_secs(1);
+        queues.errors.lock().clear();
+        assert_eq!(queues.bodies("a", 1).await.len(), 16);
+        let bodies = queues.bodies("a", 40).await;
+        assert!(bodies.iter().enumerate().all(|(number, body)| body.contains(&format!("text {number}."))));
+    });
+}
