@@ -128,9 +128,9 @@ impl KeySpace {
         (key(times_ms.start()), prefix_bounds(key(times_ms.end())).1)
     }
 
-    /// Returns the key range of the entities of `first`'s token and kind, from `first` on.
-    pub(crate) fn kind_bounds(self, first: EntityId) -> Bounds {
-        let (_, end) = prefix_bounds(self.key(first.token, &[&[section::ENTITY, first.kind()]]));
+    /// Returns the key range of the entities of `first`'s token, from `first` to the end of `last_kind`.
+    pub(crate) fn kind_bounds(self, first: EntityId, last_kind: u8) -> Bounds {
+        let (_, end) = prefix_bounds(self.key(first.token, &[&[section::ENTITY, last_kind]]));
         (self.of(first).key(&[], &[]), end)
     }
 

@@ -71,34 +71,55 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// Returns the first entity of `from`'s kind that is not before `from`, and whose token is at most `last`.
-    pub fn first_entity(self, mut from: EntityId, last: Token) -> Result<Option<(EntityId, Header)>, ReadError> {
-        while let Some(token) = self.first_token(from.token..=last)? {
-            if token != from.token {
-                from = EntityId::new(from.kind(), token, 0);
-            }
-            let mut found = None;
-            // Only markers can precede a header, because they outlive their entity.
-            self.scan(&self.space.kind_bounds(from), |key, row| {
-                let (entity, is_header) = self.space.parse_entity_key(key).ok_or_else(malformed_key)?;
-                found = is_header.then(|| decode(row)).transpose()?.map(|header| (entity, header));
-                Ok(if is_header { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-            })?;
+    /// Returns the first entity of one of `kinds` that is not before `from`, and whose token is at most `last`.
+    /// Entities are ordered by token and id, and `kinds` must be sorted.
+    pub fn first_entity(
+        self,
+        kinds: &[u8],
+        from: EntityId,
+        last: Token,
+    ) -> Result<Option<(EntityId, Header)>, ReadError> {
+        let mut first = from.token;
+        while let Some(token) = self.first_token(first..=last)? {
+            let found =
+                self.first_in_token(kinds, if token == from.token { from } else { EntityId { token, id: 0 } })?;
             if found.is_some() || token >= last {
                 return Ok(found);
             }
-            from = EntityId::new(from.kind(), Token(token.0 + 1), 0);
+            first = Token(token.0 + 1);
         }
         Ok(None)
     }
 
+    /// Seeks once, and once more for each other kind that it meets.
+    fn first_in_token(self, kinds: &[u8], from: EntityId) -> Result<Option<(EntityId, Header)>, ReadError> {
+        let (mut kind_min, mut found) = (Some(from.kind()), None);
+        while let Some(kind) = kind_min.take().and_then(|min| kinds.iter().find(|kind| **kind >= min)) {
+            let start = if *kind == from.kind() { from } else { EntityId::new(*kind, from.token, 0) };
+            self.scan(&self.space.kind_bounds(start, *kinds.last().unwrap_or(kind)), |key, row| {
+                match self.space.parse_entity_key(key).ok_or_else(malformed_key)? {
+                    (entity, _) if !kinds.contains(&entity.kind()) => kind_min = Some(entity.kind()),
+                    (entity, true) => found = Some((entity, decode(row)?)),
+                    // Only markers can precede a header, because they outlive their entity.
+                    (_, false) => return Ok(ControlFlow::Continue(())),
+                }
+                Ok(ControlFlow::Break(()))
+            })?;
+        }
+        Ok(found)
+    }
+
     /// Like [`first_entity`](Reader::first_entity), but starts after `previous`.
-    pub fn next_entity(self, previous: EntityId, last: Token) -> Result<Option<(EntityId, Header)>, ReadError> {
-        let next = EntityId { id: previous.id.wrapping_add(1), ..previous };
-        match next.kind() == previous.kind() {
-            true => self.first_entity(next, last),
-            false if previous.token >= last => Ok(None),
-            false => self.first_entity(EntityId::new(previous.kind(), Token(previous.token.0 + 1), 0), last),
+    pub fn next_entity(
+        self,
+        kinds: &[u8],
+        previous: EntityId,
+        last: Token,
+    ) -> Result<Option<(EntityId, Header)>, ReadError> {
+        match previous.id.checked_add(1) {
+            Some(id) => self.first_entity(kinds, EntityId { id, ..previous }, last),
+            None if previous.token >= last => Ok(None),
+            None => self.first_entity(kinds, EntityId { token: Token(previous.token.0 + 1), id: 0 }, last),
         }
     }
 

@@ -175,10 +175,10 @@ impl Read for ReadEntity {
 
 impl Read for ListEntities {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        let last = state.progress.tokens.last;
+        let (kinds, last) = ([self.from.kind()], state.progress.tokens.last);
         read((state, rows), self.from.token, |reader| {
             let (mut entities, mut bytes) = (Vec::new(), 0);
-            let mut next = reader.first_entity(self.from, last)?;
+            let mut next = reader.first_entity(&kinds, self.from, last)?;
             for _ in 0..(self.count_max as usize).clamp(1, BATCH_MAX) {
                 let Some((entity, header)) = next.take_if(|_| bytes < REPLY_BYTES_MAX) else { break };
                 if header.deleted_ms.is_none() {
@@ -186,7 +186,7 @@ impl Read for ListEntities {
                     bytes += found.states.iter().flatten().map(|state| state.len() as u64).sum::<u64>();
                     entities.push(found);
                 }
-                next = reader.next_entity(entity, last)?;
+                next = reader.next_entity(&kinds, entity, last)?;
             }
             let next_partition = || Some(EntityId::new(self.from.kind(), Token(last.0.checked_add(1)?), 0));
             Ok(Reply::Entities(EntityPage { entities, next: next.map(|(entity, _)| entity).or_else(next_partition) }))

@@ -30,30 +30,29 @@ struct Visited {
 pub(crate) async fn run(dispatcher: &Dispatcher, replica: &Replica) {
     let (messages, published) = (&dispatcher.messages, dispatcher.statuses.of_partition(replica.description().id));
     loop {
-        let mut statuses = Vec::new();
-        for handler in dispatcher.handlers.values().filter(|handler| handler.service.kind().is_in_catalog) {
-            match sweep(messages, &*handler.service, replica).await {
-                Ok(mut found) => statuses.append(&mut found),
-                Err(refusal) => tracing::debug!(%refusal, "cannot read the entities of a partition; will retry"),
-            }
-        }
+        let statuses = sweep(dispatcher, replica).await.unwrap_or_else(|refusal| {
+            tracing::debug!(%refusal, "cannot read the entities of a partition; will retry");
+            Vec::new()
+        });
         published.set(statuses, messages.environment.clock.wall_ms());
         messages.environment.sleep(INTERVAL).await;
     }
 }
 
-async fn sweep(
-    messages: &Messages,
-    handler: &dyn EntityHandler,
-    replica: &Replica,
-) -> Result<Vec<EntityStatus>, Refusal> {
-    let (kind, tokens, mut statuses) = (handler.kind(), replica.description().tokens, Vec::new());
-    let mut next = Some(EntityId::new(kind.number, tokens.first, 0));
+/// Visits all kinds in one pass, because each pass seeks in all tokens, including the thousand of the schedules.
+async fn sweep(dispatcher: &Dispatcher, replica: &Replica) -> Result<Vec<EntityStatus>, Refusal> {
+    let (messages, tokens, mut statuses) = (&dispatcher.messages, replica.description().tokens, Vec::new());
+    let all_kinds = dispatcher.handlers.values().map(|handler| handler.service.kind());
+    let kinds: Vec<u8> = all_kinds.filter(|kind| kind.is_in_catalog).map(|kind| kind.number).collect();
+    let mut next = Some(EntityId { token: tokens.first, id: 0 });
     while let Some(from) = next {
-        let (rows, now_ms) = (replica.messages(), messages.environment.clock.wall_ms());
+        let (rows, kinds, now_ms) = (replica.messages(), kinds.clone(), messages.environment.clock.wall_ms());
         let page;
-        (page, next) = replica.messages().read(move |reader| visit(reader, &rows, (from, tokens.last), now_ms)).await?;
+        (page, next) =
+            replica.messages().read(move |reader| visit(reader, &rows, &kinds, (from, tokens.last), now_ms)).await?;
         for mut visited in page {
+            let Some(handler) = dispatcher.handlers.get(&visited.entity.kind()) else { continue };
+            let (kind, handler) = (handler.service.kind(), &*handler.service);
             if let Err(error) = repair(messages, handler, &mut visited).await {
                 tracing::debug!(kind = kind.name, %error, "cannot bring an entity up to date; will retry");
             }
@@ -70,13 +69,14 @@ async fn sweep(
 fn visit(
     reader: Reader<'_>,
     replica: &ReplicaMessages,
+    kinds: &[u8],
     (from, last): (EntityId, Token),
     now_ms: u64,
 ) -> Result<(Vec<Visited>, Option<EntityId>), ReadError> {
-    let (mut page, mut next) = (Vec::new(), reader.first_entity(from, last)?);
+    let (mut page, mut next) = (Vec::new(), reader.first_entity(kinds, from, last)?);
     for _ in 0..PAGE_ENTITIES {
         let Some((entity, header)) = next else { break };
-        next = reader.next_entity(entity, last)?;
+        next = reader.next_entity(kinds, entity, last)?;
         if header.deleted_ms.is_some() {
             continue;
         }

@@ -63,7 +63,7 @@ fn scan_of_a_due_index_includes_both_of_its_bounds() {
 }
 
 #[test]
-fn listing_returns_the_entities_of_one_kind_up_to_the_last_token() {
+fn listing_returns_the_entities_of_the_given_kinds_up_to_the_last_token() {
     let mut fixture = Fixture::empty();
     let id = |(kind, token, number)| EntityId::new(kind, Token(token), number);
     let all = [(2, 1, 0), (2, 1, u128::MAX), (1, 2, 5), (3, 2, 5), (2, 7, 9), (2, u64::MAX, u128::MAX)].map(id);
@@ -72,13 +72,16 @@ fn listing_returns_the_entities_of_one_kind_up_to_the_last_token() {
         let evaluated = evaluate(SPACE, entity, &Write::Commit(commit), START, &mut |_| Ok(None)).unwrap().unwrap();
         fixture.rows.extend(evaluated.rows.into_iter().map(|row| (row.key.to_vec(), row.value.unwrap())));
     }
-    let list = |last| {
-        let first = fixture.reader().first_entity(id((2, 0, 0)), last).unwrap();
-        let found = std::iter::successors(first, |(entity, _)| fixture.reader().next_entity(*entity, last).unwrap());
+    let list = |kinds: &[u8], last| {
+        let first = fixture.reader().first_entity(kinds, id((2, 0, 0)), last).unwrap();
+        let found =
+            std::iter::successors(first, |(entity, _)| fixture.reader().next_entity(kinds, *entity, last).unwrap());
         Vec::from_iter(found.map(|(entity, _)| entity))
     };
-    assert_eq!(list(Token::MAX), [all[0], all[1], all[4], all[5]]);
-    assert_eq!(list(Token(6)), [all[0], all[1]]);
+    assert_eq!(list(&[2], Token::MAX), [all[0], all[1], all[4], all[5]]);
+    assert_eq!(list(&[2], Token(6)), [all[0], all[1]]);
+    assert_eq!(list(&[1, 3], Token::MAX), [all[2], all[3]]);
+    assert_eq!(list(&[0, 3], Token::MAX), [all[3]]);
 }
 
 #[test]
