@@ -326,12 +326,13 @@ def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/queues.md")
 
 
-def test_long_poll_takes_no_message_after_the_queues_policy_denies_it(one_node, sqs):
+def test_long_poll_takes_no_message_after_the_queues_policy_denies_it(three_nodes):
+    sqs = sqs_client(three_nodes)
     url = create(sqs)
     deny = {"Effect": "Deny", "Principal": "*", "Action": "sqs:ReceiveMessage", "Resource": arn_of(url)}
     with ThreadPoolExecutor() as pool:
         poll = pool.submit(sqs.receive_message, QueueUrl=url, WaitTimeSeconds=20)
-        wait_until(lambda: one_node.metric(WAITERS) == 1)
+        wait_until(lambda: three_nodes.metric(WAITERS) == 1)
         sqs.set_queue_attributes(QueueUrl=url, Attributes={"Policy": json.dumps({"Statement": [deny]})})
         sqs.send_message(QueueUrl=url, MessageBody="a")
         assert "Messages" not in poll.result(timeout=10)

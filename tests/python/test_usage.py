@@ -133,7 +133,7 @@ def test_invalid_time_ranges_are_refused(metered):
     assert "no usage was recorded" in run("--since", "30d", "--until", "20d", *data).stdout
 
 
-def test_report_for_an_unknown_name_says_that_no_name_matches(metered):
+def test_usage_of_an_unknown_name_reports_that_no_name_matches(metered):
     assert 'no name matches "nope"' in run("nope", "--data", metered.nodes[0].data).stdout
 
 
