@@ -39,7 +39,7 @@ pub(crate) async fn run(dispatcher: &Dispatcher, replica: &Replica) {
     }
 }
 
-/// Visits all kinds in one pass, because each pass seeks in all tokens, including the thousand of the schedules.
+/// Visits all kinds in one pass, because each pass seeks in every token, and schedules alone use 1,024 tokens.
 async fn sweep(dispatcher: &Dispatcher, replica: &Replica) -> Result<Vec<EntityStatus>, Refusal> {
     let (messages, tokens, mut statuses) = (&dispatcher.messages, replica.description().tokens, Vec::new());
     let all_kinds = dispatcher.handlers.values().map(|handler| handler.service.kind());
