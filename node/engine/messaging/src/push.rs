@@ -55,7 +55,11 @@ async fn push_in_parts(
 ) -> Vec<Settlement> {
     let mut rest = Cow::Borrowed(batch);
     loop {
-        let mut settlements = handler.push(&rest, targets).await;
+        // A receiver may refuse an old delivery. A later one in the same send would advance the sender's marker, so a
+        // retry would count the refused one as received.
+        let has_old = rest.deliveries.iter().any(|stored| rest.is_too_old(stored));
+        let first = has_old.then(|| Batch { deliveries: rest.deliveries[..1].to_vec(), ..*batch });
+        let mut settlements = handler.push(first.as_ref().unwrap_or(&rest), targets).await;
         let count = settlements.len();
         let removes_first = settlements.iter().zip(&rest.deliveries).all(|(one, stored)| {
             one.receipt == stored.receipt() && matches!(one.action, Action::Delete | Action::Redirect(_))

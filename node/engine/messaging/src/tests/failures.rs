@@ -152,3 +152,25 @@ scenarios! {
     cancelled_long_poll_hides_no_message_even_if_it_was_forwarded: KeepCancelledLongPoll,
     receipt_from_before_a_purge_deletes_no_later_message: ReuseNumbers,
 }
+
+#[test]
+fn later_message_waits_until_the_refusal_of_a_too_old_one_is_settled() {
+    run_with(1, Settings::default(), async |cluster| {
+        let pushed = |body: &'static str| message(body, Mode::Push, TO_QUEUE, Some(TO_QUEUE));
+        cluster.append(OUTBOX, [after(500 * SECOND, pushed("old"))]).await;
+        sleep(300 * SECOND).await;
+        cluster.append(OUTBOX, [pushed("newer")]).await;
+        *cluster.world.hangs.lock() = 1;
+        // Restart the node, because a running one ignores a jump of its clock.
+        cluster.nodes.kill(1);
+        sleep(5 * SECOND).await;
+        cluster.nodes.set_clocks_ahead((stator_messages::DELIVERY_AGE_MAX_MS - 250_000).cast_signed());
+        cluster.nodes.restart(1).await;
+        wait_until("the lost reply", async || *cluster.world.hangs.lock() == 0).await;
+        assert_eq!(cluster.bytes(QUEUE).await, 0);
+        cluster.nodes.kill(1);
+        sleep(15 * SECOND).await;
+        cluster.nodes.restart(1).await;
+        assert_eq!(bodies(&cluster.receive(9, 20 * SECOND).await), ["newer"]);
+    });
+}
