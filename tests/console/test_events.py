@@ -18,6 +18,7 @@ from test_functions import lambda_client
 from test_lambda import create_function, rows
 
 SERVICES = ("sqs", "sns", "events", "scheduler", "kinesis", "firehose", "s3")
+AGE = re.compile(r"^\d+ (s|min)")
 LISTS = {
     "Topics": "sns:ListTopics",
     "Rules": "events:ListRules",
@@ -28,18 +29,29 @@ LISTS = {
 }
 
 
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    """A node that checks signatures and permissions, and its clients. Each test uses its own names."""
+def run_node(tmp_path_factory, *options):
+    """Yields a node that checks signatures and permissions, and its clients."""
     folder = tmp_path_factory.mktemp("events")
     buckets = tmp_path_factory.mktemp("buckets")
-    arguments = ["--webhook-hosts", "127.0.0.0/8", "--buckets", str(buckets)]
+    arguments = ["--webhook-hosts", "127.0.0.0/8", "--buckets", str(buckets), *options]
     cluster = clusters.start(clusters.started_nodes(folder, 1, *arguments))
     keys = {"aws_access_key_id": cluster.access_key, "aws_secret_access_key": cluster.secret_key}
     settings = {"endpoint_url": cluster.nodes[0].endpoint, "region_name": cluster.region, **keys}
     clients = {service: boto3.client(service, **settings) for service in SERVICES}
     yield SimpleNamespace(cluster=cluster, buckets=buckets, **clients)
     cluster.kill()
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """The node that the tests share. Each test uses its own names."""
+    yield from run_node(tmp_path_factory)
+
+
+@pytest.fixture
+def small_node(tmp_path_factory):
+    """A new node with a quota of 4 MiB for messages."""
+    yield from run_node(tmp_path_factory, "--messages-quota", "4MiB")
 
 
 @pytest.fixture
@@ -72,6 +84,11 @@ def receive(node, name, **more):
 
 def value(page, name):
     return page.locator(f'main dt:text-is("{name}") + dd').first
+
+
+def expect_backlog(page, depth, age):
+    expect(value(page, "Waiting deliveries")).to_have_text(depth)
+    expect(value(page, "Oldest message")).to_have_text(age)
 
 
 def submit(console, button):
@@ -185,6 +202,7 @@ def test_topic_delivers_to_a_new_subscription_and_shows_the_backlog_of_a_failing
     clusters.wait_until(lambda: None in webhook.tokens, description="a failed notification")
     console.click("Peek")
     expect(rows(page, "Backlog").first).to_contain_text(body)
+    expect_backlog(page, "1", AGE)
     console.check("topic")
     queue.get_by_role("button", name="Unsubscribe").click()
     submit(console, "Unsubscribe")
@@ -226,6 +244,27 @@ def test_rules_show_their_targets_and_next_run_and_can_be_disabled(console, node
     expect(page.get_by_text("Disabled", exact=True)).to_be_visible()
     assert node.events.describe_rule(Name="marked", EventBusName="shop")["State"] == "DISABLED"
     console.check("rule")
+
+
+def test_bus_with_a_full_target_shows_its_depth_and_age(console, small_node):
+    sender = allow("sqs:SendMessage") | {"Principal": {"Service": "events.amazonaws.com"}}
+    queue = create_queue(small_node, "full", Policy=json.dumps({"Statement": [sender]}))
+    events = small_node.events
+    events.create_event_bus(Name="shop")
+    events.put_rule(Name="all", EventBusName="shop", EventPattern=json.dumps({"source": ["shop"]}))
+    events.put_targets(Rule="all", EventBusName="shop", Targets=[{"Id": name, "Arn": queue} for name in "abc"])
+    # The queue takes 83% of the quota, and the event exceeds the rest, so its deliveries must wait.
+    for _ in range(14):
+        small_node.sqs.send_message(QueueUrl="full", MessageBody="x" * 250_000)
+    detail = json.dumps({"note": "x" * 900_000})
+    event = {"EventBusName": "shop", "Source": "shop", "DetailType": "order", "Detail": detail}
+    assert events.put_events(Entries=[event])["FailedEntryCount"] == 0
+    user = create_user(small_node.cluster, allow(["events:List*", "events:DescribeEventBus"]))
+    page = console.connect(small_node.cluster, "/events/rules", key=(user.access_key, user.secret_key))
+    expect_backlog(page, "0", "–")
+    page.get_by_label("Bus").select_option("shop")
+    # A delivery can pass if the node measures its usage while the event is being stored.
+    expect_backlog(page, re.compile("^[1-3]$"), AGE)
 
 
 def test_disabling_a_schedule_removes_its_next_run_and_keeps_its_other_settings(console, node):
@@ -279,6 +318,8 @@ def test_missing_permissions_show_the_denied_action_and_leave_the_rest_of_the_pa
     for tab, action in LISTS.items():
         console.click(tab)
         expect_denial(action)
+    console.click("Rules")
+    expect_denial("events:DescribeEventBus")
 
 
 def test_function_page_links_a_trigger_to_its_queue_and_disables_it(console, node):

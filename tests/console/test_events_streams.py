@@ -12,7 +12,7 @@ import cluster as clusters
 from browser import MARKUP
 from iam import allow, create_role, create_user, trust_policy
 from tables import create_table
-from test_events import confirm, create_queue, node, submit, value  # noqa: F401
+from test_events import AGE, confirm, create_queue, expect_backlog, node, submit, value  # noqa: F401
 from test_functions import lambda_client
 from test_lambda import create_function, rows
 
@@ -25,12 +25,12 @@ def create_stream(node, name):
     return f"arn:aws:kinesis:{node.cluster.region}:000000000000:stream/{name}"
 
 
-def create_delivery_stream(node, name, source=None):
+def create_delivery_stream(node, name, source=None, interval_s=0):
     """Creates a Firehose stream that writes to a new bucket of the same name, and returns its ARN."""
     (node.buckets / name).mkdir()
     trust = trust_policy(Service="firehose.amazonaws.com")
     role = create_role(node.cluster, allow(["s3:*", "kinesis:*"]), trust=trust)
-    buffer = {"SizeInMBs": 1, "IntervalInSeconds": 0}
+    buffer = {"SizeInMBs": 1, "IntervalInSeconds": interval_s}
     destination = {"BucketARN": f"arn:aws:s3:::{name}", "Prefix": "raw/", "RoleARN": role, "BufferingHints": buffer}
     request = {"DeliveryStreamName": name, "ExtendedS3DestinationConfiguration": destination}
     if source:
@@ -200,13 +200,35 @@ def test_firehose_stream_is_linked_from_a_rule_and_writes_a_record_to_its_bucket
         return [path.read_bytes() for path in (node.buckets / "lake/raw").rglob("lake-*")]
 
     clusters.wait_until(lambda: "café".encode() in objects(), description="the object")
+    expect(value(page, "Lag")).to_have_text("–")
     console.click("Firehose")
     cells = rows(page, "Firehose streams").filter(has_text="lake").locator("td")
     expect(cells).to_have_text(["lake", "Active", "Direct put", "s3://lake/raw/", "1 MB or 0 s"])
     console.check("firehose-streams")
 
 
-def test_bucket_shows_its_source_its_rules_and_a_failed_listing(console, node):
+def test_firehose_stream_with_a_buffered_record_shows_its_lag(console, node):
+    source = create_stream(node, "visits")
+    # The Firehose stream starts after this record, so the record causes no lag.
+    node.kinesis.put_record(StreamName="visits", PartitionKey="a", Data=b"old")
+    create_delivery_stream(node, "buffered", source, interval_s=900)
+    user = create_user(node.cluster, allow("firehose:DescribeDeliveryStream"))
+    page = console.connect(node.cluster, "/events/firehose/buffered", key=(user.access_key, user.secret_key))
+    expect(value(page, "Lag")).to_have_text("–")
+    node.kinesis.put_record(StreamName="visits", PartitionKey="a", Data=b"new")
+    expect(value(page, "Lag")).to_have_text(AGE)
+
+
+def add_backlog(route):
+    """Gives each listed bucket a backlog, because a healthy node delivers the events at once."""
+    response = route.fetch()
+    backlog = {"undelivered": 7, "oldest_age_seconds": 90}
+    # Replace only existing fields, so that the test fails if the node omits one.
+    buckets = [{key: backlog.get(key, old) for key, old in bucket.items()} for bucket in response.json()]
+    route.fulfill(response=response, json=buckets)
+
+
+def test_bucket_shows_its_source_its_rules_its_backlog_and_a_failed_listing(console, node):
     page = console.connect(node.cluster, "/events/buckets")
     expect(page.get_by_text("No buckets with events yet")).to_be_visible()
     sender = allow("sqs:SendMessage") | {"Principal": {"Service": "s3.amazonaws.com"}}
@@ -229,8 +251,15 @@ def test_bucket_shows_its_source_its_rules_and_a_failed_listing(console, node):
     console.click("photos")
     expected = [f"thumbnails (queue)s3:ObjectCreated:*new/*.png{MARKUP}", "default (bus)AllAll–"]
     expect(rows(page, "Rules")).to_have_text(expected)
+    expect_backlog(page, "0", "–")
     (node.buckets / "photos").rmdir()
     expect(page.get_by_role("alert")).to_contain_text("The last listing failed")
     console.check("bucket")
     console.go("/events/buckets/other")
     expect(page.get_by_text("This bucket has no event settings")).to_be_visible()
+
+    page.route(re.compile(r"\?stator-events"), add_backlog)
+    console.go("/events/buckets/videos")
+    expect_backlog(page, "7", "1 min 30 s")
+    console.click("Buckets")
+    expect(column(page, "Buckets", 6)).to_have_text(["1 min 30 s"] * 2)

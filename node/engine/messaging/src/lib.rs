@@ -11,6 +11,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]
 
+mod backlog;
 mod cleanup;
 mod client;
 mod dispatcher;
@@ -27,6 +28,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+pub use backlog::Backlog;
 pub use client::{Messages, MessagesError};
 pub use handler::{Batch, Definition, EntityHandler, Kind, RETRY_DELAY_MAX, SENDER_AGE_MAX_MS, retry_delay};
 pub use receive::ReceiveOptions;

@@ -2,6 +2,7 @@
 
 import { decodeXmlError } from "../../../api/query.ts";
 import { send } from "../../../api/request.ts";
+import type { Backlog } from "../backlog.ts";
 
 export interface Rule {
   id: string;
@@ -13,12 +14,10 @@ export interface Rule {
   suffix: string | null;
 }
 
-export interface Bucket {
+export interface Bucket extends Backlog {
   name: string;
   source: { type: "poll"; interval_s: number } | { type: "webhook" | "off" };
   configuration: { rules: Rule[]; sends_to_eventbridge: boolean };
-  /** The number of deliveries that wait for their destinations. */
-  undelivered: number;
   /** The number of objects in the last complete listing of a polled bucket. */
   objects: number | null;
   /** The reason why the last listing failed. */
@@ -28,5 +27,7 @@ export interface Bucket {
 /** Returns the buckets that have event settings, except those whose settings the key may not read. */
 export async function listBuckets(signal: AbortSignal): Promise<Bucket[]> {
   const request = { service: "s3", method: "GET", path: "/?stator-events", signal, decodeError: decodeXmlError };
-  return JSON.parse(new TextDecoder().decode((await send(request)).body));
+  type Reply = (Bucket & { oldest_age_seconds: number | null })[];
+  const buckets: Reply = JSON.parse(new TextDecoder().decode((await send(request)).body));
+  return buckets.map((bucket) => ({ ...bucket, oldestAgeSeconds: bucket.oldest_age_seconds ?? undefined }));
 }

@@ -4,6 +4,7 @@ import { count } from "../../../ui/format.ts";
 import { useResource } from "../../../ui/hooks.ts";
 import { Badge, Card, type Column, DataTable, Properties } from "../../../ui/layout.tsx";
 import { Empty, Loaded, Notice } from "../../../ui/states.tsx";
+import { BACKLOG_COLUMNS, backlogEntries } from "../backlog.ts";
 import { ArnLink, ListPage, ResourcePage, seconds } from "../common.tsx";
 import { Excerpt } from "../messages.tsx";
 import { type ListSource, PagedList, type Row } from "../PagedList.tsx";
@@ -32,7 +33,7 @@ const COLUMNS: Column<Row<Bucket, Bucket>>[] = [
   { title: "State", cell: ({ item }) => stateOf(item) },
   { title: "Source", cell: ({ item }) => sourceOf(item) },
   { title: "Targets", cell: ({ item }) => targetsOf(item) },
-  { title: "Undelivered", kind: "number", cell: ({ item }) => count(item.undelivered) },
+  ...BACKLOG_COLUMNS,
 ];
 
 const RULE_COLUMNS: Column<Rule>[] = [
@@ -124,7 +125,7 @@ function Details({ bucket }: { bucket: Bucket }) {
         <Properties
           entries={[
             ["Source", sourceOf(bucket)],
-            ["Undelivered events", count(bucket.undelivered)],
+            ...backlogEntries(bucket),
             ["Objects in the last listing", bucket.objects === null ? "–" : count(bucket.objects)],
           ]}
         />

@@ -45,3 +45,8 @@ export async function describeDeliveryStream(DeliveryStreamName: string, signal:
   const reply = await firehose<Reply>("DescribeDeliveryStream", { DeliveryStreamName }, { signal });
   return reply.DeliveryStreamDescription;
 }
+
+/** Returns the age of the oldest record that is not in the bucket yet. It is absent if no record is waiting. */
+export function getLag(DeliveryStreamName: string, signal: AbortSignal) {
+  return firehose<{ OldestAgeSeconds?: number }>("StatorInspectDeliveryStream", { DeliveryStreamName }, { signal });
+}

@@ -6,7 +6,8 @@ import { dateTime } from "../../../ui/format.ts";
 import { useResource } from "../../../ui/hooks.ts";
 import { Badge, Card, type Column, Properties, StatusBadge } from "../../../ui/layout.tsx";
 import { Empty, Loaded, Notice, toast } from "../../../ui/states.tsx";
-import { ArnLink, ListPage, ResourcePage, seconds } from "../common.tsx";
+import { BACKLOG_POLL_MS } from "../backlog.ts";
+import { ArnLink, age, ListPage, ResourcePage, seconds } from "../common.tsx";
 import { encodeData } from "../data.ts";
 import { Excerpt, SendDialog } from "../messages.tsx";
 import { detail, detailOrStatus, type ListSource, PagedList, type Row } from "../PagedList.tsx";
@@ -16,6 +17,7 @@ import {
   describeDeliveryStream,
   destinationOf,
   firehose,
+  getLag,
   listDeliveryStreams,
   sourceArnOf,
 } from "./api.ts";
@@ -108,6 +110,17 @@ export function DeliveryStreamPage({ name }: { name: string }) {
   );
 }
 
+function Lag({ name }: { name: string }) {
+  const lag = useResource(name, (signal) => getLag(name, signal), BACKLOG_POLL_MS);
+  return (
+    <Card title="Backlog" description="The lag is the age of the oldest record that is not in the bucket yet.">
+      <Loaded resource={lag} label="Loading the lag">
+        {(data) => <Properties isLarge entries={[["Lag", age(data.OldestAgeSeconds)]]} />}
+      </Loaded>
+    </Card>
+  );
+}
+
 function Settings({ stream }: { stream: DeliveryStream }) {
   const { BucketARN, Prefix, CompressionFormat, RoleARN } = destinationOf(stream);
   const description = (
@@ -119,6 +132,7 @@ function Settings({ stream }: { stream: DeliveryStream }) {
   return (
     <>
       {stream.FailureDescription && <Notice tone="warning">{stream.FailureDescription.Details}</Notice>}
+      <Lag name={stream.DeliveryStreamName} />
       <Card title="Settings" description={description}>
         <Properties
           entries={[

@@ -1,6 +1,7 @@
 // The EventBridge operations that the console calls: https://docs.aws.amazon.com/eventbridge/latest/APIReference/
 
 import { jsonClient, send } from "../../../api/request.ts";
+import type { Backlog } from "../backlog.ts";
 import { PAGE_SIZE } from "../pages.ts";
 import { type Timed, withNextRun } from "../timers.tsx";
 
@@ -39,6 +40,12 @@ export async function listBuses(signal: AbortSignal): Promise<string[]> {
     NextToken = reply.NextToken;
   } while (NextToken);
   return names;
+}
+
+export async function getBacklog(Name: string, signal: AbortSignal): Promise<Backlog> {
+  type Reply = { UndeliveredCount: number; OldestAgeSeconds?: number };
+  const reply = await events<Reply>("StatorInspectEventBus", { Name }, { signal });
+  return { undelivered: reply.UndeliveredCount, oldestAgeSeconds: reply.OldestAgeSeconds };
 }
 
 export async function listRules(EventBusName: string, prefix: string, NextToken?: string, signal?: AbortSignal) {

@@ -6,6 +6,7 @@ import { FormDialog, useDialog } from "../../../ui/Dialog.tsx";
 import { useQueryParameter, useResource } from "../../../ui/hooks.ts";
 import { Card, type Column, DataTable, Properties, StatusBadge } from "../../../ui/layout.tsx";
 import { Empty, ErrorNotice, Loaded } from "../../../ui/states.tsx";
+import { BACKLOG_POLL_MS, backlogEntries } from "../backlog.ts";
 import { ArnLink, ListPage, ResourcePage } from "../common.tsx";
 import { Document, Excerpt } from "../messages.tsx";
 import { detail, detailOrStatus, type ListSource, PagedList, type Row } from "../PagedList.tsx";
@@ -14,6 +15,7 @@ import { formatNextRun, hasRun, isEnabled, type Timed, ToggleButton, untilNextRu
 import {
   DEFAULT_BUS,
   describeRule,
+  getBacklog,
   listBuses,
   listRules,
   listTargets,
@@ -96,6 +98,17 @@ function ToggleDialog({ rule, reload, onClose }: { rule: Rule; reload: () => voi
   );
 }
 
+function BusBacklog({ bus }: { bus: string }) {
+  const backlog = useResource(bus, (signal) => getBacklog(bus, signal), BACKLOG_POLL_MS);
+  return (
+    <Card title={`Backlog of ${bus}`}>
+      <Loaded resource={backlog} label="Loading the backlog">
+        {(data) => <Properties isLarge entries={backlogEntries(data)} />}
+      </Loaded>
+    </Card>
+  );
+}
+
 export function RuleList() {
   const [parameter, setBus] = useQueryParameter("bus");
   const bus = parameter || DEFAULT_BUS;
@@ -124,6 +137,7 @@ export function RuleList() {
   return (
     <ListPage>
       <ErrorNotice error={buses.error} onRetry={buses.reload} />
+      <BusBacklog bus={bus} />
       <Card>
         <PagedList source={sourceOf(bus)} scope={bus} {...{ columns, version, toolbar, empty }} />
       </Card>

@@ -5,7 +5,8 @@ import { useDialog } from "../../../ui/Dialog.tsx";
 import { bytes, count } from "../../../ui/format.ts";
 import { Card, type Column } from "../../../ui/layout.tsx";
 import { Empty } from "../../../ui/states.tsx";
-import { age, ListPage } from "../common.tsx";
+import { BACKLOG_COLUMNS } from "../backlog.ts";
+import { ListPage } from "../common.tsx";
 import { detail, detailOrStatus, type ListSource, PagedList, type Row } from "../PagedList.tsx";
 import { nameOf, topicPath } from "../paths.ts";
 import { getTopic, listTopics, type Topic } from "./api.ts";
@@ -30,8 +31,7 @@ const COLUMNS: Column<Row<string, Topic>>[] = [
     kind: "number",
     cell: detailOrStatus(({ attributes }) => count(Number(attributes.SubscriptionsConfirmed))),
   },
-  { title: "Waiting deliveries", kind: "number", cell: detail((topic) => count(topic.undelivered)) },
-  { title: "Oldest message", kind: "number", cell: detail((topic) => age(topic.oldestAgeSeconds)) },
+  ...BACKLOG_COLUMNS,
   { title: "Size", kind: "number", cell: detail((topic) => bytes(topic.bytes)) },
 ];
 

@@ -7,7 +7,8 @@ import { bytes, count } from "../../../ui/format.ts";
 import { useResource } from "../../../ui/hooks.ts";
 import { Badge, Card, type Column, Properties } from "../../../ui/layout.tsx";
 import { Loaded } from "../../../ui/states.tsx";
-import { ArnLink, age, ResourcePage } from "../common.tsx";
+import { BACKLOG_POLL_MS, backlogEntries } from "../backlog.ts";
+import { ArnLink, ResourcePage } from "../common.tsx";
 import { Document, PeekCard } from "../messages.tsx";
 import { detail, detailOrStatus, type ListSource, PagedList, type Row } from "../PagedList.tsx";
 import {
@@ -21,11 +22,9 @@ import {
 } from "./api.ts";
 import { DeleteTopicDialog, PublishDialog, SubscribeDialog, UnsubscribeDialog } from "./dialogs.tsx";
 
-const POLL_MS = 3_000;
-
 export function TopicPage({ account, name }: { account: string; name: string }) {
   const arn = `arn:aws:sns:${config.region}:${account}:${name}`;
-  const topic = useResource(arn, (signal) => getTopic(arn, signal), POLL_MS);
+  const topic = useResource(arn, (signal) => getTopic(arn, signal), BACKLOG_POLL_MS);
   const [[dialog, open], { reload }] = [useDialog(), topic];
   const opener = (Dialog: typeof PublishDialog) => () => open((onClose) => <Dialog {...{ arn, reload, onClose }} />);
   const actions = topic.data && (
@@ -49,8 +48,7 @@ export function TopicPage({ account, name }: { account: string; name: string }) 
                 isLarge
                 entries={[
                   ["Subscriptions", count(Number(data.attributes.SubscriptionsConfirmed))],
-                  ["Waiting deliveries", count(data.undelivered)],
-                  ["Oldest message", age(data.oldestAgeSeconds)],
+                  ...backlogEntries(data),
                   ["Size", bytes(data.bytes)],
                 ]}
               />

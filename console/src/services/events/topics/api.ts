@@ -2,6 +2,7 @@
 
 import { queryClient } from "../../../api/query.ts";
 import { members, textOf, type XmlElement } from "../../../api/xml.ts";
+import type { Backlog } from "../backlog.ts";
 import type { Message } from "../messages.tsx";
 import { nameOf } from "../paths.ts";
 
@@ -11,12 +12,8 @@ export const sns = queryClient("sns", "2010-03-31");
 
 export type Attributes = Partial<Record<string, string>>;
 
-export interface Topic {
-  /** The waiting deliveries. A message counts once for each subscription that has not received it. */
-  undelivered: number;
+export interface Topic extends Backlog {
   bytes: number;
-  /** It is absent if no delivery is waiting. */
-  oldestAgeSeconds?: number;
   attributes: Attributes;
 }
 

@@ -44,6 +44,8 @@ impl EventBridge {
 }
 
 fn action(operation: Operation) -> Action<'static> {
+    // AWS's policies do not name Stator's own operation, so it uses the permission to describe the bus.
+    let operation = if operation == Operation::StatorInspectEventBus { Operation::DescribeEventBus } else { operation };
     Action { service: SIGNING_NAME, name: operation.name() }
 }
 
@@ -59,7 +61,11 @@ impl Handler for EventBridge {
     }
 
     fn category(request: &Self::Request) -> Category {
-        if *request == Ok(Operation::PutEvents) { Category::Data } else { Category::Management }
+        match request {
+            Ok(Operation::PutEvents) => Category::Data,
+            Ok(Operation::StatorInspectEventBus) => Category::Monitoring,
+            _ => Category::Management,
+        }
     }
 
     /// `answer` authorizes the request, because the condition keys come from its parsed body.
@@ -91,6 +97,7 @@ impl Handler for EventBridge {
             Operation::UpdateEventBus => request.update_bus(Input::parse(body)?).await?.to_json(),
             Operation::DeleteEventBus => request.delete_bus(Input::parse(body)?).await.map(empty)?,
             Operation::DescribeEventBus => request.describe_bus(Input::parse(body)?)?.to_json(),
+            Operation::StatorInspectEventBus => request.inspect_bus(Input::parse(body)?).await?.to_json(),
             Operation::ListEventBuses => request.list_buses(Input::parse(body)?)?.to_json(),
             Operation::TagResource => request.tag(Input::parse(body)?).await.map(empty)?,
             Operation::UntagResource => request.untag(Input::parse(body)?).await.map(empty)?,

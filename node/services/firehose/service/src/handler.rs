@@ -65,6 +65,9 @@ impl Resource for Named<'_> {
 }
 
 fn action(operation: Operation) -> Action<'static> {
+    // AWS's policies do not name Stator's own operation, so it uses the permission to describe the stream.
+    let operation =
+        if operation == Operation::StatorInspectDeliveryStream { Operation::DescribeDeliveryStream } else { operation };
     Action { service: SIGNING_NAME, name: operation.name() }
 }
 
@@ -87,6 +90,7 @@ impl Request<'_> {
             Operation::UpdateDestination => empty(self.update(Input::parse(body)?).await?),
             Operation::DeleteDeliveryStream => empty(self.delete(Input::parse(body)?).await?),
             Operation::DescribeDeliveryStream => self.describe(Input::parse(body)?).await?.to_json(),
+            Operation::StatorInspectDeliveryStream => self.inspect(Input::parse(body)?).await?.to_json(),
             Operation::ListDeliveryStreams => self.list(Input::parse(body)?).await?.to_json(),
             Operation::TagDeliveryStream => empty(self.tag(Input::parse(body)?).await?),
             Operation::UntagDeliveryStream => empty(self.untag(Input::parse(body)?).await?),
@@ -108,7 +112,11 @@ impl Handler for Firehose {
     }
 
     fn category(request: &Self::Request) -> Category {
-        if is_put(request) { Category::Data } else { Category::Management }
+        match request {
+            Ok(Operation::StatorInspectDeliveryStream) => Category::Monitoring,
+            _ if is_put(request) => Category::Data,
+            _ => Category::Management,
+        }
     }
 
     /// `answer` authorizes the request, so that the body is parsed only once.

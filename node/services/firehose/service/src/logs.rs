@@ -81,6 +81,22 @@ impl Logs {
         }
     }
 
+    /// Returns the arrival time of the first record from the number `from` on, or `None` if there is no such record.
+    pub async fn first_arrival_ms(
+        &self,
+        messages: &Messages,
+        log: EntityId,
+        mut from: u64,
+    ) -> Result<Option<u64>, String> {
+        loop {
+            let page = self.read(messages, log, from, 1).await?;
+            if !page.records.is_empty() || page.is_at_end || page.has_ended {
+                return Ok(page.records.first().map(|record| record.arrival_ms));
+            }
+            from = page.next;
+        }
+    }
+
     /// Reads a page from the number `from` on. The log of a shard that has expired or is deleted is empty.
     pub async fn read(&self, messages: &Messages, log: EntityId, from: u64, count_max: u32) -> Result<Page, String> {
         let range = LogRange { from, from_ms: 0, count_max, bytes_max: PAGE_BYTES_MAX };

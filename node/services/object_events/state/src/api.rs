@@ -70,6 +70,8 @@ pub struct BucketStatus {
     pub configuration: Arc<Configuration>,
     /// The number of deliveries that wait for their destinations.
     pub undelivered: u64,
+    /// The age of the oldest waiting delivery in seconds, or `None` if no delivery is waiting.
+    pub oldest_age_seconds: Option<u64>,
     /// The number of objects in the last complete listing of a polled bucket.
     pub objects: Option<u64>,
     /// The reason why the last poll failed, if it did.

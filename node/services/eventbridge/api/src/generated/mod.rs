@@ -33,6 +33,7 @@ stator_aws::operations! {
     PutRule,
     PutTargets,
     RemoveTargets,
+    StatorInspectEventBus,
     TagResource,
     TestEventPattern,
     UntagResource,

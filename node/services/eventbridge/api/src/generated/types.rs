@@ -178,6 +178,10 @@ stator_aws::structures! {
         state: Option<String> = "State",
     }
     SqsParameters(read, write) { message_group_id: Option<String> = "MessageGroupId", }
+    StatorInspectEventBusResponse(write) {
+        oldest_age_seconds: Option<u64> = "OldestAgeSeconds",
+        undelivered_count: u64 = "UndeliveredCount",
+    }
     Tag(read, write) { key: String = "Key", value: String = "Value", }
     TagResourceRequest(read) { resource_arn: String = "ResourceARN", tags: Vec<Tag> = "Tags", }
     TagResourceResponse(write) {}

@@ -6,6 +6,8 @@ use stator_aws::{Error, model::Timestamp};
 use stator_eventbridge_api::{generated::*, invalid, names::parse_arn, tags_of};
 use stator_eventbridge_state::{Bus, BusChange, Buses, Tags};
 use stator_gateway::{ANY_RESOURCE, Keys, Resource};
+use stator_messages::Mode;
+use stator_messaging::Backlog;
 
 impl Request<'_> {
     pub async fn create_bus(&self, input: CreateEventBusRequest) -> Answer<CreateEventBusResponse> {
@@ -52,6 +54,21 @@ impl Request<'_> {
         let EventBus { arn, creation_time, description, last_modified_time, managed_by, name, policy } =
             self.bus_summary(named.bus, self.bus(named)?);
         Ok(DescribeEventBusResponse { arn, creation_time, description, last_modified_time, managed_by, name, policy })
+    }
+
+    /// Returns the number of waiting deliveries of a bus, and the age of the oldest in seconds.
+    pub async fn inspect_bus(&self, input: DescribeEventBusRequest) -> Answer<StatorInspectEventBusResponse> {
+        let named = self.named(&input.name, None);
+        self.authorize(&named, &Keys::default())?;
+        let (messages, entity) = (&self.router.messages, entity(BUS, self.bus(named)?.id));
+        let inspection = messages.inspect(entity, Mode::Push, 0, self.call.gateway.request_deadline()).await;
+        let stats = inspection.map_err(|error| Error::Internal(error.to_string()))?.stats;
+        let mut backlog = Backlog::default();
+        backlog.add(&stats, messages.environment.clock.wall_ms());
+        Ok(StatorInspectEventBusResponse {
+            oldest_age_seconds: backlog.oldest_age_seconds,
+            undelivered_count: backlog.count,
+        })
     }
 
     pub fn list_buses(&self, input: ListEventBusesRequest) -> Answer<ListEventBusesResponse> {

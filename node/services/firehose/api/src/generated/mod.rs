@@ -24,6 +24,7 @@ stator_aws::operations! {
     ListTagsForDeliveryStream,
     PutRecord,
     PutRecordBatch,
+    StatorInspectDeliveryStream,
     TagDeliveryStream,
     UntagDeliveryStream,
     UpdateDestination,

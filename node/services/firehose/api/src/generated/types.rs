@@ -144,6 +144,7 @@ stator_aws::structures! {
         direct_put_source_description: Option<DirectPutSourceDescription> = "DirectPutSourceDescription",
         kinesis_stream_source_description: Option<KinesisStreamSourceDescription> = "KinesisStreamSourceDescription",
     }
+    StatorInspectDeliveryStreamOutput(write) { oldest_age_seconds: Option<u64> = "OldestAgeSeconds", }
     Tag(read, write) { key: String = "Key", value: Option<String> = "Value", }
     TagDeliveryStreamInput(read) { delivery_stream_name: String = "DeliveryStreamName", tags: Vec<Tag> = "Tags", }
     TagDeliveryStreamOutput(write) {}

@@ -20,7 +20,7 @@ use stator_messages::EntityId;
 
 /// AWS's default `Limit` of ListDeliveryStreams.
 const LIST_LIMIT_DEFAULT: u64 = 10;
-/// The most shards whose ends are read at a time.
+/// The most shards that are read at a time.
 const CONCURRENT_READS_MAX: usize = 16;
 
 fn request_tags(tags: &Tags) -> Keys {
@@ -155,6 +155,26 @@ impl Request<'_> {
         let mut described = api::describe(&self.owner, &stream, failure);
         described.destinations.retain(|one| Some(&one.destination_id) > input.exclusive_start_destination_id.as_ref());
         Ok(DescribeDeliveryStreamOutput { delivery_stream_description: described })
+    }
+
+    /// Returns the age of the oldest undelivered record in seconds. It is read from the source, because the worker may
+    /// run on another node, and a paused stream has no worker.
+    pub(super) async fn inspect(
+        &self,
+        input: DescribeDeliveryStreamInput,
+    ) -> Answer<StatorInspectDeliveryStreamOutput> {
+        let stream = self.latest(&input.delivery_stream_name, &Keys::default()).await?;
+        let messages = &self.firehose.messages;
+        let (progress, _) = Progress::load(messages, &stream).await.map_err(Error::Internal)?;
+        let logs = Logs::find(&messages.tables.catalog(), &stream).unwrap_or_else(Logs::Deleted);
+        let first =
+            |log: EntityId| logs.first_arrival_ms(messages, log, progress.positions.get(&log).copied().unwrap_or(0));
+        let reads = stream::iter(logs.all()).map(first).buffered(CONCURRENT_READS_MAX).try_collect::<Vec<_>>();
+        let arrivals = messages.environment.timeout(2 * REQUEST_TIMEOUT, reads).await.ok_or_else(Error::unavailable)?;
+        let oldest_ms = arrivals.map_err(Error::Internal)?.into_iter().flatten().min();
+        let now_ms = messages.environment.clock.wall_ms();
+        let oldest_age_seconds = oldest_ms.map(|oldest_ms| now_ms.saturating_sub(oldest_ms) / 1_000);
+        Ok(StatorInspectDeliveryStreamOutput { oldest_age_seconds })
     }
 
     pub(super) async fn list(&self, input: ListDeliveryStreamsInput) -> Answer<ListDeliveryStreamsOutput> {

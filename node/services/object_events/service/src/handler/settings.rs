@@ -11,7 +11,8 @@ use stator_catalog::{Catalog, CatalogRefusal};
 use stator_cluster::Deadline;
 use stator_environment::Bucket;
 use stator_gateway::{Call, Keys};
-use stator_messages::{Append, EntityId};
+use stator_messages::{Append, EntityId, Mode};
+use stator_messaging::Backlog;
 use stator_object_events_state::{
     BucketChange, BucketRefusal, BucketUpdate, Configuration, NotifyingBuckets, Source,
     api::{self, BucketStatus, EventSource, INTERVALS_S, NewSource},
@@ -115,11 +116,20 @@ impl Request<'_> {
             for entity in &bucket.previous_entities {
                 undelivered += self.poller.read(*entity).await?.undelivered;
             }
+            let mut backlog = Backlog::default();
+            if undelivered > 0 {
+                for entity in bucket.previous_entities.iter().chain([&bucket.entity]) {
+                    let inspection = self.poller.messages.inspect(*entity, Mode::Push, 0, by).await;
+                    let stats = inspection.map_err(PollError::from)?.stats;
+                    backlog.add(&stats, gateway.environment.clock.wall_ms());
+                }
+            }
             all.push(BucketStatus {
                 name: name.clone(),
                 source: bucket.source.into(),
                 configuration: bucket.configuration.clone(),
                 undelivered,
+                oldest_age_seconds: backlog.oldest_age_seconds,
                 objects: summary.objects,
                 error: summary.error,
             });

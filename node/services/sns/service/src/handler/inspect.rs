@@ -8,6 +8,7 @@ use crate::entities::{self, Payload, Route, TOPIC, WEBHOOK};
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_aws::{model::Timestamp, query::QueryError};
 use stator_messages::{Mode, Stored};
+use stator_messaging::Backlog;
 use stator_sns_api::{
     generated::{StatorInspectTopicInput, StatorInspectTopicResponse, UndeliveredMessage},
     names, refusal_error,
@@ -35,16 +36,16 @@ pub(super) async fn inspect(request: &Request<'_>) -> Result<Vec<u8>, QueryError
     let reads = stream::iter(all).map(|entity| request.messages().inspect(entity, Mode::Push, peek_max, deadline));
     let mut inspections = reads.buffer_unordered(WEBHOOK_COMMANDS_MAX);
     let mut response = StatorInspectTopicResponse::default();
+    let mut backlog = Backlog::default();
     while let Some(inspection) = inspections.try_next().await.map_err(storage_error)? {
-        let stats = inspection.stats;
-        response.undelivered_count += stats.ready + stats.in_flight + stats.delayed;
+        backlog.add(&inspection.stats, request.now_ms);
         response.stored_bytes += inspection.bytes;
-        let age = stats.oldest.map(|(_, oldest)| request.now_ms.saturating_sub(oldest.created_ms) / 1_000);
-        response.oldest_age_seconds = response.oldest_age_seconds.max(age);
         response.messages.extend(inspection.peeked.iter().filter_map(|stored| describe(request, topic, stored)));
         response.messages.sort_by_key(|message| message.timestamp);
         response.messages.truncate(peek_max as usize);
     }
+    response.undelivered_count = backlog.count;
+    response.oldest_age_seconds = backlog.oldest_age_seconds;
     request.respond(&response)
 }
 
