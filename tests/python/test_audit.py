@@ -1,5 +1,6 @@
 """The audit log: events that are always recorded, events that are optional, and data that is never recorded."""
 
+import base64
 import json
 import shutil
 import socket
@@ -32,6 +33,18 @@ def last(node, name, **members):
         return [event for event in events(node, name) if all(event.get(key) == value for key, value in members.items())]
 
     return wait_until(find, description=f"the event {name} {members}")[-1]
+
+
+def assert_audited_without_payload(node, service, name, parameters, **members):
+    """Waits for an event that has at least `parameters`. `HIDDEN` must not be in the log, as text or as Base64."""
+    members["eventSource"] = f"{service}.amazonaws.com"
+
+    def matches(event):
+        return members.items() <= event.items() and parameters.items() <= (event.get("requestParameters") or {}).items()
+
+    wait_until(lambda: any(map(matches, events(node, name))), description=f"the event {name} {parameters} {members}")
+    log = text(node)
+    assert HIDDEN not in log and base64.b64encode(HIDDEN.encode()).decode() not in log
 
 
 @pytest.fixture(scope="module")

@@ -13,6 +13,7 @@ import iam
 from cluster import wait_until
 from conftest import create_table
 from doc_runner import Reader
+from test_audit import HIDDEN, assert_audited_without_payload
 from test_backup_commands import KEY, started, stator
 from test_backups import recover
 from test_cluster_backup import wait_for_snapshot
@@ -202,6 +203,20 @@ def test_caller_needs_the_actions_and_may_pass_only_a_role_that_can_write(nodes)
     connect(nodes).tag_delivery_stream(**bucket.stream, Tags=[{"Key": "open", "Value": "yes"}])
     user.put_record(**bucket.stream, Record={"Data": b"allowed"})
     assert bucket.wait_for(1) == ["allowed"]
+
+
+def test_create_delivery_stream_and_denied_puts_are_audited_without_the_records(nodes):
+    bucket, user = Bucket(nodes), iam.create_user(nodes).client("firehose")
+    role = iam.create_role(nodes, iam.allow("s3:PutObject"), trust=TRUST)
+    connect(nodes).create_delivery_stream(**bucket.settings(role))
+    with iam.denied("firehose:PutRecord"):
+        user.put_record(**bucket.stream, Record={"Data": HIDDEN})
+    with iam.denied("firehose:PutRecordBatch"):
+        user.put_record_batch(**bucket.stream, Records=[{"Data": HIDDEN}])
+    node = nodes.nodes[0]
+    assert_audited_without_payload(node, "firehose", "CreateDeliveryStream", {"deliveryStreamName": bucket.name})
+    for operation in ("PutRecord", "PutRecordBatch"):
+        assert_audited_without_payload(node, "firehose", operation, {}, readOnly=False)
 
 
 def test_kinesis_source_starts_at_its_end_and_waits_while_its_policy_denies_the_role(nodes):

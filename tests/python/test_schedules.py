@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 import iam
 from cluster import wait_until
 from doc_runner import Reader
+from test_audit import HIDDEN, assert_audited_without_payload
 
 ACCOUNT = "000000000000"
 PAST = "at(2020-01-01T00:00:00)"
@@ -301,6 +302,25 @@ def test_policies_restrict_sources_targets_and_roles(three_nodes):
         events.put_targets(Rule=name, Targets=[{"Id": "t", "Arn": queue}])
     with iam.denied("iam:PassRole"):
         scheduler.create_schedule(**schedule(name, PAST, {"Arn": queue}))
+
+
+def test_targets_schedules_and_denied_events_are_audited_without_their_payload(three_nodes):
+    node, name, user = three_nodes.nodes[0], iam.unique("audited"), iam.create_user(three_nodes)
+    root, target = connect(three_nodes, "events"), {"Arn": Queue(three_nodes).arn, "Input": json.dumps(HIDDEN)}
+    root.put_rule(Name=name, EventPattern='{"source": ["none"]}')
+    root.put_targets(Rule=name, Targets=[{"Id": "t"} | target])
+    assert_audited_without_payload(node, "events", "PutTargets", {"rule": name})
+
+    with pytest.raises(ClientError, match="AccessDeniedException") as denied:
+        user.client("events").put_events(Entries=[entry({"a": HIDDEN})])
+    request_id = denied.value.response["ResponseMetadata"]["RequestId"]
+    assert_audited_without_payload(node, "events", "PutEvents", {}, requestID=request_id, readOnly=False)
+
+    role = iam.create_role(
+        three_nodes, iam.allow("sqs:SendMessage"), trust=iam.trust_policy(Service="scheduler.amazonaws.com")
+    )
+    connect(three_nodes, "scheduler").create_schedule(**schedule(name, PAST, target, role, State="DISABLED"))
+    assert_audited_without_payload(node, "scheduler", "CreateSchedule", {"name": name, "scheduleExpression": PAST})
 
 
 @pytest.mark.parametrize("service", ["events", "scheduler"])

@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 import iam
 from cluster import REGION, wait_until
+from test_audit import HIDDEN, assert_audited_without_payload
 from test_guides import reader  # noqa: F401
 
 ACCOUNT = "000000000000"
@@ -324,6 +325,19 @@ def test_messages_reach_the_dead_letter_queue_and_return_through_any_node(three_
 
 def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/queues.md")
+
+
+def test_create_queue_and_denied_sends_are_audited_without_the_message(three_nodes):
+    node, url = three_nodes.nodes[0], create(sqs_client(three_nodes))
+    sqs = iam.create_user(three_nodes).client("sqs")
+    message = {"MessageBody": HIDDEN, "MessageAttributes": {"a": {"DataType": "String", "StringValue": HIDDEN}}}
+    with iam.denied("sqs:SendMessage"):
+        sqs.send_message(QueueUrl=url, **message)
+    with iam.denied("sqs:SendMessage"):
+        sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": "a"} | message])
+    assert_audited_without_payload(node, "sqs", "CreateQueue", {"queueName": name_of(url)})
+    for operation in ("SendMessage", "SendMessageBatch"):
+        assert_audited_without_payload(node, "sqs", operation, {}, readOnly=False)
 
 
 def test_long_poll_takes_no_message_after_the_queues_policy_denies_it(three_nodes):

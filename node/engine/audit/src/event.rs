@@ -14,8 +14,21 @@ pub const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
 /// Maximum length in bytes of a client-supplied string in an event. Longer strings are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 /// Name prefixes that identify read-only operations.
-const READ_ONLY_PREFIXES: [&str; 10] =
-    ["Describe", "Get", "List", "Filter", "Find", "Status", "Tail", "Insights", "Digests", "Discover"];
+const READ_ONLY_PREFIXES: [&str; 13] = [
+    "Describe",
+    "Get",
+    "List",
+    "Filter",
+    "Find",
+    "Status",
+    "Tail",
+    "Insights",
+    "Digests",
+    "Discover",
+    "StatorInspect",
+    "StatorPeek",
+    "SubscribeToShard",
+];
 
 /// The caller that performed an audited action.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -88,8 +101,9 @@ impl Event {
     pub(crate) fn json(self, suppressed: u64, settings: &Settings, environment: &Environment) -> String {
         let (account, is_management) = (&settings.account_id, self.writes_items.is_none());
         let source = if self.service == STATOR { STATOR.to_owned() } else { format!("{}.amazonaws.com", self.service) };
-        let writes =
-            self.writes_items.unwrap_or_else(|| !READ_ONLY_PREFIXES.iter().any(|verb| self.name.starts_with(verb)));
+        // A data event without a table, such as SendMessage, can write although it writes no item.
+        let writes_items = self.writes_items.filter(|writes| *writes || !self.tables.is_empty());
+        let writes = writes_items.unwrap_or_else(|| !READ_ONLY_PREFIXES.iter().any(|verb| self.name.starts_with(verb)));
         let table = |arn| json!({ "accountId": account, "type": "AWS::DynamoDB::Table", "ARN": arn });
         let mut all = json!({
             "eventVersion": "1.08",
