@@ -116,13 +116,13 @@ class Machines:
 
 
 @contextlib.contextmanager
-def haproxy(machines):
-    """Runs HAProxy without root as the page describes, using the shipped configuration. Yields its address."""
+def haproxy(machines, file_name="haproxy.cfg", **more_variables):
+    """Runs HAProxy without root as the page describes, using a shipped configuration. Yields its address."""
     program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
     assert program, "HAProxy is missing: setup/packages installs it"
-    (port,), configuration = clusters.free_ports(1), ROOT / "deploy/haproxy/haproxy.cfg"
+    (port,), configuration = clusters.free_ports(1), ROOT / "deploy/haproxy" / file_name
     lines = re.search(r"echo '(.*)'", HAPROXY.replace(":8000", f":{machines.port}"), re.DOTALL)[1].splitlines()
-    variables = dict(line.split("=") for line in lines) | {"LISTEN": f"127.0.0.1:{port}"}
+    variables = dict(line.split("=") for line in lines) | {"LISTEN": f"127.0.0.1:{port}"} | more_variables
     del variables["RUN_AS"]
     # If a variable were missing, HAProxy would connect to a default address outside this machine.
     assert set(variables) == set(re.findall(r"\$\{(\w+)-", configuration.read_text()))

@@ -173,12 +173,28 @@ def test_celery_runs_every_acknowledged_task_while_nodes_are_killed(machines, cl
     wait_until_empty(client("sqs"), "celery")
 
 
-def test_celery_worker_command_runs_tasks_while_no_node_fails(machines, client, start, tmp_path):
+def start_celery_worker_command(machines, start, tmp_path, **variables):
     # The event loop ignores AWS_CA_BUNDLE. As docs/queues.md says, add the certificate to certifi, here to a copy.
     bundle = shutil.copytree(Path(certifi.__file__).parent, tmp_path / "certifi") / "cacert.pem"
     bundle.write_text(bundle.read_text() + machines.certificate.read_text())
     command = [PROGRAMS / "celery", "--quiet", "--app", "celery_app", "worker", "--concurrency", "2"]
-    worker = start("worker", *command, PYTHONPATH=str(tmp_path))
+    return start("worker", *command, PYTHONPATH=str(tmp_path), **variables)
+
+
+def test_celery_worker_command_runs_every_acknowledged_task_while_nodes_are_killed_if_haproxy_retries_receives(
+    machines, client, start, tmp_path
+):
+    pem = tmp_path / "proxy.pem"
+    pem.write_text(machines.certificate.read_text() + (machines.folder / "key.pem").read_text())
+    with haproxy(machines, "haproxy-celery.cfg", PROXY_PEM=str(pem), NODE_CA=str(machines.certificate)) as address:
+        worker = start_celery_worker_command(machines, start, tmp_path, AWS_ENDPOINT_URL=f"https://{address}")
+        producer = start("producer", sys.executable, "celery_app.py", "produce")
+        assert_no_loss_while_nodes_are_killed(machines, producer, worker.numbers)
+        wait_until_empty(client("sqs"), "celery")
+
+
+def test_celery_worker_command_runs_tasks_while_no_node_fails(machines, client, start, tmp_path):
+    worker = start_celery_worker_command(machines, start, tmp_path)
     producer = start("producer", sys.executable, "celery_app.py", "produce")
     wait_until(lambda: set(range(10)) <= set(worker.numbers()), SECONDS_MAX, "ten tasks")
     producer.stop()
