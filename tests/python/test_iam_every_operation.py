@@ -20,16 +20,21 @@ SERVICES = [
     "dax",
     "dynamodb",
     "dynamodbstreams",
+    "firehose",
     "iam",
+    "kinesis",
     "kms",
     "lambda",
     "logs",
+    "sns",
     "sqs",
     "sts",
 ]
 ADMIN_SOURCE = Path(__file__).parents[2] / "node/admin/src/remote/operations.rs"
 # The error codes with which the protocols reject an operation that Stator does not have. Lambda's is a denial.
 UNKNOWN_OPERATION = ("UnknownOperationException", "InvalidAction")
+# SNS has its own error code for a denial.
+DENIED = (*iam.ACCESS_DENIED, "AuthorizationError")
 # The operations that are not decided by the caller's policies, with their error code, or None if they succeed.
 EXCEPTIONS = {
     "sts:GetCallerIdentity": None,
@@ -64,6 +69,38 @@ def table(three_nodes):
     iterator = streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType="LATEST")["ShardIterator"]
     yield description | {"ShardId": shard, "ShardIterator": iterator}
     drop_table(client, name)
+
+
+@pytest.fixture(scope="module")
+def messaging_values(three_nodes):
+    """Values for the members of SNS, Kinesis and Firehose, by service. They are sent even if they are optional."""
+    kinesis, name = root_client(three_nodes, "kinesis"), iam.unique("every-operation")
+    owner = f"{three_nodes.region}:{ACCOUNT}"
+    stream, topic = f"arn:aws:kinesis:{owner}:stream/{name}", f"arn:aws:sns:{owner}:missing"
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    start = {"StreamARN": stream, "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON"}
+    destination = {"RoleARN": f"arn:aws:iam::{ACCOUNT}:role/missing", "BucketARN": "arn:aws:s3:::missing"}
+    yield {
+        "firehose": {"CurrentDeliveryStreamVersionId": "1", "ExtendedS3DestinationConfiguration": destination},
+        "kinesis": {
+            **start,
+            "ResourceARN": stream,
+            "ConsumerARN": f"{stream}/consumer/missing:1700000000",
+            "ChannelARN": f"arn:aws:kinesis:{owner}:channel/missing",
+            "ShardIterator": kinesis.get_shard_iterator(**start)["ShardIterator"],
+            "NewStartingHashKey": "1",
+            "PartitionKey": "a",
+            "Records": [{"PartitionKey": "a", "Data": b"a"}],
+            "Policy": iam.policy(iam.deny("kinesis:GetRecords", stream) | {"Principal": "*"}),
+        },
+        "sns": {
+            "TopicArn": topic,
+            "ResourceArn": topic,
+            "SubscriptionArn": f"{topic}:00000000-0000-4000-8000-000000000000",
+            "Protocol": "sqs",
+        },
+    }
+    kinesis.delete_stream(StreamName=name)
 
 
 def member_values(service, table, region):
@@ -196,7 +233,7 @@ def error_of(client, operation, parameters):
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_every_operation_is_denied_to_a_user_without_policies(user, table, service):
+def test_every_operation_is_denied_to_a_user_without_policies(user, table, messaging_values, service):
     model, client = (botocore.session.get_session().get_service_model(service), user.client(service))
     values, further = (member_values(service, table, client.meta.region_name), further_parameters(table))
     denied, wrong = [], {}
@@ -205,11 +242,13 @@ def test_every_operation_is_denied_to_a_user_without_policies(user, table, servi
         if action in OTHER_HOSTS:
             continue
         parameters = minimal(operation.input_shape, values) if operation.input_shape else {}
+        members = operation.input_shape.members if operation.input_shape else {}
+        parameters |= {name: value for name, value in messaging_values.get(service, {}).items() if name in members}
         code, message = error_of(client, operation.name, parameters | further.get(action, {}))
         if action in EXCEPTIONS:
             is_expected = code == EXCEPTIONS[action]
         else:
-            is_expected = code in iam.ACCESS_DENIED + UNKNOWN_OPERATION or is_unsupported(operation.name, message)
+            is_expected = code in DENIED + UNKNOWN_OPERATION or is_unsupported(operation.name, message)
         if not is_expected:
             wrong[action] = f"{code}: {message}"
         if f"User: {user.arn} is not authorized" in message:

@@ -44,6 +44,15 @@ class Account:
         self.sqs.create_queue(QueueName=name, Attributes=attributes)
         return name, f"arn:aws:sqs:{REGION}:000000000000:{name}"
 
+    def topic(self):
+        """Returns the name of a new queue, and the ARN of a new topic that delivers raw messages to the queue."""
+        name, queue_arn = self.queue()
+        arn = self.sns.create_topic(Name=name)["TopicArn"]
+        allowed = policy(allow("sqs:SendMessage", queue_arn) | {"Principal": {"Service": "sns.amazonaws.com"}})
+        self.sqs.set_queue_attributes(QueueUrl=self.url(name), Attributes={"Policy": allowed})
+        self.sns.subscribe(TopicArn=arn, Protocol="sqs", Endpoint=queue_arn, Attributes={"RawMessageDelivery": "true"})
+        return name, arn
+
     def function(self, code, actions=("sqs:*", "sns:*", "events:*", "dynamodb:*"), **more):
         name = f"function-{next(NUMBERS)}"
         role = self.iam.create_role(RoleName=name, AssumeRolePolicyDocument=LAMBDA_TRUST)["Role"]["Arn"]
@@ -167,6 +176,19 @@ def test_failed_event_reaches_a_bus_and_a_dead_letter_queue(account):
     assert event["detail"]["requestPayload"] == {"a": 1}
 
 
+def test_failed_event_reaches_an_on_failure_topic_and_a_dead_letter_topic(account):
+    (letters, letters_arn), (out, out_arn) = account.topic(), account.topic()
+    name = account.function(FAILING, ["sns:Publish"], DeadLetterConfig={"TargetArn": letters_arn})
+    settings = {"MaximumRetryAttempts": 0, "DestinationConfig": {"OnFailure": {"Destination": out_arn}}}
+    account.functions.put_function_event_invoke_config(FunctionName=name, **settings)
+    reply = account.functions.invoke(FunctionName=name, InvocationType="Event", Payload=b'{"a": 1}')
+    letter, record = account.receive(letters), json.loads(account.receive(out)["Body"])
+    attributes = {key: value["StringValue"] for key, value in letter["MessageAttributes"].items()}
+    expected = {"RequestID": reply["ResponseMetadata"]["RequestId"], "ErrorCode": "200", "ErrorMessage": "no way"}
+    assert (letter["Body"], attributes) == ('{"a": 1}', expected)
+    assert (record["requestContext"]["condition"], record["requestPayload"]) == ("RetriesExhausted", {"a": 1})
+
+
 def test_result_passes_through_a_topic_to_another_function(account):
     (out, out_arn), echo = account.queue(), "def handle(event, context):\n    return event\n"
     topic, first, second = account.sns.create_topic(Name="results")["TopicArn"], *map(account.function, [echo] * 2)
@@ -193,11 +215,12 @@ def test_destination_is_refused_if_it_is_missing_fifo_or_denied_to_the_role(acco
         assert words in refused(account.functions.update_function_configuration, **change)[2]
 
 
-def test_discarded_stream_records_are_reported_to_a_queue(account):
-    (out, arn), db = account.queue(), account.cluster.client()
-    triggers.create_table(db, "source", StreamSpecification=triggers.STREAM)
-    stream = db.describe_table(TableName="source")["Table"]["LatestStreamArn"]
-    db.put_item(TableName="source", Item={"pk": {"S": "a"}})
+@pytest.mark.parametrize("destination", [Account.queue, Account.topic])
+def test_discarded_stream_records_are_reported_to_a_queue_or_topic(account, table_name, destination):
+    (out, arn), db = destination(account), account.cluster.client()
+    triggers.create_table(db, table_name, StreamSpecification=triggers.STREAM)
+    stream = db.describe_table(TableName=table_name)["Table"]["LatestStreamArn"]
+    db.put_item(TableName=table_name, Item={"pk": {"S": "a"}})
     settings = {"StartingPosition": "TRIM_HORIZON", "MaximumRetryAttempts": 0, "EventSourceArn": stream}
     mapping = account.functions.create_event_source_mapping(
         FunctionName=account.function(FAILING), DestinationConfig={"OnFailure": {"Destination": arn}}, **settings

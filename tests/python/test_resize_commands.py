@@ -84,6 +84,12 @@ def test_split_and_merge_to_a_count_keep_all_items_and_counts(client, node, tabl
     wait_until(lambda: not partitions(node, table, retired=True), 60, "the deletion of the retired partitions")
 
 
+def test_table_traffic_does_not_create_the_system_table_of_messages(client, node, table):
+    # No test of this file uses messages. test_kinesis.py checks that `partitions` lists the table once it exists.
+    assert items(client, table) == ITEMS and partitions(node, table)
+    assert partitions(node, "stator:messages") == []
+
+
 def test_split_selects_a_partition_by_id_by_key_or_of_an_index(client, node, table):
     stator(node, "tables", "split", table)
     stator(node, "tables", "split", table, "--partition", partitions(node, table)[1]["id"])

@@ -2,17 +2,21 @@
 
 use super::*;
 use serde_json::{Value as Json, json};
-use stator_catalog::{Change, PartitionDescription, ResizeChange, Resizes, TableStatus, testing};
+use stator_catalog::{Change, PartitionDescription, ResizeChange, Resizes, TableDescription, TableStatus, testing};
 use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
-use stator_cluster::{Consistency, progress::WorkState};
-use stator_commands::items::{Put, WriteOptions};
+use stator_cluster::{Consistency, Deadline, PartitionClient, SubmitOptions, progress::WorkState};
+use stator_commands::{
+    Command, Reply,
+    items::{Put, WriteOptions},
+};
+use stator_environment::BoxFuture;
 use stator_item::{Item, Key, KeyPart, PartitionId, Timestamp, Token, Value, row::item_encoding};
 use stator_kinesis_shards::{LogRange, StoredRecord, complete_change, read};
 use stator_kinesis_state::*;
 use stator_messaging::{Messaging, SENDER_AGE_MAX_MS, Settings};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, future::pending, time::Duration};
 use tokio::time::sleep;
 
 const STREAM: StreamId = StreamId(5);
@@ -25,13 +29,24 @@ struct Cluster {
 
 /// Runs a test on a table with one partition, whose destination is a stream with two shards.
 fn run(count: u64, quota_bytes: u64, test: impl AsyncFnOnce(&mut Cluster)) {
+    run_with_client(count, quota_bytes, |_, messages| messages.clone(), test);
+}
+
+/// Like [`run`], but the destination reaches the stream through the result of `client`.
+fn run_with_client(
+    count: u64,
+    quota_bytes: u64,
+    client: fn(&Arc<Node>, &Messages) -> Messages,
+    test: impl AsyncFnOnce(&mut Cluster),
+) {
     register();
     simulate(1, async {
         let nodes = TestNodes::start(count, move |jobs, registry| {
             let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() });
             let messages = messaging.messages.clone();
             stator_kinesis_shards::start_jobs(jobs, &mut messaging, registry);
-            start_jobs(jobs, &messages, 1 << 20, registry);
+            let destination_client = client(&jobs.node, &messages);
+            start_jobs(jobs, &destination_client, 1 << 20, registry);
             messaging.start(jobs, registry);
             messages
         });
@@ -188,32 +203,82 @@ fn changes_keep_their_order_through_a_split_and_a_merge_of_the_table() {
 
 #[test]
 fn full_stream_disables_the_destination_releases_retired_partitions_and_never_refuses_a_write() {
-    run(1, 1, async |cluster| {
-        cluster.put_round(0).await;
-        sleep(Duration::from_secs(3)).await;
-        cluster.put_round(1).await;
-        cluster.split().await;
-        sleep(Duration::from_secs(5)).await;
-        assert_eq!(Resizes(&cluster.node().catalog()).retired(cluster.table).count(), 1);
-        // Only the sum of the two partitions' backlogs exceeds the limit.
-        let is_left = |id: &u64| Key { hash: KeyPart::String(id.to_string()), range: None }.token() < Token(1 << 63);
-        for id in [(0..).find(is_left), (0..).find(|id| !is_left(id))].into_iter().flatten() {
-            for value in ["a", "b"] {
-                cluster.put(id, &value.repeat(250_000)).await;
-            }
-        }
-        wait_until("the failure", async || cluster.destination().status == DestinationStatus::Disabled).await;
-        assert_eq!(cluster.destination().failure, Some(Failure::BacklogFull));
-        cluster.wait_until_retired_partitions_are_deleted().await;
-        for partition in cluster.partitions() {
-            let replica = cluster.node().locator().replica(partition.id).unwrap();
-            assert_eq!(replica.applied(|state| state.changes()), Some(None));
-        }
-        let is_stalled = || cluster.node().progress.reports().iter().any(|work| work.state == WorkState::Stalled);
-        wait_until("the alert", async || is_stalled()).await;
-        cluster.update(DestinationUpdate::Disable(STREAM)).await;
-        wait_until("the end of the alert", async || !is_stalled()).await;
+    run(1, 1, assert_backlog_disables_the_destination);
+}
+
+#[test]
+fn stalled_stream_disables_the_destination_releases_retired_partitions_and_never_refuses_a_write() {
+    let stalled = |node: &Arc<Node>, _: &Messages| {
+        Messages::new(Arc::new(StalledPartitions(node.partition_client())), node.clone(), node.environment().clone())
+    };
+    run_with_client(1, u64::MAX, stalled, async |cluster| {
+        assert_backlog_disables_the_destination(cluster).await;
+        assert!(cluster.records().await.is_empty());
     });
+}
+
+/// Writes past the backlog's limit while the stream accepts no records. Every write must succeed.
+async fn assert_backlog_disables_the_destination(cluster: &mut Cluster) {
+    cluster.put_round(0).await;
+    sleep(Duration::from_secs(3)).await;
+    cluster.put_round(1).await;
+    cluster.split().await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(Resizes(&cluster.node().catalog()).retired(cluster.table).count(), 1);
+    // Only the sum of the two partitions' backlogs exceeds the limit.
+    let is_left = |id: &u64| Key { hash: KeyPart::String(id.to_string()), range: None }.token() < Token(1 << 63);
+    for id in [(0..).find(is_left), (0..).find(|id| !is_left(id))].into_iter().flatten() {
+        for value in ["a", "b"] {
+            cluster.put(id, &value.repeat(250_000)).await;
+        }
+    }
+    wait_until("the failure", async || cluster.destination().status == DestinationStatus::Disabled).await;
+    assert_eq!(cluster.destination().failure, Some(Failure::BacklogFull));
+    cluster.wait_until_retired_partitions_are_deleted().await;
+    for partition in cluster.partitions() {
+        let replica = cluster.node().locator().replica(partition.id).unwrap();
+        assert_eq!(replica.applied(|state| state.changes()), Some(None));
+    }
+    let is_stalled = || cluster.node().progress.reports().iter().any(|work| work.state == WorkState::Stalled);
+    wait_until("the alert", async || is_stalled()).await;
+    cluster.update(DestinationUpdate::Disable(STREAM)).await;
+    wait_until("the end of the alert", async || !is_stalled()).await;
+    cluster.put_round(2).await;
+}
+
+/// A client whose commands get no reply, not even at their deadline.
+struct StalledPartitions(Arc<dyn PartitionClient>);
+
+type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, Refusal>>;
+
+impl PartitionClient for StalledPartitions {
+    fn table<'a>(
+        &'a self,
+        name: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
+        self.0.table(name, deadline)
+    }
+
+    fn submit(&self, _: TableId, _: Token, _: Command, _: Consistency, _: Deadline) -> ReplyFuture<'_> {
+        Box::pin(pending())
+    }
+
+    fn new_start_ts(&self) -> Timestamp {
+        self.0.new_start_ts()
+    }
+
+    fn submit_with_start_ts(&self, _: TableId, _: Token, _: Command, _: Timestamp, _: Deadline) -> ReplyFuture<'_> {
+        Box::pin(pending())
+    }
+
+    fn submit_to(&self, _: PartitionId, _: Command, _: SubmitOptions) -> ReplyFuture<'_> {
+        Box::pin(pending())
+    }
+
+    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+        self.0.partition_of(table, token)
+    }
 }
 
 #[test]

@@ -239,6 +239,25 @@ fn sweep_applies_a_new_retention_and_deletes_the_entity_of_an_expired_shard() {
 }
 
 #[test]
+fn record_with_a_retention_of_8760_hours_is_read_after_364_days_and_gone_after_366() {
+    run(1, true, async |cluster| {
+        cluster.put(&cluster.stream(), vec![record(0, 0)]).await;
+        cluster.update(StreamUpdate::IncreaseRetention(8_760)).await;
+        configure_shards(cluster.client(), ID, cluster.by()).await.unwrap();
+        // Each record's data is the day of its put.
+        for (day, expected) in [(364, ["0", "364"]), (366, ["364", "366"])] {
+            // Restart the node, because a running one ignores a jump of its clock.
+            cluster.0.set_clocks_ahead(day * 86_400_000);
+            cluster.0.restart(1).await;
+            // Let the cleanup of expired records run.
+            sleep(Duration::from_secs(30)).await;
+            cluster.put(&cluster.stream(), vec![record(0, day)]).await;
+            assert_eq!(cluster.all_data().await, expected);
+        }
+    });
+}
+
+#[test]
 fn send_to_a_stream_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
     run(1, true, async |cluster| {
         let arn = cluster.stream().arn.clone();
