@@ -9,11 +9,16 @@ use stator_environment::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    ops::{Bound, ControlFlow},
+    ops::Bound,
     sync::Arc,
 };
 
 type Key = (Family, Bytes);
+/// Keys with their values. A value of `None` is deleted, or newer than the view.
+type Block = Vec<(Bytes, Option<Bytes>)>;
+
+/// A scan reads this many rows at a time. As in RocksDB, it costs little if it stops early, and it can fail halfway.
+const BLOCK_ROWS: usize = 32;
 
 /// In-memory rows that can simulate a crash: [`MemoryRows::crash`] discards unflushed batches.
 #[derive(Default)]
@@ -278,6 +283,18 @@ impl MemoryView {
         *versions.views.entry(at).or_default() += 1;
         Ok(Arc::new(MemoryView { versions: Arc::clone(all), at, tier }))
     }
+
+    fn read_block(&self, family: Family, range: &KeyRange, direction: Direction) -> Result<Block, DiskError> {
+        let mut versions = self.versions.write();
+        versions.check()?;
+        let rows = versions.keys(family, range).map(|((_, key), row)| (key.clone(), version(row, self.at)));
+        let block: Block = match direction {
+            Direction::Forward => rows.take(BLOCK_ROWS).collect(),
+            Direction::Backward => rows.rev().take(BLOCK_ROWS).collect(),
+        };
+        block.iter().try_for_each(|(key, _)| versions.fetch(self.tier, (family, key.clone())))?;
+        Ok(block)
+    }
 }
 
 impl RowsView for MemoryView {
@@ -286,21 +303,20 @@ impl RowsView for MemoryView {
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {
-        // Collect the rows first and release the lock, because the scan's callback may write rows.
-        let rows: Vec<(Bytes, Bytes)> = {
-            let mut versions = self.versions.write();
-            versions.check()?;
-            let found: Vec<_> =
-                versions.keys(family, range).map(|(key, row)| (key.clone(), version(row, self.at))).collect();
-            found.iter().try_for_each(|(key, _)| versions.fetch(self.tier, key.clone()))?;
-            found.into_iter().filter_map(|((_, key), value)| Some((key, value?))).collect()
-        };
-        let mut visit_row = |(key, value): &(Bytes, Bytes)| visit(key, value);
-        let _: ControlFlow<()> = match direction {
-            Direction::Forward => rows.iter().try_for_each(&mut visit_row),
-            Direction::Backward => rows.iter().rev().try_for_each(&mut visit_row),
-        };
-        Ok(())
+        let mut rest = range.clone();
+        loop {
+            // The lock is not held between blocks, because the scan's callback may write rows.
+            let block = self.read_block(family, &rest, direction)?;
+            let mut rows = block.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            if rows.any(|(key, value)| visit(key, value).is_break()) {
+                return Ok(());
+            }
+            let Some((last, _)) = block.get(BLOCK_ROWS - 1) else { return Ok(()) };
+            match direction {
+                Direction::Forward => rest.start = [&last[..], &[0]].concat().into(),
+                Direction::Backward => rest.end = Some(last.clone()),
+            }
+        }
     }
 }
 

@@ -82,6 +82,23 @@ fn check_views(real: &dyn RowsView, model: &dyn RowsView, family: Family) {
     }
 }
 
+#[test]
+fn scan_of_many_rows_with_a_deleted_range_is_the_same_in_rocksdb_and_memory() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
+    let (real, model) = (open(directory.path()), MemoryRows::new());
+    let mut batch = WriteBatch::default();
+    // Each key is the direct successor of the previous one, so a scan that resumes too late skips a row.
+    let key = |length: usize| Bytes::from(vec![0; length]);
+    for length in 1..200 {
+        batch.put(Family::Items, key(length), vec![1]);
+    }
+    let range = KeyRange { start: key(50), end: Some(key(130)) };
+    batch.writes.push(Write::DeleteRange { family: Family::Items, range });
+    real.write(batch.clone()).expect("written");
+    model.write(batch).expect("written");
+    check_views(&*real.view().expect("a view"), &*model.view().expect("a view"), Family::Items);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
