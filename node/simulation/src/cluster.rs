@@ -442,11 +442,11 @@ async fn start(
     world: Arc<World>,
 ) -> Result<RunningNode, String> {
     let (id, network) = (deps.node, deps.network.clone());
-    let functions = Arc::new(Functions::new(world));
     stator_assembly::register_catalog_sections();
     let node = Node::start(deps, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
     Links::start(&node, network.clone(), &mut Registry::default());
     let archive = stores.open(id, &node);
+    let functions = Arc::new(Functions::new(world, &node, archive.buckets.clone()));
     let mut job_metrics = Registry::default();
     stator_assembly::start(
         &node,

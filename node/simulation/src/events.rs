@@ -1,12 +1,16 @@
-//! The workload `events`: messages travel through queues, topics, buses, schedules, streams and functions while the
-//! run's faults happen, and each one is checked on arrival (`events/checker.rs`, `events/streams.rs`).
+//! The workload `events`: messages travel through queues, topics, buses, schedules, buckets, streams and functions
+//! while the run's faults happen, and each one is checked on arrival (`events/checker.rs`, `events/streams.rs`).
 //!
 //! This workload is not in `stator_workloads`, because that crate's clients speak only DynamoDB's API.
 
 pub(crate) mod api;
 mod checker;
+pub(crate) mod invocations;
+mod objects;
 mod receivers;
-mod routes;
+mod redrives;
+pub(crate) mod routes;
+mod schedules;
 mod senders;
 mod streams;
 
@@ -46,9 +50,10 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// Creates the workload with a random selection of the routes.
+    /// Creates the workload with a random selection of the routes. One run in ten has all of them.
     pub fn new(cluster: &Arc<Cluster>, mix: &Mix) -> Arc<Events> {
-        let selection = 1 + cluster.world.with_rng(|rng| rng.below((2 << Route::ALL.len()) - 1));
+        let all = (2_u64 << Route::ALL.len()) - 1;
+        let selection = cluster.world.with_rng(|rng| if rng.chance(100) { all } else { 1 + rng.below(all) });
         let has_stream = selection >> Route::ALL.len() == 1;
         let routes = Route::ALL.into_iter().enumerate().filter(|(at, _)| selection >> at & 1 == 1);
         let routes: Vec<Route> = routes.map(|(_, route)| route).collect();
@@ -63,9 +68,14 @@ impl Events {
         let named = |error| format!("{NAME}: {error}");
         let (mut senders, mut receivers) = (JoinSet::new(), JoinSet::new());
         for route in self.routes.iter().copied() {
-            route.create(&self.api).await.map_err(named)?;
+            route.create(self).await.map_err(named)?;
+            if route == Route::Redrive {
+                receivers.spawn(redrives::run(self.clone()));
+            }
             for number in 0..CLIENTS {
-                senders.spawn(senders::run(self.clone(), route, number));
+                if route != Route::RecurringSchedule {
+                    senders.spawn(senders::run(self.clone(), route, number));
+                }
                 for queue in route.polled_queues() {
                     receivers.spawn(receivers::run(self.clone(), queue));
                 }
@@ -119,12 +129,17 @@ impl Events {
         Ok(())
     }
 
-    /// Describes a message that has not arrived, or a resource that is not empty.
+    /// Describes a message that has not arrived, or a resource that is not empty. Deletes the recurring schedules once
+    /// all messages have arrived.
     async fn unfinished_work(&self) -> Result<Option<String>, String> {
         let processed = self.api.cluster.world.deliveries(&functions::arn(routes::FUNCTION));
         self.checker.lock().processed(routes::MAPPED, processed.iter().map(|record| record.pk.as_str()))?;
         let missing = self.checker.lock().missing();
         if let Some(missing) = missing.or(streams::missing(self)?) {
+            return Ok(Some(missing));
+        }
+        let has_recurring = self.routes.contains(&Route::RecurringSchedule);
+        if has_recurring && let Some(missing) = schedules::missing(self) {
             return Ok(Some(missing));
         }
         for queue in self.routes.iter().flat_map(|route| route.queues()) {
@@ -137,10 +152,11 @@ impl Events {
                 }
             }
         }
-        if !self.routes.contains(&Route::Schedule) {
+        if !self.routes.contains(&Route::Schedule) && !has_recurring {
             return Ok(None);
         }
         let listed = self.api.retry(&Request::ListSchedules).await?;
-        Ok(listed["Schedules"].get(0).map(|schedule| format!("schedule {} has not deleted itself", schedule["Name"])))
+        schedules::delete(&self.api, &listed).await;
+        Ok(listed["Schedules"].get(0).map(|schedule| format!("schedule {} still exists", schedule["Name"])))
     }
 }

@@ -1,16 +1,17 @@
 //! Simulated Lambda functions. They record the events that they receive, and fail, hang or run slowly, either at random
 //! or as their name's suffix specifies.
 
-use crate::{cluster::Cluster, world::World};
+use crate::{cluster::Cluster, events::invocations, world::World};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use stator_catalog::{CatalogRefusal, Change, MappingId, StartingPosition};
 use stator_cluster::{Deadline, Node};
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Buckets};
 use stator_item::NodeId;
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_lambda_state::{LambdaCatalog, MappingChange, MappingSettings};
+use stator_messaging::Messaging;
 use stator_workloads::{Answer, Failure, MappingOptions, Operation, Outcome, client::Delivery};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,6 +88,8 @@ enum CallOutcome {
 /// crash.
 pub struct Functions {
     world: Arc<World>,
+    /// Lambda's real service, which handles asynchronous invocations.
+    service: Arc<dyn Invoker>,
 }
 
 impl stator_backup_service::ErrorLog for Functions {
@@ -99,8 +102,8 @@ impl stator_backup_service::ErrorLog for Functions {
 }
 
 impl Functions {
-    pub fn new(world: Arc<World>) -> Functions {
-        Functions { world }
+    pub fn new(world: Arc<World>, node: &Arc<Node>, buckets: Arc<dyn Buckets>) -> Functions {
+        Functions { service: invocations::service(world.clone(), node, buckets), world }
     }
 
     fn choose_outcome(&self, function: &str, event: &Value, hops: u8) -> CallOutcome {
@@ -194,6 +197,10 @@ impl Invoker for Functions {
             self.world.trace_event(|| format!("{function}: {outcome:?}"));
             outcome
         })
+    }
+
+    fn register(self: Arc<Self>, messaging: &mut Messaging) {
+        self.service.clone().register(messaging);
     }
 }
 

@@ -56,6 +56,8 @@ pub struct World {
     all_incarnations: Mutex<Vec<(NodeId, Arc<Incarnation>)>>,
     deliveries: Mutex<DeliveryLog>,
     calls: Mutex<BTreeMap<String, Vec<Call>>>,
+    /// The request id of each asynchronous call in the `events` workload, by the name of its message.
+    pub(crate) invocations: Mutex<BTreeMap<String, Vec<String>>>,
     /// The lines of the imports' error logs, by log stream.
     pub(crate) error_logs: Mutex<BTreeMap<String, Vec<String>>>,
 }
@@ -71,6 +73,7 @@ impl World {
             all_incarnations: Mutex::default(),
             deliveries: Mutex::default(),
             calls: Mutex::default(),
+            invocations: Mutex::default(),
             error_logs: Mutex::default(),
         })
     }

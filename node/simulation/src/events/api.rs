@@ -18,13 +18,16 @@ use tokio::{
 
 /// The longest `WaitTimeSeconds` of a receive.
 pub(super) const WAIT_MAX_S: u64 = 2;
-/// Parts of the client errors that valid requests can get: for overload, and for an outdated handle or iterator.
-const EXPECTED_ERRORS: [&str; 5] = [
+/// Parts of the client errors that valid requests can get: for overload, for an outdated handle or iterator, and for a
+/// redrive that has started or ended since it was listed.
+const EXPECTED_ERRORS: [&str; 7] = [
     "Throttl",
     "ProvisionedThroughputExceeded",
     "MessageNotInflight",
     "not available for visibility timeout change",
     "ExpiredIterator",
+    "There is already a task running",
+    "Only active tasks can be cancelled",
 ];
 
 /// An operation's name and its parameters.
@@ -38,7 +41,10 @@ pub(crate) enum Request {
     Firehose(&'static str, Json),
     /// The schedule's name, and the request's body.
     CreateSchedule(String, Json),
+    DeleteSchedule(String),
     ListSchedules,
+    /// The path with its query, and the request's body.
+    S3Put(String, String),
 }
 
 impl Request {
@@ -59,6 +65,11 @@ impl Request {
             }
             Request::CreateSchedule(name, body) => {
                 (post(&format!("/schedules/{name}"), "application/json"), body.to_string())
+            }
+            Request::DeleteSchedule(name) => (http::Request::delete(format!("/schedules/{name}")), String::new()),
+            // The header suppresses the `s3:TestEvent`, which is no message of the workload.
+            Request::S3Put(path, body) => {
+                (http::Request::put(path.as_str()).header("x-amz-skip-destination-validation", "true"), body.clone())
             }
             Request::ListSchedules => (http::Request::get("/schedules"), String::new()),
         };

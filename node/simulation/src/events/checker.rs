@@ -1,12 +1,12 @@
 //! Checks each received message against the guarantees in `docs/design/messages.md`:
 //!
 //! - Only a message that was sent arrives, and not before its due time.
-//! - A queue stores each message once, so each receive count occurs once.
+//! - A queue stores each message once, so each receive count occurs once. Invocation records may repeat.
 //! - A message stays hidden for its visibility timeout, and a deleted one never returns.
 //! - A FIFO queue returns a message only after, or together with, all earlier ones of its group.
 //! - An acknowledged message stays until a receiver deletes it.
 
-use super::routes::{FAILING, RECEIVES_MAX, is_fifo};
+use super::routes::{RECEIVES_MAX, Route, is_failing, is_fifo};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
@@ -106,6 +106,19 @@ impl Checker {
         destinations.iter().for_each(|queue| self.message(queue, body).is_expected = true);
     }
 
+    /// Records that a schedule had computed its next run by `now`. It must not skip a run that was not yet due then.
+    pub fn timer_set(&mut self, queue: &'static str, body: Body, due: Duration, now: Duration) {
+        if self.is_time_steady && now + ROUNDING < due {
+            self.message(queue, body).is_expected = true;
+        }
+    }
+
+    /// Returns the number of a sender's messages that have been consumed.
+    pub fn consumed_count(&self, queue: &str, sender: u64) -> usize {
+        let messages = self.queues.get(queue).into_iter().flatten();
+        messages.filter(|(body, message)| body.sender == sender && message.is_consumed).count()
+    }
+
     pub fn releasing(&mut self, queue: &'static str, received: &Received) {
         self.receive(queue, received).hidden_until = Duration::ZERO;
     }
@@ -132,7 +145,7 @@ impl Checker {
                 .and_then(|()| self.check_receive(queue, received, span))
                 .map_err(|violation| format!("{received:?} in {span:?}: {violation}"))?;
             let message = self.message(queue, received.body);
-            message.is_expected |= queue != FAILING;
+            message.is_expected |= !is_failing(queue);
             let receive = Receive { span, hidden_until: span.started + visibility_timeout, deleted: None };
             message.receives.insert((received.id.clone(), received.count), receive);
         }
@@ -173,8 +186,12 @@ impl Checker {
         if is_early(span.ended, message.due) {
             return Err(format!("it is due only at {:?}", message.due));
         }
-        if queue == FAILING && received.count > RECEIVES_MAX {
+        if is_failing(queue) && received.count > RECEIVES_MAX {
             return Err("it should have moved to the dead-letter queue".to_owned());
+        }
+        // Copies of an invocation record can share their message id, so their receives cannot be told apart.
+        if Route::Invocation.destinations().contains(&queue) {
+            return Ok(());
         }
         for ((id, count), other) in &message.receives {
             let violation = if *id != received.id {

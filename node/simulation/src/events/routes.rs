@@ -1,6 +1,10 @@
 //! The paths that messages take, and the resources on each.
 
-use super::api::{Api, Request};
+use super::{
+    Events,
+    api::{Api, Request},
+    invocations, objects, redrives, schedules,
+};
 use crate::functions;
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
@@ -12,13 +16,13 @@ use stator_lambda_state::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The queue whose receivers never delete a message.
-pub(super) const FAILING: &str = "failing";
-/// The `maxReceiveCount` of [`FAILING`].
+const FAILING: &str = "failing";
+/// The `maxReceiveCount` of the queues that have a dead-letter queue.
 pub(super) const RECEIVES_MAX: u64 = 2;
 /// The queue that [`FUNCTION`] reads.
 pub(super) const MAPPED: &str = "mapped.fifo";
 pub(super) const FUNCTION: &str = "queue-worker";
-pub(super) const ROLE: &str = "arn:aws:iam::000000000000:role/any";
+pub(crate) const ROLE: &str = "arn:aws:iam::000000000000:role/any";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Route {
@@ -34,9 +38,17 @@ pub(super) enum Route {
     Schedule,
     /// Through [`MAPPED`] to a function that sometimes fails.
     Function,
+    /// Through a topic and an asynchronous invocation to one of the function's destinations.
+    Invocation,
+    /// Each message is an object in a polled bucket.
+    Bucket,
+    /// Through a dead-letter queue and its redrives.
+    Redrive,
+    /// Each message is a run of a recurring schedule, so the route has no senders.
+    RecurringSchedule,
 }
 
-pub(super) fn arn(service: &str, name: &str) -> String {
+pub(crate) fn arn(service: &str, name: &str) -> String {
     format!("arn:aws:{service}:us-east-1:000000000000:{name}")
 }
 
@@ -44,8 +56,13 @@ pub(super) fn is_fifo(name: &str) -> bool {
     name.ends_with(".fifo")
 }
 
+/// Returns whether the receivers of a queue leave all messages to its dead-letter queue.
+pub(super) fn is_failing(queue: &str) -> bool {
+    matches!(queue, FAILING | redrives::FAILING)
+}
+
 impl Route {
-    pub const ALL: [Route; 8] = [
+    pub const ALL: [Route; 12] = [
         Route::Queue,
         Route::FifoQueue,
         Route::DeadLetter,
@@ -54,9 +71,13 @@ impl Route {
         Route::Bus,
         Route::Schedule,
         Route::Function,
+        Route::Invocation,
+        Route::Bucket,
+        Route::Redrive,
+        Route::RecurringSchedule,
     ];
 
-    /// Returns the queues in which each message must arrive.
+    /// Returns the queues in which each message must arrive. An invocation record arrives in only one of them.
     pub fn destinations(self) -> &'static [&'static str] {
         match self {
             Route::Queue => &["standard"],
@@ -67,29 +88,45 @@ impl Route {
             Route::Bus => &["routed"],
             Route::Schedule => &["scheduled"],
             Route::Function => &[MAPPED],
+            Route::Invocation => &[invocations::ON_SUCCESS, invocations::ON_FAILURE],
+            Route::Bucket => &[objects::QUEUE],
+            Route::Redrive => &[redrives::DESTINATION],
+            Route::RecurringSchedule => &[schedules::QUEUE],
+        }
+    }
+
+    /// Returns the queues that messages pass through. A dead-letter queue is first, because its source refers to it.
+    pub fn intermediate_queues(self) -> &'static [&'static str] {
+        match self {
+            Route::DeadLetter => &[FAILING],
+            Route::Redrive => &[redrives::SOURCE, redrives::FAILING],
+            _ => &[],
         }
     }
 
     pub fn queues(self) -> impl Iterator<Item = &'static str> {
-        self.destinations().iter().copied().chain((self == Route::DeadLetter).then_some(FAILING))
+        self.destinations().iter().chain(self.intermediate_queues()).copied()
     }
 
     /// Returns the queues that the workload's own receivers read.
     pub fn polled_queues(self) -> impl Iterator<Item = &'static str> {
-        self.queues().filter(|queue| *queue != MAPPED)
+        self.queues().filter(|queue| !matches!(*queue, MAPPED | redrives::SOURCE))
     }
 
     /// Returns the name of the queue or topic that senders use.
     pub fn source(self) -> &'static str {
         match self {
             Route::DeadLetter => FAILING,
+            Route::Redrive => redrives::FAILING,
+            Route::Invocation => invocations::TOPIC,
             Route::Topic => "topic",
             Route::FifoTopic => "topic.fifo",
             _ => self.destinations()[0],
         }
     }
 
-    pub async fn create(self, api: &Api) -> Result<(), String> {
+    pub async fn create(self, events: &Events) -> Result<(), String> {
+        let api = &events.api;
         for queue in self.queues() {
             api.retry(&Request::Sqs("CreateQueue", json!({"QueueName": queue, "Attributes": self.attributes(queue)})))
                 .await?;
@@ -104,7 +141,10 @@ impl Route {
                 api.retry(&Request::EventBridge("PutTargets", targets)).await.map(drop)
             }
             Route::Function => map_function(api).await,
-            Route::Queue | Route::FifoQueue | Route::DeadLetter | Route::Schedule => Ok(()),
+            Route::Invocation => invocations::create(api).await,
+            Route::Bucket => objects::create(api).await,
+            Route::RecurringSchedule => schedules::create(events).await,
+            Route::Queue | Route::FifoQueue | Route::DeadLetter | Route::Schedule | Route::Redrive => Ok(()),
         }
     }
 
@@ -113,8 +153,8 @@ impl Route {
         if is_fifo(queue) {
             attributes["FifoQueue"] = "true".into();
         }
-        if queue == FAILING {
-            let target = arn("sqs", self.destinations()[0]);
+        if is_failing(queue) {
+            let target = arn("sqs", if self == Route::Redrive { redrives::SOURCE } else { self.destinations()[0] });
             let policy = json!({"deadLetterTargetArn": target, "maxReceiveCount": RECEIVES_MAX});
             attributes["RedrivePolicy"] = policy.to_string().into();
         }
@@ -141,7 +181,7 @@ impl Route {
 
 /// Creates a function directly in the catalog, because simulated nodes do not serve Lambda's API. Returns the node
 /// through which it did so.
-pub(super) async fn create_function(api: &Api, name: &str) -> Result<Arc<Node>, String> {
+pub(crate) async fn create_function(api: &Api, name: &str) -> Result<Arc<Node>, String> {
     let configuration = FunctionConfiguration {
         runtime: "provided.al2023".to_owned(),
         role: ROLE.to_owned(),

@@ -4,6 +4,7 @@ use super::{
     Events,
     api::Request,
     checker::Body,
+    invocations, objects,
     routes::{ROLE, Route, arn, is_fifo},
 };
 use crate::clock::true_wall_ms;
@@ -19,14 +20,24 @@ use std::{
 pub(super) async fn run(events: Arc<Events>, route: Route, sender: u64) -> Result<(), String> {
     for number in (0..).take_while(|_| !events.is_over.load(Ordering::Relaxed)) {
         let body = Body { sender, number };
-        let (request, due) = request(&events, route, body);
-        events.checker.lock().sending(route.queues(), body, due);
-        let is_acknowledged = match is_fifo(route.source()) {
-            true => events.api.retry(&request).await.map(|_| true)?,
-            false => events.api.send(&request).await?.is_some(),
+        let destinations =
+            if route == Route::Invocation { invocations::destination(body) } else { route.destinations() };
+        let sending = |due: Duration| {
+            events.checker.lock().sending(destinations.iter().chain(route.intermediate_queues()).copied(), body, due);
+        };
+        let is_acknowledged = if route == Route::Bucket {
+            sending(events.now());
+            objects::upload(&events.api, body).await.map(|()| true)?
+        } else {
+            let (request, due) = request(&events, route, body);
+            sending(due);
+            match is_fifo(route.source()) {
+                true => events.api.retry(&request).await.map(|_| true)?,
+                false => events.api.send(&request).await?.is_some(),
+            }
         };
         if is_acknowledged {
-            events.checker.lock().acknowledged(route.destinations(), body);
+            events.checker.lock().acknowledged(destinations, body);
         }
         events.pause(400).await;
     }
@@ -39,7 +50,7 @@ fn request(events: &Events, route: Route, body: Body) -> (Request, Duration) {
     let fifo = is_fifo(route.source())
         .then(|| [("MessageGroupId", body.sender.to_string()), ("MessageDeduplicationId", body.name())]);
     match route {
-        Route::Queue | Route::DeadLetter => {
+        Route::Queue | Route::DeadLetter | Route::Redrive => {
             let request = json!({"QueueUrl": route.source(), "MessageBody": text, "DelaySeconds": delay_s});
             (Request::Sqs("SendMessage", request), now + Duration::from_secs(delay_s))
         }
@@ -48,10 +59,11 @@ fn request(events: &Events, route: Route, body: Body) -> (Request, Duration) {
             fifo.into_iter().flatten().for_each(|(name, value)| request[name] = value.into());
             (Request::Sqs("SendMessage", request), now)
         }
-        Route::Topic | Route::FifoTopic => {
+        Route::Topic | Route::FifoTopic | Route::Invocation => {
             let parameters = [("TopicArn", arn("sns", route.source())), ("Message", text)];
             (Request::Sns("Publish", parameters.into_iter().chain(fifo.into_iter().flatten()).collect()), now)
         }
+        Route::Bucket | Route::RecurringSchedule => unreachable!("no request sends a message on {route:?}"),
         Route::Bus => {
             let entry = json!({"Source": "workload", "DetailType": "message", "Detail": text});
             (Request::EventBridge("PutEvents", json!({"Entries": [entry]})), now)

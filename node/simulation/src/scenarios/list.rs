@@ -336,6 +336,11 @@ scenarios! {
     IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;
     /// Functions fail permanently, and the leader crashes while it notifies their on-failure destinations.
     DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;
+    /// Kinesis records exhaust their retries or get too old, and are reported to queues, which are purged or deleted.
+    KINESIS_DESTINATIONS = "kinesis-destinations", triggers::kinesis_destinations;
+    /// Kinesis mappings use starting positions, filters and windows. One is disabled, updated, denied access and
+    /// deleted, and the others outlive their stream.
+    KINESIS_MAPPING_LIFECYCLE = "kinesis-mapping-lifecycle", triggers::kinesis_mapping_lifecycle;
     /// A trigger starts at the latest record, and is disabled, enabled and deleted. Another trigger outlives its
     /// stream.
     TRIGGER_LIFECYCLE = "trigger-lifecycle", triggers::trigger_lifecycle;

@@ -3,6 +3,7 @@
 
 mod changes;
 mod failures;
+mod kinesis;
 mod leadership;
 mod splits;
 
@@ -10,6 +11,7 @@ pub(super) use changes::{
     changed_trigger, denied_trigger, mapping_before_stream, result_at_stream_end, saved_positions, trigger_behind,
 };
 pub(super) use failures::{denied_destination, destinations, failing_calls, many_calls, own_destination};
+pub(super) use kinesis::{kinesis_destinations, kinesis_mapping_lifecycle};
 pub(super) use leadership::{call_delays_transfer, call_of_isolated_leader};
 pub(super) use splits::{expiry_after_split, split_trigger, split_window};
 
