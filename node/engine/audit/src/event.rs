@@ -14,7 +14,7 @@ pub const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
 /// Maximum length in bytes of a client-supplied string in an event. Longer strings are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 /// Name prefixes that identify read-only operations.
-const READ_ONLY_PREFIXES: [&str; 13] = [
+const READ_ONLY_PREFIXES: [&str; 15] = [
     "Describe",
     "Get",
     "List",
@@ -25,6 +25,8 @@ const READ_ONLY_PREFIXES: [&str; 13] = [
     "Insights",
     "Digests",
     "Discover",
+    "Define",
+    "Endpoints",
     "StatorInspect",
     "StatorPeek",
     "SubscribeToShard",

@@ -140,3 +140,13 @@ fn log_stays_verifiable_and_readable_while_it_is_encrypted_and_its_key_is_rotate
     fs::write(last, bytes).expect("written");
     assert!(matches!(verify(folder.path(), &key().public(), &encryption), Err(VerifyError::Encrypted { line: 1, .. })));
 }
+
+#[test]
+fn data_event_without_a_table_is_read_only_if_its_operation_reads() {
+    let is_read_only = |name| {
+        let event = Event { writes_items: Some(false), ..Event::internal(name, Value::Null) };
+        event.json(0, &Settings::default(), &Environment::system()).contains(r#""readOnly":true"#)
+    };
+    assert_eq!(["GetRecords", "SubscribeToShard", "Endpoints", "DefineKeySchema"].map(is_read_only), [true; 4]);
+    assert_eq!(["SendMessage", "PutRecord", "Publish", "Invoke"].map(is_read_only), [false; 4]);
+}
