@@ -1,6 +1,9 @@
-//! The memory allocator, and how long it keeps freed pages.
+//! The memory allocators, and how long they keep freed pages.
+
+mod trim;
 
 use std::ffi::{c_int, c_long};
+pub use trim::trim_periodically;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -2,7 +2,7 @@
 
 use crate::{
     access_key::{self, RootKey, aws_env_commands},
-    audit, ca_rotation, console,
+    allocator, audit, ca_rotation, console,
     encryption::{Rewriter, RewriterDeps, UnlockedKeys},
     error::ServerError,
     functions::{self, NodeFunctions},
@@ -145,7 +145,7 @@ impl NodeResources {
 
 /// Runs a node until a signal stops it, which may happen during startup. Calls `on_started` once the node is serving.
 pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
-    crate::allocator::configure(node_settings.memory.0);
+    allocator::configure(node_settings.memory.0);
     // Make all files private to this user, including those that libraries create.
     umask(Mode::RWXG | Mode::RWXO);
     let mut signals = Signals::listen()?;
@@ -201,6 +201,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
     let mut background = vec![tokio::spawn(membership.follow(node.clone(), network.clone()))];
     background.push(tokio::spawn(flush_periodically(opened.rows.clone(), opened.failure.clone())));
+    background.push(tokio::spawn(allocator::trim_periodically(&node_settings.memory_budget(), &mut opened.registry)));
     background.extend(sockets.discovery_link.map(|link| tokio::spawn(link.refresh_periodically())));
     let (plain, plain_address) = Sockets::plain_listener(is_tls, client_address).await?;
     let (administration, functions) =
