@@ -156,6 +156,15 @@ def assert_no_loss_while_nodes_are_killed(machines, producer, handled, after_kil
     print(f"{len(acknowledged)} messages were acknowledged, and {len(handled())} handled")
 
 
+def kill_node_with_long_poll(machines):
+    """Interrupts the receive of an idle consumer, because other kills may all miss the short receives of a busy one."""
+
+    def waiting_hosts():
+        return [host for host in HOSTS if "_stream_waiters 1" in machines.get(host, "/metrics")[1]]
+
+    machines.nodes[wait_until(waiting_hosts, SECONDS_MAX, "a long poll")[0]].kill()
+
+
 def wait_until_empty(sqs, name):
     url = sqs.get_queue_url(QueueName=name)["QueueUrl"]
     names = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
@@ -168,6 +177,7 @@ def wait_until_empty(sqs, name):
 
 def test_celery_runs_every_acknowledged_task_while_nodes_are_killed(machines, client, start):
     worker = start("worker", sys.executable, "celery_app.py", "work")
+    kill_node_with_long_poll(machines)
     producer = start("producer", sys.executable, "celery_app.py", "produce")
     assert_no_loss_while_nodes_are_killed(machines, producer, worker.numbers)
     wait_until_empty(client("sqs"), "celery")
@@ -188,6 +198,7 @@ def test_celery_worker_command_runs_every_acknowledged_task_while_nodes_are_kill
     pem.write_text(machines.certificate.read_text() + (machines.folder / "key.pem").read_text())
     with haproxy(machines, "haproxy-celery.cfg", PROXY_PEM=str(pem), NODE_CA=str(machines.certificate)) as address:
         worker = start_celery_worker_command(machines, start, tmp_path, AWS_ENDPOINT_URL=f"https://{address}")
+        kill_node_with_long_poll(machines)
         producer = start("producer", sys.executable, "celery_app.py", "produce")
         assert_no_loss_while_nodes_are_killed(machines, producer, worker.numbers)
         wait_until_empty(client("sqs"), "celery")
