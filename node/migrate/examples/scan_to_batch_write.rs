@@ -4,8 +4,8 @@
 //! Usage: `scan_to_batch_write SOURCE_URL TARGET_URL TABLE`. Both tables must exist and accept any credentials.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, json};
+use stator_aws::raw_json::{Object, elements};
 use stator_migrate::{AccessKey, Api, Client, Endpoint, HttpsClient};
 use stator_objects::PooledConnector;
 use std::sync::Arc;
@@ -13,14 +13,6 @@ use tokio::{sync::Semaphore, task::JoinSet};
 
 const SEGMENTS: usize = 8;
 const CONCURRENT_WRITES: usize = 32;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Page<'a> {
-    #[serde(borrow)]
-    items: Vec<&'a RawValue>,
-    last_evaluated_key: Option<Value>,
-}
 
 struct Pipe {
     source: HttpsClient,
@@ -45,8 +37,8 @@ async fn copy_segment(pipe: Arc<Pipe>, segment: usize) {
         json!({ "TableName": pipe.table, "Segment": segment, "TotalSegments": SEGMENTS, "ConsistentRead": true });
     loop {
         let body = pipe.source.call(Api::DynamoDb, "Scan", request.to_string().into()).await.expect("Scan succeeds");
-        let page: Page<'_> = serde_json::from_slice(&body).expect("the page is valid");
-        for items in page.items.chunks(25) {
+        let page = Object::from_bytes(&body).expect("the page is valid");
+        for items in page.required("Items").and_then(elements).expect("the page has items").chunks(25) {
             let puts: Vec<String> = items.iter().map(|item| format!(r#"{{"PutRequest":{{"Item":{item}}}}}"#)).collect();
             let batch = format!(r#"{{"RequestItems":{{{}:[{}]}}}}"#, pipe.table, puts.join(","));
             let (permit, pipe) = (pipe.write_permits.clone().acquire_owned().await, pipe.clone());
@@ -55,7 +47,7 @@ async fn copy_segment(pipe: Arc<Pipe>, segment: usize) {
                 drop(permit);
             });
         }
-        match page.last_evaluated_key {
+        match page.read("LastEvaluatedKey").expect("the key is JSON") {
             Some(key) => request["ExclusiveStartKey"] = key,
             None => break,
         }

@@ -7,8 +7,8 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
-use serde::Deserialize;
-use serde_json::{json, value::RawValue};
+use serde_json::json;
+use stator_aws::raw_json::{Object, elements};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -40,32 +40,41 @@ const ABSENCES_MAX: u32 = 60;
 /// Maximum number of iterators in a row that may expire before they return a page.
 const EXPIRIES_MAX: u32 = 5;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct RecordsResponse<'a> {
-    #[serde(borrow)]
     records: Vec<Record<'a>>,
     next_shard_iterator: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Record<'a> {
-    event_name: String,
-    #[serde(borrow)]
-    dynamodb: StreamRecord<'a>,
+impl<'a> RecordsResponse<'a> {
+    pub fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
+        let response = Object::from_bytes(body)?;
+        let records = elements(response.required("Records")?)?.into_iter().map(Record::parse);
+        let next_shard_iterator = response.read("NextShardIterator")?;
+        Ok(RecordsResponse { records: records.collect::<Result<_, _>>()?, next_shard_iterator })
+    }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct StreamRecord<'a> {
-    #[serde(borrow)]
-    keys: &'a RawValue,
-    #[serde(borrow)]
-    new_image: Option<&'a RawValue>,
+struct Record<'a> {
+    event_name: String,
+    keys: &'a str,
+    new_image: Option<&'a str>,
     sequence_number: String,
     /// Seconds since the Unix epoch.
     approximate_creation_date_time: Option<f64>,
+}
+
+impl<'a> Record<'a> {
+    fn parse(json: &'a str) -> serde_json::Result<Self> {
+        let record = Object::parse(json)?;
+        let change = Object::parse(record.required("dynamodb")?)?;
+        Ok(Record {
+            event_name: record.read("eventName")?,
+            keys: change.required("Keys")?,
+            new_image: change.optional("NewImage"),
+            sequence_number: change.read("SequenceNumber")?,
+            approximate_creation_date_time: change.read("ApproximateCreationDateTime")?,
+        })
+    }
 }
 
 /// The state of the stream's readers that is not saved in the checkpoint.
@@ -209,8 +218,8 @@ impl<C: Client> Migration<C> {
         let requested_ms = (self.options.clock)();
         let body = self.get_records(&reader.shard, &iterator).await?;
         let received_at = Instant::now();
-        let page: RecordsResponse<'_> = self.source.parse("GetRecords", &body)?;
-        if let Some(Record { dynamodb: last, .. }) = page.records.last() {
+        let page = self.source.parsed("GetRecords", RecordsResponse::parse(&body))?;
+        if let Some(last) = page.records.last() {
             self.follower.idle.borrow_mut().remove(&reader.shard);
             self.apply(&page.records, &body).await?;
             let created_ms = last.approximate_creation_date_time.map_or(0, |seconds| (seconds * 1_000.0) as u64);
@@ -240,14 +249,14 @@ impl<C: Client> Migration<C> {
     async fn apply(&self, records: &[Record<'_>], body: &Bytes) -> Result<(), Error> {
         let mut latest = BTreeMap::new();
         for record in records {
-            let keys = record.dynamodb.keys.get().as_bytes();
+            let keys = record.keys.as_bytes();
             latest.insert(self.source.key_of("GetRecords", keys, &self.description.key_names)?, record);
         }
         let (mut writes, mut lookups) = (Vec::new(), Vec::new());
         for (key, record) in latest {
-            match record.dynamodb.new_image {
+            match record.new_image {
                 _ if record.event_name == "REMOVE" => writes.push(Write::Delete(key)),
-                Some(item) => writes.push(Write::Put(body.slice_ref(item.get().as_bytes()))),
+                Some(item) => writes.push(Write::Put(body.slice_ref(item.as_bytes()))),
                 None => lookups.push(key),
             }
         }

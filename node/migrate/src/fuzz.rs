@@ -22,10 +22,10 @@ pub fn parse_any(input: &[u8]) {
     Export::from_summary(input);
     parse_error(StatusCode::BAD_REQUEST, input);
     drop(serde_json::from_slice::<Checkpoint>(input));
-    drop(serde_json::from_slice::<RecordsResponse<'_>>(input));
+    drop(RecordsResponse::parse(input));
     let key_names = ["id".to_owned()];
-    for item in serde_json::from_slice::<ScanResponse<'_>>(input).map(|page| page.items).unwrap_or_default() {
-        if let Some(key) = key_of(item.get().as_bytes(), &key_names) {
+    for item in ScanResponse::parse(input).map(|page| page.items).unwrap_or_default() {
+        if let Some(key) = key_of(item.as_bytes(), &key_names) {
             assert_eq!(key_of(key.as_bytes(), &key_names).as_ref(), Some(&key), "a key is canonical");
         }
     }

@@ -8,7 +8,8 @@ use crate::{
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, json};
+use stator_aws::raw_json::{Object, elements};
 use stator_item::{
     Item,
     json::{Json, value_from_json, write_item_json},
@@ -56,36 +57,52 @@ struct Consumed {
     capacity_units: Option<f64>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ScanResponse<'a> {
-    #[serde(borrow)]
-    pub items: Vec<&'a RawValue>,
+    pub items: Vec<&'a str>,
     last_evaluated_key: Option<Value>,
     consumed_capacity: Option<Consumed>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
+impl<'a> ScanResponse<'a> {
+    pub fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
+        let response = Object::from_bytes(body)?;
+        Ok(ScanResponse {
+            items: elements(response.required("Items")?)?,
+            last_evaluated_key: response.read("LastEvaluatedKey")?,
+            consumed_capacity: response.read("ConsumedCapacity")?,
+        })
+    }
+}
+
 struct GetResponse<'a> {
-    #[serde(borrow)]
-    responses: BTreeMap<String, Vec<&'a RawValue>>,
-    unprocessed_keys: Option<BTreeMap<String, UnprocessedKeys<'a>>>,
+    items: Vec<&'a str>,
+    unprocessed_keys: Vec<&'a str>,
     consumed_capacity: Option<Vec<Consumed>>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnprocessedKeys<'a> {
-    #[serde(borrow)]
-    keys: Vec<&'a RawValue>,
+impl<'a> GetResponse<'a> {
+    fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
+        let response = Object::from_bytes(body)?;
+        let keys = |table| elements(Object::parse(table)?.required("Keys")?);
+        Ok(GetResponse {
+            items: of_all_tables(response.required("Responses")?, elements)?,
+            unprocessed_keys: of_all_tables(response.optional("UnprocessedKeys").unwrap_or("{}"), keys)?,
+            consumed_capacity: response.read("ConsumedCapacity")?,
+        })
+    }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct WriteResponse<'a> {
-    #[serde(borrow)]
-    unprocessed_items: Option<BTreeMap<String, Vec<&'a RawValue>>>,
+/// Returns the `WriteRequest`s that a BatchWriteItem has not processed.
+fn unprocessed_writes(body: &[u8]) -> serde_json::Result<Vec<&str>> {
+    of_all_tables(Object::from_bytes(body)?.optional("UnprocessedItems").unwrap_or("{}"), elements)
+}
+
+/// Concatenates the lists that `read` finds in the members of an object whose names are tables.
+fn of_all_tables<'a>(
+    tables: &'a str,
+    read: impl Fn(&'a str) -> serde_json::Result<Vec<&'a str>>,
+) -> serde_json::Result<Vec<&'a str>> {
+    Ok(Object::parse(tables)?.0.into_values().map(read).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// A strongly consistent scan of one segment, within the table's budget.
@@ -133,14 +150,14 @@ impl<'t, C: Client> Scan<'t, C> {
             self.request["Limit"] = json!((estimate / self.item_units).clamp(1.0, 100_000.0) as u64);
         }
         let body = self.table.read("Scan", self.request.to_string(), estimate).await?;
-        let page: ScanResponse<'_> = self.table.parse("Scan", &body)?;
+        let page = self.table.parsed("Scan", ScanResponse::parse(&body))?;
         let consumed = self.table.settle(estimate, page.consumed_capacity.as_ref(), &body);
         if !page.items.is_empty() && consumed > 0.0 {
             self.item_units = consumed / page.items.len() as f64;
         }
         self.after = page.last_evaluated_key.filter(|key| *key != json!({}));
         self.is_finished = self.after.is_none();
-        Ok(Some(page.items.iter().map(|item| body.slice_ref(item.get().as_bytes())).collect()))
+        Ok(Some(page.items.iter().map(|item| body.slice_ref(item.as_bytes())).collect()))
     }
 }
 
@@ -185,13 +202,12 @@ impl<C: Client> Table<C> {
             let items = format!(r#"{{{table}:{{"ConsistentRead":true,"Keys":[{keys}]}}}}"#);
             let request = format!(r#"{{"ReturnConsumedCapacity":"TOTAL","RequestItems":{items}}}"#);
             let body = self.read(OPERATION, request, estimate).await?;
-            let response: GetResponse<'_> = self.parse(OPERATION, &body)?;
+            let response = self.parsed(OPERATION, GetResponse::parse(&body))?;
             self.settle(estimate, response.consumed_capacity.iter().flatten().next(), &body);
-            for item in response.responses.values().flatten().map(|item| item.get().as_bytes()) {
+            for item in response.items.into_iter().map(str::as_bytes) {
                 found.insert(self.key_of(OPERATION, item, key_names)?, body.slice_ref(item));
             }
-            let unprocessed = response.unprocessed_keys.iter().flatten().flat_map(|(_, of)| &of.keys);
-            let left: Vec<Key> = unprocessed.map(|key| key.get().to_owned()).collect();
+            let left: Vec<Key> = response.unprocessed_keys.into_iter().map(str::to_owned).collect();
             self.before_resend(OPERATION, pending.len(), left.len(), &mut backoff).await?;
             pending = left;
         }
@@ -219,13 +235,12 @@ impl<C: Client> Table<C> {
         let (mut sent, mut backoff) = (batch.len(), Backoff::default());
         loop {
             let body = self.call(Api::DynamoDb, OPERATION, request).await?;
-            let response: WriteResponse<'_> = self.parse(OPERATION, &body)?;
-            let left: Vec<&RawValue> = response.unprocessed_items.unwrap_or_default().into_values().flatten().collect();
+            let left = self.parsed(OPERATION, unprocessed_writes(&body))?;
             if left.is_empty() {
                 return Ok(());
             }
             self.before_resend(OPERATION, sent, left.len(), &mut backoff).await?;
-            (request, sent) = (self.write_request(left.iter().map(|write| [write.get().as_bytes()])), left.len());
+            (request, sent) = (self.write_request(left.iter().map(|write| [write.as_bytes()])), left.len());
         }
     }
 

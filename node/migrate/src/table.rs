@@ -2,7 +2,6 @@
 
 use crate::{Api, CallError, Client, Error, Side, budget::Budget, description::Description};
 use bytes::Bytes;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{cell::RefCell, time::Duration};
 use tokio::{
@@ -94,8 +93,9 @@ impl<C: Client> Table<C> {
         recent.as_ref().filter(|(at, _)| at.elapsed() < RECENT_ERROR_AGE_MAX).map(|(_, text)| text.clone())
     }
 
-    pub(crate) fn parse<'a, T: Deserialize<'a>>(&self, operation: &'static str, body: &'a [u8]) -> Result<T, Error> {
-        serde_json::from_slice(body).map_err(|error| self.invalid(operation, &error.to_string()))
+    /// Reports a failure to parse the response to `operation`.
+    pub(crate) fn parsed<T>(&self, operation: &'static str, result: serde_json::Result<T>) -> Result<T, Error> {
+        result.map_err(|error| self.invalid(operation, &error.to_string()))
     }
 
     pub(crate) fn invalid(&self, operation: &'static str, reason: &str) -> Error {
@@ -104,7 +104,7 @@ impl<C: Client> Table<C> {
 
     /// Like [`Table::call`], for operations whose requests and responses contain no items.
     pub(crate) async fn control(&self, api: Api, operation: &'static str, request: &Value) -> Result<Value, Error> {
-        self.parse(operation, &self.call(api, operation, request.to_string()).await?)
+        self.parsed(operation, serde_json::from_slice(&self.call(api, operation, request.to_string()).await?))
     }
 
     /// Sends a request whose result the migration can do without. It is not retried, because other implementations of

@@ -14,6 +14,7 @@ pub mod memory;
 pub mod model;
 pub mod pagination;
 pub mod query;
+pub mod raw_json;
 pub mod reader;
 pub mod render;
 pub mod rest;

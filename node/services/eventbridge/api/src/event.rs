@@ -5,9 +5,9 @@ use crate::{
     invalid,
     rules::parse_pattern,
 };
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, value::RawValue};
-use stator_aws::{ErrorResponse, arn::Owner, date_time};
+use serde::Serialize;
+use serde_json::Value;
+use stator_aws::{ErrorResponse, arn::Owner, date_time, raw_json};
 use stator_item::Uuid;
 use stator_trigger::filter::Budget;
 
@@ -44,24 +44,23 @@ pub fn result_entry(result: Result<u128, EntryError>) -> PutEventsResultEntry {
 }
 
 /// The fields of an event that its sender chooses. The detail is kept as text, so that its numbers are not rounded.
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 pub struct Entry<'a> {
     /// The event's `source`.
     pub source: String,
     /// The event's `detail-type`.
-    #[serde(rename = "detail-type")]
     pub detail_type: String,
-    #[serde(borrow)]
-    detail: &'a RawValue,
-    #[serde(default)]
+    /// Valid JSON.
+    detail: &'a str,
     resources: Vec<String>,
     time: Option<String>,
     /// The id that the event had on the bus which forwards it.
     id: Option<String>,
 }
 
+/// The members of an event that precede its detail.
 #[derive(Serialize)]
-struct Event<'a> {
+struct EventHead<'a> {
     version: &'static str,
     id: String,
     #[serde(rename = "detail-type")]
@@ -71,7 +70,6 @@ struct Event<'a> {
     time: String,
     region: &'a str,
     resources: &'a [String],
-    detail: &'a RawValue,
 }
 
 impl<'a> Entry<'a> {
@@ -88,7 +86,7 @@ impl<'a> Entry<'a> {
         };
         let source = required("Source", &entry.source, SOURCE_CHARACTERS_MAX)?.to_owned();
         let detail_type = required("DetailType", &entry.detail_type, DETAIL_TYPE_CHARACTERS_MAX)?.to_owned();
-        let detail = serde_json::from_str(required("Detail", &entry.detail, usize::MAX)?).map_err(|_| malformed())?;
+        let detail = raw_json::check(required("Detail", &entry.detail, usize::MAX)?).map_err(|_| malformed())?;
         if source.starts_with("aws.") {
             return Err(EntryError::new("NotAuthorizedForSourceException", "Not authorized for the source."));
         }
@@ -103,7 +101,19 @@ impl<'a> Entry<'a> {
             return Err(EntryError::new("InvalidArgument", "the event is larger than 1 MiB"));
         }
         let invalid = |_| EntryError::new("InvalidArgument", "the event needs a source, a detail-type and a detail");
-        serde_json::from_slice::<Entry<'_>>(json).map_err(invalid)?.with_object_detail()
+        Entry::read(json).map_err(invalid)?.with_object_detail()
+    }
+
+    fn read(json: &'a [u8]) -> serde_json::Result<Entry<'a>> {
+        let object = raw_json::Object::from_bytes(json)?;
+        Ok(Entry {
+            source: object.read("source")?,
+            detail_type: object.read("detail-type")?,
+            detail: object.required("detail")?,
+            resources: object.read::<Option<_>>("resources")?.unwrap_or_default(),
+            time: object.read("time")?,
+            id: object.read("id")?,
+        })
     }
 
     /// Returns the entry for the run of a scheduled rule at `time_ms`.
@@ -111,7 +121,7 @@ impl<'a> Entry<'a> {
         Entry {
             source: "aws.events".to_owned(),
             detail_type: "Scheduled Event".to_owned(),
-            detail: serde_json::from_str("{}").expect("an empty object is JSON"),
+            detail: "{}",
             resources: vec![rule_arn],
             time: Some(iso_time(time_ms)),
             id: None,
@@ -124,12 +134,12 @@ impl<'a> Entry<'a> {
     }
 
     fn with_object_detail(self) -> Result<Entry<'a>, EntryError> {
-        if self.detail.get().starts_with('{') { Ok(self) } else { Err(malformed()) }
+        if self.detail.starts_with('{') { Ok(self) } else { Err(malformed()) }
     }
 
     /// Returns the JSON of the event. Its time is `now_ms` unless the entry has one.
     pub fn to_event(&self, id: u128, owner: &Owner, now_ms: u64) -> String {
-        let event = Event {
+        let head = EventHead {
             version: "0",
             id: Uuid(id).to_string(),
             detail_type: &self.detail_type,
@@ -138,9 +148,12 @@ impl<'a> Entry<'a> {
             time: self.time.clone().unwrap_or_else(|| iso_time(now_ms)),
             region: &owner.region,
             resources: &self.resources,
-            detail: self.detail,
         };
-        serde_json::to_string(&event).expect("strings and raw JSON can always be serialized")
+        let mut event = serde_json::to_string(&head).expect("strings can always be serialized");
+        // Reopen the object.
+        event.pop();
+        event.extend([r#","detail":"#, self.detail, "}"]);
+        event
     }
 }
 

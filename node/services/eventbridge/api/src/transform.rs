@@ -3,8 +3,8 @@
 //! Values are copied as text, so that numbers keep their digits.
 
 use crate::event::ENTRIES_BYTES_MAX;
-use serde_json::{Value, value::RawValue};
-use stator_aws::date_time;
+use serde_json::Value;
+use stator_aws::{date_time, raw_json};
 use stator_eventbridge_state::TargetInput;
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -63,7 +63,7 @@ pub(crate) fn check(input: &TargetInput) -> Result<(), String> {
         _ => true,
     };
     let sample = payload(input, "{}", Context::default())?;
-    match serde_json::from_str::<&RawValue>(&sample) {
+    match raw_json::check(&sample) {
         Err(error) if must_be_json => Err(format!("The input is not valid JSON: {error}.")),
         _ => Ok(()),
     }
@@ -155,7 +155,7 @@ struct Reader<'a> {
     event: &'a str,
     bytes_left: usize,
     /// The fields of the objects that several paths may pass through, by the address of their JSON.
-    objects: BTreeMap<usize, BTreeMap<String, &'a RawValue>>,
+    objects: BTreeMap<usize, BTreeMap<String, &'a str>>,
 }
 
 impl<'a> Reader<'a> {
@@ -197,9 +197,9 @@ impl<'a> Reader<'a> {
             ("aws.events.event.json", _) => self.select("$"),
             ("aws.events.event", _) => {
                 self.spend(self.event)?;
-                let mut fields = fields(self.event);
-                fields.remove("detail");
-                Ok(serde_json::to_string(&fields).ok())
+                let others = fields(self.event).into_iter().filter(|(name, _)| name != "detail");
+                let members = Vec::from_iter(others.map(|(name, json)| format!("{}:{json}", Value::from(name))));
+                Ok(Some(format!("{{{}}}", members.join(","))))
             }
             _ => Err(format!("InputTemplate contains invalid placeholder {name}.")),
         }
@@ -220,13 +220,11 @@ impl<'a> Reader<'a> {
                     continue;
                 }
                 self.spend(parent)?;
-                let elements = || serde_json::from_str::<Vec<&RawValue>>(parent).unwrap_or_default().into_iter();
+                let elements = || raw_json::elements(parent).unwrap_or_default().into_iter();
                 match step {
-                    Step::Field(name) => selected.extend(fields(parent).remove(*name).map(RawValue::get)),
-                    Step::Index(index) => selected.extend(elements().nth(*index).map(RawValue::get)),
-                    Step::Wildcard => {
-                        selected.extend(elements().chain(fields(parent).into_values()).map(RawValue::get))
-                    }
+                    Step::Field(name) => selected.extend(fields(parent).remove(*name)),
+                    Step::Index(index) => selected.extend(elements().nth(*index)),
+                    Step::Wildcard => selected.extend(elements().chain(fields(parent).into_values())),
                 }
             }
         }
@@ -243,7 +241,7 @@ impl<'a> Reader<'a> {
             self.spend(parent)?;
             self.objects.insert(address, fields(parent));
         }
-        Ok(self.objects[&address].get(name).copied().map(RawValue::get))
+        Ok(self.objects[&address].get(name).copied())
     }
 
     fn spend(&mut self, text: &str) -> Result<(), String> {
@@ -255,6 +253,6 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns the fields of a JSON object, and none for any other value.
-fn fields(json: &str) -> BTreeMap<String, &RawValue> {
-    serde_json::from_str(json).unwrap_or_default()
+fn fields(json: &str) -> BTreeMap<String, &str> {
+    raw_json::Object::parse(json).unwrap_or_default().0
 }

@@ -4,7 +4,8 @@
 use crate::{BufferedRecord, Filter};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use serde_json::{Map, Value as Json, json, value::RawValue};
+use serde_json::{Map, Value as Json, json};
+use stator_aws::raw_json;
 use stator_kinesis_state::{Record, SequenceNumber, shard_id};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -56,7 +57,7 @@ impl Source {
         if data.trim_ascii_start().starts_with(b"{") {
             match serde_json::from_slice(data) {
                 Ok(object) => _ = flat.insert("data".to_owned(), object),
-                Err(_) if serde_json::from_slice::<&RawValue>(data).is_ok() => return true,
+                Err(_) if str::from_utf8(data).is_ok_and(|text| raw_json::check(text).is_ok()) => return true,
                 Err(_) => {}
             }
         }

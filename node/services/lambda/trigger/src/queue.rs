@@ -8,7 +8,8 @@ pub use scaling::{GROWTH_INTERVAL, Scaling};
 use crate::{Filter, event::EVENT_BYTES_MAX};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use serde_json::{Map, Value as Json, json, value::RawValue};
+use serde_json::{Map, Value as Json, json};
+use stator_aws::raw_json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes that a record has in addition to its escaped body and attributes.
@@ -48,8 +49,7 @@ impl Message {
             (name, json!({ key: text, "stringListValues": [], "binaryListValues": [], "dataType": data_type }))
         });
         let object = (!filter.accepts_all()).then(|| serde_json::from_str::<Map<String, Json>>(&self.body).ok());
-        let is_object =
-            || self.body.trim_start().starts_with('{') && serde_json::from_str::<&RawValue>(&self.body).is_ok();
+        let is_object = || self.body.trim_start().starts_with('{') && raw_json::check(&self.body).is_ok();
         let is_unparsable = object == Some(None) && is_object();
         let mut record = json!({
             "messageId": self.id,

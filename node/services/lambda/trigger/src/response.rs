@@ -3,9 +3,9 @@
 
 use crate::{Shard, event::EVENT_BYTES_MAX};
 use bytes::Bytes;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
+use stator_aws::raw_json;
 use stator_changelog::SequenceNumber;
-use std::collections::BTreeMap;
 
 /// The result of invoking a trigger's function.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,8 +84,7 @@ pub fn parse_response(
 /// Returns the response's `state` byte for byte, because parsing would round its numbers. Returns `None` if the state
 /// is missing, is not an object, or does not fit in the next event.
 fn window_state(response: &[u8]) -> Option<Bytes> {
-    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(response).ok()?;
-    let state = members.get("state")?.get();
+    let state = raw_json::Object::from_bytes(response).ok()?.optional("state")?;
     (state.starts_with('{') && state.len() <= EVENT_BYTES_MAX).then(|| Bytes::copy_from_slice(state.as_bytes()))
 }
 
