@@ -198,6 +198,12 @@ impl Index {
         }
     }
 
+    /// Evicts about `bytes` of the entries up to the sequence number `written`. Returns whether it evicted all of them.
+    pub fn evict_some_recent(&mut self, written: u64, bytes: usize) -> bool {
+        self.evict_recent(written, self.recent_bytes.saturating_sub(bytes));
+        self.recent_bytes == 0 || self.recent.front().is_none_or(|call| call.sequence > written)
+    }
+
     pub fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Vec<(u64, EntrySource)> {
         let Some(log) = self.replicas.get(&replica) else { return Vec::new() };
         let mut sources = Vec::new();

@@ -36,6 +36,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 /// A written entry stays in memory for one to two of these intervals. Only a lagging follower reads it later.
 pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The size of the entries that are evicted between two batches. All appends and reads wait meanwhile.
+pub(super) const EXPIRY_STEP_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
@@ -147,8 +149,8 @@ impl Writer {
     /// Evicts old entries from memory, which would otherwise stay after a burst of writes until the next one.
     pub(super) fn expire_recent(&mut self, now: Instant) {
         let (due, sequence) = self.next_expiry;
-        if now >= due {
-            self.shared.state.lock().index.evict_recent(sequence, 0);
+        // An unfinished expiry stays due, and so continues after the next batch.
+        if now >= due && self.shared.state.lock().index.evict_some_recent(sequence, EXPIRY_STEP_BYTES) {
             self.next_expiry = (now + EXPIRY_INTERVAL, self.written);
         }
     }

@@ -5,7 +5,13 @@ use super::*;
 use crate::{
     FileLog, LogMetrics, Settings,
     memory::{MemoryLog, SyncMode},
-    raft_log::{Shared, record::ENTRY_HEADER_BYTES, recover::recover, segment, writer::EXPIRY_INTERVAL},
+    raft_log::{
+        Shared,
+        record::ENTRY_HEADER_BYTES,
+        recover::recover,
+        segment,
+        writer::{EXPIRY_INTERVAL, EXPIRY_STEP_BYTES},
+    },
 };
 use bytes::Bytes;
 use fastrand::Rng;
@@ -419,4 +425,20 @@ fn expiry_evicts_only_entries_written_before_the_previous_expiry_and_they_stay_r
     }
     assert_eq!([1, 2].map(|index| log.is_cached(BUSY[0], index)), [false, true]);
     assert_eq!(log.read(BUSY[0], 1, 3, usize::MAX).expect("readable"), entries);
+}
+
+#[test]
+fn expiry_of_many_entries_takes_several_steps() {
+    let directory = directory();
+    let (log, mut writer) = start(directory.path());
+    for index in [1, 2] {
+        log.append(BUSY[0], vec![(index, vec![0; EXPIRY_STEP_BYTES].into())], Box::new(drop));
+        let batch = writer.next_batch().expect("the log should be open");
+        writer.write(&batch).expect("write the batch");
+    }
+    writer.expire_recent(Instant::now() + EXPIRY_INTERVAL);
+    for cached in [[false, true], [false, false]] {
+        writer.expire_recent(Instant::now() + EXPIRY_INTERVAL * 2);
+        assert_eq!([1, 2].map(|index| log.is_cached(BUSY[0], index)), cached);
+    }
 }
