@@ -13,8 +13,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 200;
 /// Limits the pause after a trim during which the process was suspended.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The node is idle while it uses less CPU time than this between two checks.
-const IDLE_CPU_TIME_MAX: Duration = Duration::from_millis(200);
+/// The node is idle while it uses less than this share of one core.
+const IDLE_LOAD_MAX: f64 = 0.2;
 /// The number of successive idle checks after which a node trims once. Its cached log entries have expired by then.
 const IDLE_CHECKS: u32 = 25;
 
@@ -38,16 +38,18 @@ impl Trigger {
         Trigger { expected, step: budget.headroom / 4, ..Trigger::default() }
     }
 
-    /// Trims if the memory has grown enough or the node has become idle, and returns the trim's duration.
+    /// Trims if the memory has grown enough or the node has become idle, and returns the trim's duration. `pause` is
+    /// the time since the last check.
     fn check(
         &mut self,
+        pause: Duration,
         cpu_time: Duration,
         resident: impl Fn() -> Option<u64>,
         trim: impl FnOnce(),
     ) -> Option<Duration> {
         let before = resident()?;
         self.lowest = self.lowest.min(before);
-        let is_idle = cpu_time.saturating_sub(self.cpu_time) < IDLE_CPU_TIME_MAX;
+        let is_idle = cpu_time.saturating_sub(self.cpu_time) < pause.mul_f64(IDLE_LOAD_MAX);
         self.idle_checks = if is_idle { self.idle_checks.saturating_add(1) } else { 0 };
         self.cpu_time = cpu_time;
         let has_grown = before > self.expected && before - self.lowest >= self.step;
@@ -70,13 +72,15 @@ pub fn trim_periodically(budget: &MemoryBudget, registry: &mut Registry) -> impl
     let (mut trigger, seconds) = (Trigger::new(budget), Counter::<f64, AtomicU64>::default());
     registry.register("stator_memory_trim_seconds", "Time spent returning free memory to the system", seconds.clone());
     async move {
+        let mut pause = CHECK_INTERVAL;
         loop {
-            let check = move || (trigger.check(cpu_time(), resident_bytes, trim), trigger);
+            let check = move || (trigger.check(pause, cpu_time(), resident_bytes, trim), trigger);
             let Ok((duration, checked)) = tokio::task::spawn_blocking(check).await else { return };
             trigger = checked;
             let duration = duration.unwrap_or_default();
             seconds.inc_by(duration.as_secs_f64());
-            tokio::time::sleep(duration.saturating_mul(PAUSE_FACTOR).clamp(CHECK_INTERVAL, PAUSE_MAX)).await;
+            pause = duration.saturating_mul(PAUSE_FACTOR).clamp(CHECK_INTERVAL, PAUSE_MAX);
+            tokio::time::sleep(pause).await;
         }
     }
 }
@@ -121,7 +125,7 @@ mod tests {
         let mut trigger = Trigger { expected: 500, step: 20, ..Trigger::default() };
         let mut trims = |before, after| {
             let resident = Cell::new(before);
-            trigger.check(Duration::ZERO, || Some(resident.get()), || resident.set(after)).is_some()
+            trigger.check(CHECK_INTERVAL, Duration::ZERO, || Some(resident.get()), || resident.set(after)).is_some()
         };
         assert!(!trims(500, 400));
         assert!(trims(501, 400));
@@ -135,11 +139,25 @@ mod tests {
     #[test]
     fn check_below_the_expected_size_trims_once_after_each_period_of_load() {
         let mut trigger = Trigger { expected: 500, ..Trigger::default() };
-        let mut trims = |cpu_seconds| trigger.check(Duration::from_secs(cpu_seconds), || Some(100), || ()).is_some();
+        let mut trims = |cpu_seconds| {
+            trigger.check(CHECK_INTERVAL, Duration::from_secs(cpu_seconds), || Some(100), || ()).is_some()
+        };
         assert!(!(1..100).any(&mut trims));
         for cpu_seconds in [1_000, 2_000] {
             assert_eq!((0..100).filter(|_| trims(cpu_seconds)).count(), 1);
         }
+    }
+
+    #[test]
+    fn check_under_a_light_load_trims_once_although_the_pause_after_a_trim_is_long() {
+        let (mut trigger, mut cpu_time) = (Trigger { expected: 500, ..Trigger::default() }, Duration::ZERO);
+        let (mut pause, mut trims) = (CHECK_INTERVAL, 0);
+        for _ in 0..100 {
+            cpu_time += pause / 10;
+            let has_trimmed = trigger.check(pause, cpu_time, || Some(100), || trims += 1).is_some();
+            pause = if has_trimmed { PAUSE_MAX } else { CHECK_INTERVAL };
+        }
+        assert_eq!(trims, 1);
     }
 
     #[test]
