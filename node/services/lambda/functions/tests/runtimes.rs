@@ -323,6 +323,11 @@ async fn javascript_errors_match_lambda_error_format() {
             "Runtime.UnhandledPromiseRejection",
             "Error: lost",
         ),
+        (
+            "Promise.reject(new Error('early')); exports.handler = async () => 1;",
+            "Runtime.UnhandledPromiseRejection",
+            "Error: early",
+        ),
         ("exports.handler = async () => { process.exit(0); };", "Runtime.ExitError", "RequestId: "),
     ];
     for (code, kind, message) in cases {

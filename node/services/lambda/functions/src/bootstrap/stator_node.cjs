@@ -340,6 +340,8 @@ async function work(handler) {
   const given = await request('GET', 'invocation/next');
   requestId = given.headers['lambda-runtime-aws-request-id'];
   if (requestId === undefined) process.exit(1);
+  // The process may have crashed while it waited, and is then about to exit.
+  if (hasCrashed) return;
   hasHadEvent = true;
   process.env._X_AMZN_TRACE_ID = given.headers['lambda-runtime-trace-id'] || '';
   if (handler[STREAMING]) return callStreaming(handler, given);
@@ -396,6 +398,8 @@ async function main() {
     await postError('init/error', object);
     process.exit(1);
   }
+  // Node.js reports the module's unhandled rejections only after this turn of the event loop.
+  await new Promise(setImmediate);
   while (!hasCrashed) await work(handler);
 }
 
