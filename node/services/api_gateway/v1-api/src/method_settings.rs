@@ -8,7 +8,7 @@ use crate::{
     patch::{Patch, unescape},
     values::{is_true, one_of, set_entry},
 };
-use stator_api_gateway_state::{RouteSettings, Stage};
+use stator_api_gateway_state::{Api, Definition, RouteSettings, Stage};
 use std::collections::BTreeMap;
 
 const ALL_METHODS: &str = "*/*";
@@ -26,6 +26,22 @@ pub fn route_key(method_path: &str) -> Option<String> {
     let method_path = unescape(method_path);
     let (path, method) = method_path.rsplit_once('/')?;
     (HTTP_METHODS.contains(&method) && !path.contains('*')).then(|| format!("{method} /{}", path.trim_matches('/')))
+}
+
+/// Fails if a key from [`route_key`] names no method of the API or of the stage's deployment, because its settings
+/// would be stored without any effect.
+pub fn check_methods<'a>(api: &Api, stage: &Stage, keys: impl Iterator<Item = &'a String>) -> Result<()> {
+    let has = |definition: &Definition, key: &str| {
+        let (method, path) = key.split_once(' ').unwrap_or_default();
+        definition.routes.values().any(|route| route.path == path && [method, "ANY"].contains(&route.method.as_str()))
+    };
+    let missing = Vec::from_iter(keys.filter(|key| !has(&api.definition, key)));
+    let deployment = stage.deployment_id.as_ref().and_then(|id| api.deployments.get(id));
+    let deployed = deployment.filter(|_| !missing.is_empty()).map(|it| it.definition.decode()).transpose()?;
+    missing.into_iter().try_for_each(|key| {
+        let message = format!("Invalid method '{key}'. Create the method first, and spell its path as in its resource");
+        require(deployed.as_ref().is_some_and(|deployed| has(deployed, key)), &message)
+    })
 }
 
 pub fn apply(stage: &mut Stage, patch: &Patch) -> Result<()> {

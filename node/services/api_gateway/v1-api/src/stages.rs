@@ -52,8 +52,12 @@ pub fn list(api: &Api, input: wire::GetStagesRequest) -> Result<wire::Stages> {
 }
 
 pub fn update(api: &mut Api, input: wire::UpdateStageRequest, transaction: &Transaction) -> Result<wire::Stage> {
-    let mut stage = Stage { updated_ms: transaction.now_ms, ..find(api, &input.stage_name)?.clone() };
+    let old = find(api, &input.stage_name)?;
+    let mut stage = Stage { updated_ms: transaction.now_ms, ..old.clone() };
     patch::parse(input.patch_operations)?.iter().try_for_each(|patch| apply(&mut stage, patch))?;
+    // The settings of a method that was deleted since must not block other changes.
+    let added = stage.route_settings.keys().filter(|key| !old.route_settings.contains_key(*key));
+    method_settings::check_methods(api, &stage, added)?;
     store(api, input.stage_name, stage)
 }
 

@@ -227,6 +227,9 @@ fn delete_of_an_authorizer_validator_or_model_in_use_conflicts() {
 #[test]
 fn update_stage_returns_method_settings_under_the_clients_spelling() {
     let mut fixture = Fixture::new();
+    for resource in [fixture.create("PETS", json!({"pathPart": "{id}"})), fixture.root.clone()] {
+        fixture.ok(&format!("PUT API/resources/{resource}/methods/ANY"), json!({"authorizationType": "NONE"}));
+    }
     for (path, key) in [("pets/{id}/GET", "GET /pets/{id}"), ("~1pets/GET", "GET /pets"), ("~1/PUT", "PUT /")] {
         fixture.replace("STAGE", &format!("/{path}/throttling/rateLimit"), "10.000000");
         let stage = fixture.replace("STAGE", &format!("/{path}/throttling/burstLimit"), "-1");
@@ -235,6 +238,29 @@ fn update_stage_returns_method_settings_under_the_clients_spelling() {
         let stage = fixture.ok("PATCH STAGE", patches(&[("remove", &format!("/{path}"), "")]));
         assert_eq!(stage["methodSettings"], json!({}));
     }
+}
+
+#[test]
+fn new_throttle_is_refused_unless_the_api_or_its_deployment_has_the_method() {
+    let mut fixture = Fixture::new();
+    let (plan, api) = (fixture.create_plan(), fixture.api.clone());
+    let throttles = |method: &str| {
+        [("STAGE", format!("/{method}/throttling")), (&*plan, format!("/apiStages/{api}:prod/throttle//{method}"))]
+            .map(|(path, member)| (format!("PATCH {path}"), patches(&[("replace", &(member + "/rateLimit"), "1")])))
+    };
+    for (line, body) in ["pet/GET", "pets/PUT"].into_iter().flat_map(throttles) {
+        fixture.fails(&line, body, 400, "Create the method first");
+    }
+    fixture.delete("PETS/methods/GET");
+    for (line, body) in throttles("pets/GET") {
+        fixture.ok(&line, body);
+    }
+    // Now the method is not deployed either, and its throttles must not block updates.
+    fixture.ok("PUT PETS/methods/POST", json!({"authorizationType": "NONE"}));
+    fixture.ok("PUT PETS/methods/POST/integration", json!({"type": "MOCK"}));
+    fixture.create("API/deployments", json!({"stageName": "prod"}));
+    fixture.replace("STAGE", "/description", "new");
+    fixture.replace(&plan, "/description", "new");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::{
     error::{Result, conflict_if, not_found, refuse_if, require},
     generated as wire,
-    method_settings::route_key,
+    method_settings::{check_methods, route_key},
     patch::{self, Patch},
     stages, tags,
     values::{Names, non_empty, non_empty_map, page},
@@ -160,10 +160,14 @@ pub fn check_overlap(transaction: &Transaction, plan: &UsagePlan, plan_ids: &BTr
 }
 
 fn store(transaction: &mut Transaction, plan: UsagePlan) -> Result<wire::UsagePlan> {
-    let mut seen = BTreeSet::new();
+    let (mut seen, old_stages) =
+        (BTreeSet::new(), transaction.plan(&plan.id).map(|old| old.stages).unwrap_or_default());
     for stage in &plan.stages {
         conflict_if(!seen.insert(stage_id(stage)), "The usage plan already has this API stage")?;
-        stages::find(&transaction.api(ApiKind::Rest, &stage.api_id)?, &stage.stage)?;
+        let api = transaction.api(ApiKind::Rest, &stage.api_id)?;
+        let old = old_stages.iter().find(|old| stage_id(old) == stage_id(stage));
+        let added = stage.throttles.keys().filter(|key| old.is_none_or(|old| !old.throttles.contains_key(*key)));
+        check_methods(&api, stages::find(&api, &stage.stage)?, added)?;
     }
     let keys = transaction.keys().filter(|key| key.plans.contains(&plan.id));
     check_overlap(transaction, &plan, &keys.flat_map(|key| key.plans.iter().cloned()).collect())?;
