@@ -121,6 +121,9 @@ impl Request {
             self.headers.insert(header::HOST, authority.as_str().try_into().ok()?);
         }
         join_cookies(&mut self.headers);
+        for alias in Vec::from_iter(self.headers.keys().filter(|name| is_forwarding_alias(name)).cloned()) {
+            self.headers.remove(alias);
+        }
         let forwarded_for = match self.join(&X_FORWARDED_FOR, ", ") {
             Some(earlier) => HeaderValue::try_from(format!("{earlier}, {}", self.source_ip).into_bytes()),
             None => HeaderValue::from_str(&self.source_ip),
@@ -232,6 +235,14 @@ pub(crate) fn are_header_aliases(a: &HeaderName, b: &HeaderName) -> bool {
 /// Returns whether `method` is one of the seven methods that `ANY` stands for.
 pub fn is_supported_method(method: &str) -> bool {
     matches!(method, "DELETE" | "GET" | "HEAD" | "OPTIONS" | "PATCH" | "POST" | "PUT")
+}
+
+/// Returns whether a name is `X-Forwarded-For`, `-Port` or `-Proto` with an underscore. A CGI or WSGI server would
+/// append such a header to the real one, whose last value applications trust.
+pub fn is_forwarding_alias(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.contains('_')
+        && matches!(name.replace('_', "-").as_str(), "x-forwarded-for" | "x-forwarded-port" | "x-forwarded-proto")
 }
 
 /// Returns whether a header applies to one connection only (RFC 9110, section 7.6.1).

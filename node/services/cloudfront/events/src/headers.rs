@@ -75,7 +75,12 @@ pub fn filter(headers: &HeaderMap, keep: impl Fn(&HeaderName) -> bool) -> Header
 /// Returns the header lines that functions see.
 pub fn visible(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
     let allowed = headers.iter().filter(|(name, _)| !is_disallowed(name));
-    allowed.map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
+    allowed.map(|(name, value)| (name.as_str(), text(value)))
+}
+
+/// Returns a value as functions see it.
+pub fn text(value: &HeaderValue) -> Cow<'_, str> {
+    String::from_utf8_lossy(value.as_bytes())
 }
 
 /// Validates the header lines of a function's result.

@@ -7,7 +7,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header, request::Parts};
 use stator_api_gateway_protocol::{
     GatewayError, path,
-    request::{join_cookies, remove_hop_by_hop_headers},
+    request::{is_forwarding_alias, join_cookies, remove_hop_by_hop_headers},
 };
 use stator_cloudfront_state::{Forwarding, Origin, OriginProtocolPolicy};
 use std::collections::BTreeSet;
@@ -108,7 +108,7 @@ impl Request {
             let is_selected = ALWAYS_FORWARDED.contains(&name.as_str()) || forwarding.headers.contains(name.as_str());
             let is_replaced =
                 origin.custom_headers.keys().any(|own| headers::with_hyphens(own) == headers::with_hyphens(name));
-            is_selected && *name != header::COOKIE && !is_replaced
+            is_selected && *name != header::COOKIE && !is_replaced && !is_forwarding_alias(name)
         });
         let lines = self.headers.get_all(header::COOKIE).into_iter();
         let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
@@ -168,6 +168,8 @@ impl CustomOrigin {
         let port = if self.port == default_port { String::new() } else { format!(":{}", self.port) };
         // A URL parser would read the first segment after two slashes as a host, and the rest as the path.
         let path = path::trim_start(path);
+        // Some origins split the query at `;`, and would find parameters that no function has seen.
+        let query = query.replace(';', "%3B");
         let separator = if query.is_empty() { "" } else { "?" };
         format!("{}://{}{port}{}{path}{separator}{query}", scheme(self.is_https), self.domain_name, self.path)
     }

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 use stator_aws::memory::{self, UPLOAD_VALUES_MAX};
+use std::collections::BTreeSet;
 
 const PATH_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
 const QUERY_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'#').add(b'<').add(b'>').add(b'"');
@@ -88,12 +89,15 @@ pub fn request(event: &Event, result: &Value, query: &str, headers: HeaderMap) -
     Ok(Request { method, path, query, headers: without_aliases(&event.request.headers, &headers) })
 }
 
-/// Drops `x_user` if a function has set or deleted `x-user`, or the reverse, because CGI and WSGI origins merge them.
+/// Drops `x_user` if a function has set `x-user`, or the reverse, because CGI and WSGI origins merge them.
 fn without_aliases(before: &HeaderMap, after: &HeaderMap) -> HeaderMap {
-    let is_changed = |name: &HeaderName| before.get_all(name) != after.get_all(name);
-    let changed = before.keys().chain(after.keys()).filter(|name| is_changed(name));
-    let changed = Vec::from_iter(changed.map(headers::with_hyphens));
-    headers::filter(after, |name| is_changed(name) || !changed.contains(&headers::with_hyphens(name)))
+    // Compare the text that the function saw, because it returns a value that is not UTF-8 with other bytes.
+    let is_changed = |&name: &&HeaderName| {
+        before.get_all(name).iter().map(headers::text).ne(after.get_all(name).iter().map(headers::text))
+    };
+    let changed = BTreeSet::from_iter(before.keys().chain(after.keys()).filter(is_changed).map(HeaderName::as_str));
+    let merged = BTreeSet::from_iter(changed.iter().map(|name| name.replace('_', "-")));
+    headers::filter(after, |name| changed.contains(name.as_str()) || !merged.contains(&name.as_str().replace('_', "-")))
 }
 
 pub fn status(result: &Value, name: &str) -> Result<StatusCode> {

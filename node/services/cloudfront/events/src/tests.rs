@@ -65,12 +65,18 @@ fn origin_gets_one_leading_slash_and_no_underscore_spelling_of_a_reserved_or_cus
     let Event { context, origin, .. } = event(OriginRequest);
     let origin = CustomOrigin { custom_headers: headers::parse([("x-role", "guest")]).unwrap(), ..origin.unwrap() };
     let (mut parts, ()) = http::Request::get("//a/b").body(()).unwrap().into_parts();
-    let names = ["host", "x_other", "x_role", "cloudfront_viewer_country"];
+    let names = ["host", "x_other", "x_role", "cloudfront_viewer_country", "x_forwarded_for"];
     parts.headers = headers::parse(names.map(|name| (name, "a"))).unwrap();
     let forwarding = Forwarding { headers: Selection::AllExcept(Vec::new()), ..Forwarding::default() };
     let request = Request::new(parts).unwrap().for_origin(&forwarding, &origin, &context).unwrap();
-    assert_eq!(names.map(|name| request.headers.contains_key(name)), [true, true, false, false]);
+    assert_eq!(names.map(|name| request.headers.contains_key(name)), [true, true, false, false, false]);
     assert_eq!(origin.url(&request), "http://origin.test/a/b");
+}
+
+#[test]
+fn origin_gets_a_semicolon_in_the_query_encoded() {
+    let Event { request, origin, .. } = event(OriginRequest);
+    assert!(origin.unwrap().url(&Request { query: "q=1;2".into(), ..request }).ends_with("?q=1%3B2"));
 }
 
 #[test]
@@ -154,7 +160,9 @@ fn header_that_a_function_sets_replaces_the_viewers_other_spelling() {
     for (sent, set) in [("x_user", "x-user"), ("x-user", "x_user")] {
         let mut event = event(ViewerRequest);
         event.request.headers.extend(headers::parse([(sent, "a"), ("x_other", "a")]).unwrap());
-        let mut headers = event.request.headers.clone();
+        event.request.headers.append(sent, http::HeaderValue::from_bytes(b"caf\xe9").unwrap());
+        let seen = Vec::from_iter(headers::visible(&event.request.headers));
+        let mut headers = headers::parse(seen.iter().map(|(name, value)| (*name, &**value))).unwrap();
         headers.extend(headers::parse([(set, "b")]).unwrap());
         let request = result::request(&event, &json!({"uri": "/"}), "", headers).unwrap();
         assert_eq!([sent, set, "x_other"].map(|name| request.headers.contains_key(name)), [false, true, true]);

@@ -276,6 +276,13 @@ fn http_proxy_encodes_semicolons_in_the_query() {
 }
 
 #[test]
+fn http_proxy_drops_a_forwarding_header_that_is_spelled_with_an_underscore() {
+    let mut fixture = Fixture::new(Http, json!({"kind": "HttpProxy", "uri": "http://h"}));
+    let aliased = fixture.send("/a/b", &[("x_forwarded-for", "a"), ("x_other", "a")], "");
+    assert_eq!(["x_forwarded-for", "x_other"].map(|name| aliased.http().headers().contains_key(name)), [false, true]);
+}
+
+#[test]
 fn unquoted_variable_in_json_must_be_one_value() {
     let parameters = json!({"StateMachineArn": "arn", "Input": r#"{"a":${request.body}}"#});
     let subtype = "StepFunctions-StartExecution";
