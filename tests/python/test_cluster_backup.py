@@ -339,7 +339,7 @@ def test_restore_from_the_copy_alone_brings_back_everything_as_of_one_time(lost,
 def check_restored_event_resources(cluster, lost, output, webhook):
     assert event_settings(cluster) == (lost.events, ["DISABLED"] * 4)
     assert "2 queues, 1 mapping of a queue, 1 topic, 2 subscriptions, 1 event bus, 2 rules, 1 schedule group" in output
-    assert "the restored state machines have no executions" in output
+    assert "restored 1 state machine and 1 activity. Backups have no executions" in output
     assert connect("stepfunctions", cluster).list_executions(stateMachineArn=MACHINE)["executions"] == []
     assert "restored 3 schedules" in output and "call of group reminders was enabled" in output
     assert "enable-rule --name nightly" in output and "paused" not in output

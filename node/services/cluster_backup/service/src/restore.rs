@@ -447,8 +447,13 @@ fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
         }
     }
     lines.extend(events::summary(catalog, plan));
-    if !plan.snapshot.workflows.machines.is_empty() {
-        lines.push("the restored state machines have no executions".to_owned());
+    let (machines, activities) = plan.snapshot.workflows.restored_counts(catalog);
+    if machines + activities > 0 {
+        lines.push(format!(
+            "restored {} and {}. Backups have no executions",
+            text::counted(machines as u64, "state machines"),
+            text::counted(activities as u64, "activities")
+        ));
     }
     let api_ids = plan.snapshot.apis.restored_ids(catalog);
     if !api_ids.is_empty() {

@@ -29,6 +29,15 @@ impl WorkflowResources {
         self.machines.is_empty() && self.activities.is_empty()
     }
 
+    /// Returns how many of the snapshot's state machines and activities, in this order, the catalog has.
+    pub fn restored_counts(&self, catalog: &Catalog) -> (usize, usize) {
+        let Workflows { machines, activities, .. } = catalog.section::<Workflows>();
+        let has_machine = |it: &&Arc<Machine>| machines.get(&it.name).is_some_and(|m| m.created_ms == it.created_ms);
+        let has_activity =
+            |it: &&Arc<Activity>| activities.get(&it.name).is_some_and(|a| a.created_ms == it.created_ms);
+        (self.machines.iter().filter(has_machine).count(), self.activities.iter().filter(has_activity).count())
+    }
+
     /// Returns a step for each resource that the catalog lacks, so that an interrupted restore can continue. A restore
     /// keeps the creation time, so a resource with the same name and another time is a client's.
     pub fn steps(&self, catalog: &Catalog) -> Vec<Step> {
@@ -86,6 +95,8 @@ mod tests {
         }
         assert_eq!(WorkflowResources::capture(&catalog), snapshot.workflows);
         assert!(snapshot.workflows.steps(&catalog).is_empty() && check_empty(&catalog).is_err());
+        assert_eq!(snapshot.workflows.restored_counts(&catalog), (1, 1));
+        assert_eq!(snapshot.workflows.restored_counts(&cluster(&[9])), (0, 0));
         let conflicts = snapshot.workflows.steps(&cluster(&[9]));
         assert_eq!(conflicts.iter().map(|step| step.change.is_none()).collect::<Vec<_>>(), [true, true]);
     }
