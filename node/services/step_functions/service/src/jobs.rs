@@ -19,7 +19,7 @@ pub fn start_jobs(
     registry: &mut Registry,
 ) -> Arc<Executions> {
     let executions = Executions::new(jobs.node.partition_client(), messaging, settings, backends, registry);
-    messaging.add_handler(Arc::new(Deliveries(executions.clone())));
+    messaging.add_handler(Arc::new(Deliveries::new(executions.clone())));
     messaging.add_handler(Arc::new(ActivityQueues));
     messaging.add_handler(Arc::new(RevisionTimers(messaging.messages.clone())));
     messaging.add_target("states", Arc::new(Starts(executions.clone())));

@@ -5,7 +5,7 @@ use super::{
     records::execution_entity,
     runner::{self, Command},
 };
-use futures::future::try_join_all;
+use futures::future::join_all;
 use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::Deadline;
 use stator_jobs::Job;
@@ -43,16 +43,19 @@ impl Job for MachineDeletion {
     }
 
     async fn work(&self, id: &u64) -> Result<(), Error> {
-        let (executions, mut before) = (&self.0, None);
+        let (executions, mut before, mut result) = (&self.0, None, Ok(()));
         while let Some(table) = executions.items.existing_table(SystemTable::EXECUTIONS) {
             let (by, page) = (executions.messages.deadline(TIMEOUT), (before.as_deref(), ITEMS_PER_SHARD));
             let (summaries, has_more) = listing::read(executions, (table, *id), page, by).await?;
-            try_join_all(Vec::from_iter(summaries.iter().map(|summary| remove(executions, *id, summary, by)))).await?;
+            // One unreadable execution must not keep those on later pages.
+            let removals = Vec::from_iter(summaries.iter().map(|summary| remove(executions, *id, summary, by)));
+            result = join_all(removals).await.into_iter().fold(result, Result::and);
             before = summaries.last().map(listing::range_key);
             if !has_more {
                 break;
             }
         }
+        result?;
         let (change, by) = (WorkflowChange::FinishDeletion(*id).into(), executions.messages.deadline(TIMEOUT));
         executions.messages.tables.change(change, by).await.map_err(|error| Error::Unavailable(error.to_string()))?;
         Ok(())

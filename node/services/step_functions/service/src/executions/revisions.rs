@@ -104,7 +104,7 @@ fn text(revision: &Revision) -> &str {
     revision.configuration.definition.text()
 }
 
-fn entity(revision_id: u64) -> EntityId {
+pub(super) fn entity(revision_id: u64) -> EntityId {
     shared_token_entity(REVISION.number, hashed_uuid(&revision_id.to_string()).0)
 }
 
@@ -128,6 +128,12 @@ pub(super) async fn of_execution(
 ) -> Result<Arc<Program>, Error> {
     if let Some(program) = executions.programs.get(identity.revision_id) {
         return Ok(program);
+    }
+    // The catalog saves a read, and still has the revision if `stator recover` has lost its entity.
+    let current =
+        executions.messages.tables.catalog().section::<Workflows>().machines.get(&identity.machine_name).cloned();
+    if let Some(machine) = current.filter(|machine| machine.revision.id == identity.revision_id) {
+        return of_machine(executions, &machine, by).await;
     }
     let found = executions.messages.read(entity(identity.revision_id), vec![REVISION_ROW], by).await?;
     let missing = || Error::Unavailable(format!("the definition of {} is missing", identity.arn));

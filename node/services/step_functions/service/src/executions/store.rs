@@ -1,7 +1,7 @@
 //! Reads executions from their entities.
 
 use super::{
-    Description, Error, Executions, Summary,
+    Description, Error, Executions, Summary, is_machine_deleted,
     records::{
         IDENTITY_ROW, INPUT_ROW, Identity, PROGRESS_ROW, Progress, ROOT_ROW, StoredInput, StoredOutcome, outcome_row,
         state_row,
@@ -153,6 +153,9 @@ pub(super) async fn describe_at(
     let Some(identity) = rows.next().flatten() else { return Ok(None) };
     let (identity, StoredInput(input)): (Identity, _) = (decode(&identity)?, required(rows.next().flatten())?);
     let outcome = summary.stopped_ms.map(|_| required(rows.next().flatten())).transpose()?;
-    let description = identity.describe(summary, input, outcome.map(|StoredOutcome(outcome)| outcome));
+    let mut description = identity.describe(summary, input, outcome.map(|StoredOutcome(outcome)| outcome));
+    if description.redrive_refusal.is_none() && is_machine_deleted(messages, identity.machine(), by).await? {
+        description.redrive_refusal = Some("State machine is in DELETING status");
+    }
     Ok(Some((identity, description)))
 }

@@ -3,6 +3,7 @@
 mod activities;
 mod children;
 mod failures;
+mod lagging_catalog;
 mod lifecycle;
 mod limits;
 mod operations;
@@ -47,6 +48,8 @@ struct World {
     events: Mutex<Vec<Envelope>>,
     logged: Mutex<Vec<EventType>>,
     jsonata_panics: AtomicBool,
+    has_no_catalog_leader: AtomicBool,
+    stale_catalog: Mutex<Option<Arc<stator_catalog::Catalog>>>,
 }
 
 impl World {
@@ -142,6 +145,7 @@ fn run_with(Options { nodes, format, settings, messaging }: Options, test: impl 
             // These jobs expire the items in the list of executions.
             stator_dynamodb_service::start_jobs(jobs, &Default::default(), registry);
             let mut messaging = Messaging::new(jobs, &messaging);
+            messaging.messages.tables = Arc::new(lagging_catalog::LaggingTables(jobs.node.clone(), shared.clone()));
             messaging.add_target("events", shared.clone());
             let tasks = Arc::new(ScriptedTasks(jobs.node.id().0, shared.clone()));
             let backends = Backends { tasks, jsonata: shared.clone() };

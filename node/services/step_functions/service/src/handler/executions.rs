@@ -151,6 +151,7 @@ pub(super) async fn list(request: &Request<'_>, input: ListExecutionsInput) -> A
 }
 
 fn to_wire(description: Description, included_data: Option<&str>) -> DescribeExecutionOutput {
+    let redrive_status = Some(description.redrive_status().to_owned());
     let Description { arn, machine_arn, summary, input, output, failure, trace_id, redrive_refusal } = description;
     let is_included = includes_data(included_data);
     let text = |payload: &Json| is_included.then(|| payload.text().to_owned());
@@ -167,7 +168,7 @@ fn to_wire(description: Description, included_data: Option<&str>) -> DescribeExe
         output_details: output.is_some().then(details),
         redrive_count: Some(summary.redrive_count.into()),
         redrive_date: summary.redriven_ms.map(Timestamp),
-        redrive_status: Some(if redrive_refusal.is_some() { "NOT_REDRIVABLE" } else { "REDRIVABLE" }.to_owned()),
+        redrive_status,
         redrive_status_reason: redrive_refusal.map(str::to_owned),
         start_date: Timestamp(summary.started_ms),
         state_machine_arn: machine_arn,

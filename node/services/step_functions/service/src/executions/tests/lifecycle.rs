@@ -70,6 +70,43 @@ fn execution_keeps_its_definition_after_an_update_and_a_restart() {
     });
 }
 
+/// Deletes the entity of a revision, as `stator recover` can, and empties the cache of definitions.
+async fn lose_revision(cluster: &mut Cluster, machine: &Machine) {
+    let (messages, entity) = (&cluster.any().messages, revisions::entity(machine.revision.id));
+    let state_version = store::read(messages, entity, None, cluster.by()).await.unwrap().version();
+    let commit = stator_messages::Commit { state_version, delete: true, ..Default::default() };
+    messages.commit(entity, commit, cluster.by()).await.unwrap();
+    cluster.nodes.restart(1).await;
+}
+
+#[test]
+fn execution_of_the_current_revision_ends_although_the_entity_of_the_revision_is_lost() {
+    run(1, async |cluster| {
+        let machine = cluster.launch(chain([wait(10)]), json!(1)).await;
+        lose_revision(cluster, &machine).await;
+        assert_eq!(cluster.output(&machine, "e").await, 1);
+    });
+}
+
+#[test]
+fn deletion_of_a_state_machine_goes_past_an_execution_whose_revision_is_lost() {
+    run(1, async |cluster| {
+        let old = cluster.create("m", chain([wait(86_400)])).await;
+        let update = ConfigurationUpdate { role_arn: Some(format!("{ROLE}2")), ..Default::default() };
+        cluster.change(WorkflowChange::UpdateMachine { name: "m".to_owned(), id: old.id, update }).await;
+        for number in 0..200 {
+            cluster.start_on(1, &cluster.machine("m"), &number.to_string(), json!({})).await;
+        }
+        // The newest execution is on the first page.
+        sleep(SECOND).await;
+        cluster.start_on(1, &old, "e", json!({})).await;
+        sleep(5 * SECOND).await;
+        lose_revision(cluster, &old).await;
+        cluster.change(WorkflowChange::Delete(ResourceName::Machine("m".to_owned()))).await;
+        wait_until("the deletion of the others", async || cluster.stored_executions().await == 1).await;
+    });
+}
+
 #[test]
 fn deletion_of_a_state_machine_removes_its_executions_and_spares_a_new_one_with_its_name() {
     run(3, async |cluster| {
@@ -118,7 +155,8 @@ fn deletion_of_a_child_s_state_machine_fails_the_waiting_parent() {
         let machine = cluster.launch(chain([children::start_child(".sync", json!({}))]), json!({})).await;
         sleep(5 * SECOND).await;
         cluster.change(WorkflowChange::Delete(ResourceName::Machine("child".to_owned()))).await;
-        assert!(cluster.closed(&machine, "e").await.failure.unwrap().cause.unwrap().contains("has been deleted"));
+        let cause = cluster.closed(&machine, "e").await.failure.unwrap().cause.unwrap();
+        assert!(cause.contains("has been deleted") && cause.contains("NOT_REDRIVABLE"), "{cause}");
     });
 }
 
