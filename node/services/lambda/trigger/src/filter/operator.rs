@@ -113,8 +113,9 @@ fn has_leaf_value(value: &Value, budget: &mut Budget) -> bool {
 }
 
 fn equal(one: &Value, other: &Value) -> bool {
-    match (one.as_f64(), other.as_f64()) {
-        (Some(one), Some(other)) => one == other,
+    match (one, other) {
+        // Two integers are compared exactly, because neighbouring 64-bit ids are the same `f64`.
+        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => one.as_f64() == other.as_f64(),
         _ => one == other,
     }
 }

@@ -197,3 +197,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn integer_in_a_pattern_does_not_match_its_neighbour_above_53_bits() {
+    let filter = Filter::parse([r#"{"id": [1234567890123456789, 5]}"#]).unwrap();
+    let ids = [json!(1234567890123456789_u64), json!(1234567890123456788_u64), json!(5.0)];
+    assert_eq!(ids.map(|id| filter.matches(&json!({"id": id}))), [true, false, true]);
+}
