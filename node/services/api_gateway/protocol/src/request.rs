@@ -226,10 +226,17 @@ fn is_valid_host(host: &str) -> bool {
     is_valid_name && port.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Returns whether two names differ only in `-` and `_`. CGI and WSGI merge such headers.
+/// Returns the name with a hyphen for each character other than a letter or a digit. CGI, WSGI and PHP servers merge
+/// headers such as `x-user`, `x_user` and `x.user`.
+pub fn with_hyphens(name: &HeaderName) -> Cow<'_, str> {
+    let is_replaced = |character: char| character != '-' && !character.is_ascii_alphanumeric();
+    let name = name.as_str();
+    if name.contains(is_replaced) { name.replace(is_replaced, "-").into() } else { name.into() }
+}
+
+/// Returns whether two names differ, but are equal [`with_hyphens`].
 pub(crate) fn are_header_aliases(a: &HeaderName, b: &HeaderName) -> bool {
-    let fold = |byte: u8| if byte == b'_' { b'-' } else { byte };
-    a != b && a.as_str().bytes().map(fold).eq(b.as_str().bytes().map(fold))
+    a.as_str().len() == b.as_str().len() && a != b && with_hyphens(a) == with_hyphens(b)
 }
 
 /// Returns whether `method` is one of the seven methods that `ANY` stands for.
@@ -237,12 +244,10 @@ pub fn is_supported_method(method: &str) -> bool {
     matches!(method, "DELETE" | "GET" | "HEAD" | "OPTIONS" | "PATCH" | "POST" | "PUT")
 }
 
-/// Returns whether a name is `X-Forwarded-For`, `-Port` or `-Proto` with an underscore. A CGI or WSGI server would
-/// append such a header to the real one, whose last value applications trust.
+/// Returns whether a name is another spelling of `X-Forwarded-For`, `-Port` or `-Proto`. A server may append such a
+/// header to the real one, whose last value applications trust.
 pub fn is_forwarding_alias(name: &HeaderName) -> bool {
-    let name = name.as_str();
-    name.contains('_')
-        && matches!(name.replace('_', "-").as_str(), "x-forwarded-for" | "x-forwarded-port" | "x-forwarded-proto")
+    [X_FORWARDED_FOR, X_FORWARDED_PORT, X_FORWARDED_PROTO].iter().any(|own| are_header_aliases(own, name))
 }
 
 /// Returns whether a header applies to one connection only (RFC 9110, section 7.6.1).

@@ -4,7 +4,7 @@
 
 use crate::{Result, invalid};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use stator_api_gateway_protocol::request::is_hop_by_hop;
+use stator_api_gateway_protocol::request::{self, is_hop_by_hop};
 use stator_cloudfront_state::EventType;
 use std::borrow::Cow;
 
@@ -37,10 +37,12 @@ pub fn is_disallowed(name: &HeaderName) -> bool {
     is_hop_by_hop(name) || DISALLOWED.contains(&text) || text.starts_with("x-amz-cf-") || text.starts_with("x-edge-")
 }
 
-/// Replaces underscores with hyphens, because CGI and WSGI servers treat both spellings as one header.
+/// Returns the spelling under which a server may merge a header with others.
 pub fn with_hyphens(name: &HeaderName) -> HeaderName {
-    let replaced = name.as_str().contains('_').then(|| HeaderName::try_from(name.as_str().replace('_', "-")));
-    replaced.and_then(Result::ok).unwrap_or_else(|| name.clone())
+    match request::with_hyphens(name) {
+        Cow::Owned(replaced) => HeaderName::try_from(replaced).unwrap_or_else(|_| name.clone()),
+        Cow::Borrowed(_) => name.clone(),
+    }
 }
 
 pub fn read_only(event_type: EventType) -> &'static [&'static str] {

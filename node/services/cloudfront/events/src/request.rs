@@ -7,7 +7,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header, request::Parts};
 use stator_api_gateway_protocol::{
     GatewayError, path,
-    request::{is_forwarding_alias, join_cookies, remove_hop_by_hop_headers},
+    request::{is_forwarding_alias, join_cookies, remove_hop_by_hop_headers, with_hyphens},
 };
 use stator_cloudfront_state::{Forwarding, Origin, OriginProtocolPolicy};
 use std::collections::BTreeSet;
@@ -85,9 +85,9 @@ impl Request {
             return Err(RequestError::Invalid("Send Host once, and Authorization at most once"));
         }
         // A function would check one spelling, and a CGI or WSGI origin would merge both.
-        let names = BTreeSet::from_iter(headers.keys().map(|name| name.as_str().replace('_', "-")));
+        let names = BTreeSet::from_iter(headers.keys().map(with_hyphens));
         if names.len() < headers.keys_len() {
-            return Err(RequestError::Invalid("Two header names must not differ only in - and _"));
+            return Err(RequestError::Invalid("Two header names must not differ only in punctuation"));
         }
         // Functions and origins must not read the header as another host than the distribution's.
         let host = headers.get(header::HOST).map(HeaderValue::as_bytes).unwrap_or_default();
@@ -106,8 +106,7 @@ impl Request {
     pub fn for_origin(&self, forwarding: &Forwarding, origin: &CustomOrigin, context: &Context) -> http::Result<Self> {
         let mut headers = headers::filter(&self.headers, |name| {
             let is_selected = ALWAYS_FORWARDED.contains(&name.as_str()) || forwarding.headers.contains(name.as_str());
-            let is_replaced =
-                origin.custom_headers.keys().any(|own| headers::with_hyphens(own) == headers::with_hyphens(name));
+            let is_replaced = origin.custom_headers.keys().any(|own| with_hyphens(own) == with_hyphens(name));
             is_selected && *name != header::COOKIE && !is_replaced && !is_forwarding_alias(name)
         });
         let lines = self.headers.get_all(header::COOKIE).into_iter();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
+use stator_api_gateway_protocol::request::with_hyphens;
 use stator_aws::memory::{self, UPLOAD_VALUES_MAX};
 use std::collections::BTreeSet;
 
@@ -95,9 +96,9 @@ fn without_aliases(before: &HeaderMap, after: &HeaderMap) -> HeaderMap {
     let is_changed = |&name: &&HeaderName| {
         before.get_all(name).iter().map(headers::text).ne(after.get_all(name).iter().map(headers::text))
     };
-    let changed = BTreeSet::from_iter(before.keys().chain(after.keys()).filter(is_changed).map(HeaderName::as_str));
-    let merged = BTreeSet::from_iter(changed.iter().map(|name| name.replace('_', "-")));
-    headers::filter(after, |name| changed.contains(name.as_str()) || !merged.contains(&name.as_str().replace('_', "-")))
+    let changed = Vec::from_iter(before.keys().chain(after.keys()).filter(is_changed));
+    let merged = BTreeSet::from_iter(changed.iter().copied().map(with_hyphens));
+    headers::filter(after, |name| !merged.contains(&with_hyphens(name)) || changed.contains(&name))
 }
 
 pub fn status(result: &Value, name: &str) -> Result<StatusCode> {

@@ -157,7 +157,7 @@ fn lambda_changes_the_status_and_the_origin_only_in_origin_events() {
 
 #[test]
 fn header_that_a_function_sets_replaces_the_viewers_other_spelling() {
-    for (sent, set) in [("x_user", "x-user"), ("x-user", "x_user")] {
+    for (sent, set) in [("x_user", "x-user"), ("x-user", "x_user"), ("x.user", "x-user")] {
         let mut event = event(ViewerRequest);
         event.request.headers.extend(headers::parse([(sent, "a"), ("x_other", "a")]).unwrap());
         event.request.headers.append(sent, http::HeaderValue::from_bytes(b"caf\xe9").unwrap());
