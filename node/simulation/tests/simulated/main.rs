@@ -10,6 +10,7 @@ mod placement;
 mod progress;
 mod recovery;
 mod regions;
+mod routing;
 mod scaling;
 mod scenarios;
 mod simulation;

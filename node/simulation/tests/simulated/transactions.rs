@@ -445,3 +445,31 @@ fn transaction_ends_cleanly_if_the_table_that_holds_its_commit_record_is_deleted
 fn transaction_is_atomic_and_releases_locks_if_table_of_participant_is_deleted() {
     delete_at_every_step(["table", "doomed"]);
 }
+
+/// Deletes the first item's table while the coordinator cannot reach the other nodes, and then repeats the request.
+async fn retry_after_recreation(cluster: Arc<Cluster>) {
+    set_up(&cluster, &["doomed", "table"]).await;
+    let add = |table: &str| {
+        json!({"Update": {"TableName": table, "Key": key(("key", 1)), "UpdateExpression": "ADD n :one",
+            "ExpressionAttributeValues": {":one": {"N": "1"}}}})
+    };
+    let request = json!({"TransactItems": [add("doomed"), add("table")], "ClientRequestToken": "token"});
+    (1..=3).for_each(|to| cluster.network.cut(COORDINATOR, NodeId(to)));
+    let delete = async {
+        request_ok(&cluster, Operation::DeleteTable, json!({"TableName": "doomed"})).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.network.heal_all();
+    };
+    let first = ask(&cluster, COORDINATOR, Operation::TransactWriteItems, request.clone());
+    let ((_, reply), ()) = tokio::join!(first, delete);
+    assert!(reply["__type"].as_str().is_some_and(|kind| kind.ends_with("ResourceNotFoundException")), "{reply}");
+    create_table(&cluster, "doomed").await;
+    request_ok(&cluster, Operation::TransactWriteItems, request).await;
+    settle(&cluster).await;
+    assert_eq!(number_in_all(&cluster, &[("key", 1)]).await, 1);
+}
+
+#[test]
+fn transaction_that_found_a_table_deleted_commits_once_with_the_same_token_after_the_table_is_created_again() {
+    run_reliable(1, AllSettings::default(), retry_after_recreation);
+}
