@@ -132,10 +132,10 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
 /// Covers the mutants (deliberate bugs) in replication and the cache.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
-        Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
+        Mutant::ActivateAfterFirstPartition | Mutant::IgnoreCacheConsistencyLevel => 25,
+        Mutant::DropBusyItems => 32,
         Mutant::ResumeCopyAtNextToken => 15,
-        Mutant::IgnoreCacheConsistencyLevel => 18,
-        Mutant::MisnumberBusyItems => 396,
+        Mutant::MisnumberBusyItems => 722,
         _ => return None,
     })
 }
