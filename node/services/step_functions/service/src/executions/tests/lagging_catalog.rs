@@ -68,6 +68,6 @@ fn timer_fires_on_time_while_many_listings_wait_for_the_catalog_s_leader() {
         }
         cluster.start_on(1, &machine, "short", json!(2)).await;
         let Summary { started_ms, stopped_ms, .. } = cluster.closed(&machine, "short").await.summary;
-        assert!(stopped_ms.unwrap() - started_ms < 3_500, "{started_ms} {stopped_ms:?}");
+        assert!(stopped_ms.unwrap() - started_ms < 2_500, "{started_ms} {stopped_ms:?}");
     });
 }

@@ -89,21 +89,22 @@ fn execution_of_the_current_revision_ends_although_the_entity_of_the_revision_is
 }
 
 #[test]
-fn deletion_of_a_state_machine_goes_past_an_execution_whose_revision_is_lost() {
+fn deletion_of_a_state_machine_goes_past_executions_whose_revision_is_lost() {
     run(1, async |cluster| {
         let old = cluster.create("m", chain([wait(86_400)])).await;
         let update = ConfigurationUpdate { role_arn: Some(format!("{ROLE}2")), ..Default::default() };
         cluster.change(WorkflowChange::UpdateMachine { name: "m".to_owned(), id: old.id, update }).await;
-        for number in 0..200 {
-            cluster.start_on(1, &cluster.machine("m"), &number.to_string(), json!({})).await;
-        }
-        // The newest execution is on the first page.
+        cluster.start_on(1, &cluster.machine("m"), "readable", json!({})).await;
         sleep(SECOND).await;
-        cluster.start_on(1, &old, "e", json!({})).await;
+        // These newer executions fill the first page of the list.
+        for number in 0..33 {
+            cluster.start_on(1, &old, &number.to_string(), json!({})).await;
+        }
         sleep(5 * SECOND).await;
         lose_revision(cluster, &old).await;
         cluster.change(WorkflowChange::Delete(ResourceName::Machine("m".to_owned()))).await;
-        wait_until("the deletion of the others", async || cluster.stored_executions().await == 1).await;
+        sleep(60 * SECOND).await;
+        assert_eq!(cluster.stored_executions().await, 33);
     });
 }
 
