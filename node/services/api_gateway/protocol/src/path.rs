@@ -1,8 +1,7 @@
 //! The path of a request.
 //!
 //! A backend must not read a path as another one than the gateway authorized. Therefore dot segments are rejected,
-//! routes and ARNs use decoded segments, and an ambiguous path is also checked in its
-//! [normalized forms](normalized_forms).
+//! routes and ARNs use decoded segments, and an ambiguous path is also checked in its normalized forms.
 
 use crate::GatewayError;
 use percent_encoding::percent_decode_str;

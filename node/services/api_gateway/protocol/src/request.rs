@@ -73,7 +73,7 @@ pub struct Request {
 
 impl Request {
     /// Parses the head of a request. `header_names` are the names as the client spelled them, in any order, and may be
-    /// empty. Fails if the head exceeds [`HEAD_BYTES_MAX`], the [path](crate::path) is invalid, or a header that
+    /// empty. Fails if the head exceeds [`HEAD_BYTES_MAX`], the [path] is invalid, or a header that
     /// decides on access is repeated.
     pub fn new(parts: Parts, header_names: Vec<String>, metadata: RequestMetadata) -> Result<Request, GatewayError> {
         let Parts { method, uri, version, mut headers, .. } = parts;
