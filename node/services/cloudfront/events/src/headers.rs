@@ -4,7 +4,7 @@
 
 use crate::{Result, invalid};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use stator_api_gateway_protocol::request::{self, is_hop_by_hop};
+use stator_api_gateway_protocol::request::is_hop_by_hop;
 use stator_cloudfront_state::EventType;
 use std::borrow::Cow;
 
@@ -35,14 +35,6 @@ const DISALLOWED: &[&str] = &[
 pub fn is_disallowed(name: &HeaderName) -> bool {
     let text = name.as_str();
     is_hop_by_hop(name) || DISALLOWED.contains(&text) || text.starts_with("x-amz-cf-") || text.starts_with("x-edge-")
-}
-
-/// Returns the spelling under which a server may merge a header with others.
-pub fn with_hyphens(name: &HeaderName) -> HeaderName {
-    match request::with_hyphens(name) {
-        Cow::Owned(replaced) => HeaderName::try_from(replaced).unwrap_or_else(|_| name.clone()),
-        Cow::Borrowed(_) => name.clone(),
-    }
 }
 
 pub fn read_only(event_type: EventType) -> &'static [&'static str] {

@@ -10,7 +10,7 @@ use stator_api_gateway_protocol::{
     request::{is_forwarding_alias, join_cookies, remove_hop_by_hop_headers, with_hyphens},
 };
 use stator_cloudfront_state::{Forwarding, Origin, OriginProtocolPolicy};
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 /// AWS's quota for a path and its query string together.
 pub(crate) const TARGET_BYTES_MAX: usize = 8_192;
@@ -95,9 +95,10 @@ impl Request {
             return Err(RequestError::Invalid("The port in Host must be a number"));
         }
         join_cookies(&mut headers);
-        let keep = |name: &HeaderName| {
-            let name = headers::with_hyphens(name);
-            !headers::is_disallowed(&name) && !name.as_str().starts_with("cloudfront-")
+        let is_allowed = |name: &HeaderName| !headers::is_disallowed(name) && !name.as_str().starts_with("cloudfront-");
+        let keep = |name: &HeaderName| match with_hyphens(name) {
+            Cow::Borrowed(_) => is_allowed(name),
+            Cow::Owned(merged) => HeaderName::try_from(merged).is_ok_and(|merged| is_allowed(&merged)),
         };
         Ok(Request { method, path, query, headers: headers::filter(&headers, keep) })
     }

@@ -150,7 +150,7 @@ impl<'a> Entry<'a> {
             resources: &self.resources,
         };
         let mut event = serde_json::to_string(&head).expect("strings can always be serialized");
-        // Reopen the object.
+        // Remove the closing brace, because the detail is appended as text.
         event.pop();
         event.extend([r#","detail":"#, self.detail, "}"]);
         event
