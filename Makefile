@@ -32,10 +32,10 @@ regions: build-packages ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
 		$(if $(DELAY),--delay $(DELAY)) $(if $(CUT),--cut $(CUT)) \
 		$(if $(SECONDS),--seconds $(SECONDS)) $(if $(OUT),--out $(OUT))
 
-picture: release ## Record `stator demo` as docs/demo.svg for the README.
-	python3 examples/demo/record.py $(CARGO_TARGET_DIR)/release/stator docs/demo.svg
+picture: release ## Record `stator demo` as docs/guides/demo.svg for the README.
+	python3 examples/demo/record.py $(CARGO_TARGET_DIR)/release/stator docs/guides/demo.svg
 
-bench: ## Measure the release beside etcd and other systems. Writes the results to docs/performance.md.
+bench: ## Measure the release beside etcd and other systems. Writes the results to docs/performance/results.md.
 bench: $(if $(BINARY),,release) ## Options: ONLY="cluster node", SCALE=0.1, BINARY=path, BASELINE=path, OUT=folder
 	venv=$$(setup/python bench) && PYTHONPATH=tests/python $$venv/bin/python -m bench \
 		--binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) $(if $(BASELINE),--baseline $(BASELINE)) \
@@ -159,9 +159,9 @@ test-console test-console-full: programs
 		$$venv/bin/pytest $(PYTEST) tests/console
 
 screenshots: export STATOR_SCREENSHOTS := $(CARGO_TARGET_DIR)/screenshots
-screenshots: ## Run the console's tests, and replace the pictures in docs/console/ with their screenshots.
+screenshots: ## Run the console's tests, and replace the pictures in docs/operations/console/ with their screenshots.
 	$(MAKE) --no-print-directory test-console test-console-full
-	for picture in docs/console/*.png; do cp $(STATOR_SCREENSHOTS)/$$(basename $$picture) $$picture || exit 1; done
+	for picture in docs/operations/console/*.png; do cp $(STATOR_SCREENSHOTS)/$$(basename $$picture) $$picture || exit 1; done
 
 # Each configuration gets its own worker, because the provider sleeps for minutes.
 test-terraform: PYTEST = -q -n 6 --dist load

@@ -1,4 +1,4 @@
-"""Runs the benchmarks for `make bench`, and writes the results to docs/performance.md and docs/performance/."""
+"""Runs the benchmarks for `make bench`, and writes the results to docs/performance/results.md and docs/performance/."""
 
 import argparse
 import os

@@ -6,7 +6,7 @@
 #     npm: 8ac7230489e80000 2
 #     jsonata-core: 7fffffffffffffff 3
 #
-# docs/workflow-expressions.md lists the difference.
+# docs/services/workflow-expressions.md lists the difference.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

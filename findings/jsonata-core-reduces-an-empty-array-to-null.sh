@@ -5,7 +5,7 @@
 #     npm: {"exists":false}
 #     jsonata-core: {"exists":true,"sum":null}
 #
-# docs/workflow-expressions.md lists the difference. Passing an initial value avoids it.
+# docs/services/workflow-expressions.md lists the difference. Passing an initial value avoids it.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

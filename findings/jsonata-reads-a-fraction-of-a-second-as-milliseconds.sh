@@ -6,7 +6,7 @@
 #     05:06:07.5 with a picture: 05:06:07.005, without: 05:06:07.500
 #     05:06:07.123456 with a picture: 05:08:10.456, without: 05:06:07.123
 #
-# Stator reads a fraction in both cases (docs/workflow-expressions.md).
+# Stator reads a fraction in both cases (docs/services/workflow-expressions.md).
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -7,7 +7,7 @@
 #     $string($n): 1700000000000120
 #     'id-' & $n: id-1700000000000120
 #
-# Stator keeps the digits (docs/workflow-expressions.md).
+# Stator keeps the digits (docs/services/workflow-expressions.md).
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

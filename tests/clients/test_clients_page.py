@@ -1,4 +1,4 @@
-"""Checks the table of clients in docs/compatibility.md against the installed versions."""
+"""Checks the table of clients in docs/services/compatibility.md against the installed versions."""
 
 import json
 import re

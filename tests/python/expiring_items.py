@@ -1,4 +1,4 @@
-"""Benchmark of writes to one table with and without TTL expiry in another. Results are in docs/performance.md.
+"""Benchmark of writes to one table with and without TTL expiry in another. Results are in docs/performance/results.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/expiring_items.py

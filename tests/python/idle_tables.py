@@ -1,4 +1,4 @@
-"""Benchmark of the idle cost and restart time of three nodes with many tables. Results are in docs/performance.md.
+"""Benchmark of the idle cost and restart time of three nodes with many tables. Results are in docs/performance/results.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/idle_tables.py --tables 1000

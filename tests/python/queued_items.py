@@ -1,6 +1,6 @@
 """Benchmark of a table used as a queue: reading the first items must not slow down as more items are deleted.
 
-Results are in docs/performance.md.
+Results are in docs/performance/results.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/queued_items.py

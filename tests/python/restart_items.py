@@ -1,4 +1,4 @@
-"""Benchmark of how soon a killed node with many items serves again. Results are in docs/performance.md.
+"""Benchmark of how soon a killed node with many items serves again. Results are in docs/performance/results.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/restart_items.py --items 5000000 --nodes 3

@@ -1,4 +1,4 @@
-"""Measures throughput against the number of nodes, and the delay that a split causes. See docs/scale-out.md.
+"""Measures throughput against the number of nodes, and the delay that a split causes. See docs/performance/scale-out.md.
 
 Each node is held to the same CPU quota, so this needs root. Exits with status 1 if the run is not valid.
 """

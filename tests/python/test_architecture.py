@@ -1,4 +1,4 @@
-"""Checks that crate dependencies match docs/architecture.md, and that crates, files, functions and types stay
+"""Checks that crate dependencies match docs/design/architecture.md, and that crates, files, functions and types stay
 within size limits.
 """
 
@@ -61,7 +61,7 @@ def dependencies(*kinds):
 
 
 def documented_dependencies():
-    """Parses the chains `a, b <- c` in docs/architecture.md. Maps each name to all names that it may depend on."""
+    """Parses the chains `a, b <- c` in docs/design/architecture.md. Maps each name to all names that it may depend on."""
     may_use = {}
     for line in (counts.ROOT / "docs" / "architecture.md").read_text().splitlines():
         if line.startswith("    ") and " <- " in line:
@@ -97,7 +97,7 @@ def test_dependencies_within_a_layer_match_the_architecture_page():
             continue
         if user.parts[0] == "services" and (used.name != "service" or user.parts[1] == used.parts[1]):
             continue
-        assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which docs/architecture.md does not show"
+        assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which docs/design/architecture.md does not show"
 
 
 def test_pure_crates_of_services_depend_on_nothing_that_does_io():

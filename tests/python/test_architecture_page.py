@@ -1,4 +1,4 @@
-"""Checks that docs/architecture.md lists the directory of every crate under node/."""
+"""Checks that docs/design/architecture.md lists the directory of every crate under node/."""
 
 from pathlib import Path
 

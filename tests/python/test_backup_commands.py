@@ -1,4 +1,4 @@
-"""`stator backup`, `stator restore` and `stator archive`, with an archive in a folder: docs/backups.md."""
+"""`stator backup`, `stator restore` and `stator archive`, with an archive in a folder: docs/operations/backups.md."""
 
 import datetime
 import hashlib

@@ -1,4 +1,4 @@
-"""`stator archive restore-cluster` and `stator archive copy`: docs/backups.md."""
+"""`stator archive restore-cluster` and `stator archive copy`: docs/operations/backups.md."""
 
 import base64
 import contextlib

@@ -1,4 +1,4 @@
-"""Checks docs/compatibility.md against the installed botocore's model and against a node's responses."""
+"""Checks docs/services/compatibility.md against the installed botocore's model and against a node's responses."""
 
 import json
 import re

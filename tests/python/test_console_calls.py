@@ -1,4 +1,4 @@
-"""The admin calls that the web console makes on the client port: proto/stator/console.proto and docs/security.md."""
+"""The admin calls that the web console makes on the client port: proto/stator/console.proto and docs/operations/security.md."""
 
 import json
 import struct

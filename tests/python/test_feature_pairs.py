@@ -1,4 +1,4 @@
-"""Pairs of features that no other file tests together. docs/testing.md has the table of all pairs.
+"""Pairs of features that no other file tests together. docs/design/testing.md has the table of all pairs.
 
 Every table here has one partition, so its stream has a total order. To show that a record is absent, a test writes a
 later item and waits for that item's record.

@@ -97,7 +97,7 @@ class Bucket:
 def test_commands_in_the_guide_work(tmp_path_factory):
     reader = Reader(tmp_path_factory.mktemp("page"))
     try:
-        reader.follow("docs/firehose.md")
+        reader.follow("docs/services/firehose.md")
     finally:
         reader.leave()
 

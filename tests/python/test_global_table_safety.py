@@ -1,4 +1,4 @@
-"""Global tables together with policies, restores and slow links: docs/global-tables.md."""
+"""Global tables together with policies, restores and slow links: docs/services/global-tables.md."""
 
 import json
 import os

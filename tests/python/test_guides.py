@@ -44,27 +44,27 @@ def test_standalone_guide_commands_work(reader, guide):
 
 @pytest.mark.slow
 def test_custom_domains_guide_commands_work(reader):
-    reader.follow("docs/custom-domains.md")
+    reader.follow("docs/services/custom-domains.md")
 
 
 @pytest.mark.slow
 def test_api_integrations_guide_commands_work(reader):
-    reader.follow("docs/api-integrations.md")
+    reader.follow("docs/services/api-integrations.md")
 
 
 @pytest.mark.slow
 def test_edge_functions_guide_commands_work(reader):
-    reader.follow("docs/edge-functions.md")
+    reader.follow("docs/services/edge-functions.md")
 
 
 @pytest.mark.slow
 def test_workflows_guide_commands_work(reader):
-    reader.follow("docs/workflows.md")
+    reader.follow("docs/services/workflows.md")
 
 
 @pytest.mark.slow
 def test_http_apis_guide_commands_work(reader):
-    reader.follow("docs/http-apis.md")
+    reader.follow("docs/services/http-apis.md")
     status, output = reader.run("stator apis --json")
     assert status == 0, output
     listed = [(entry["kind"], entry["stage"], entry["error"]) for entry in json.loads(output)]

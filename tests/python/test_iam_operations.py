@@ -91,7 +91,7 @@ def test_status_counts_unrestricted_keys_and_functions_until_they_are_narrowed(s
     key_id, _ = re.findall(CREDENTIALS, printed)
     assert subjects() == ["1 access key"]
     wait_until(lambda: stator(node, "status").returncode == 0, description="a healthy status")
-    assert re.search(r"^note: 1 access key can .*docs/iam.md#", stator(node, "status").stdout, re.MULTILINE)
+    assert re.search(r"^note: 1 access key can .*docs/services/iam.md#", stator(node, "status").stdout, re.MULTILINE)
 
     create_user(cluster, allow("dynamodb:GetItem"))
     create_function(cluster, "narrow", create_role(cluster))

@@ -342,4 +342,4 @@ def test_operator_splits_and_merges_the_system_table_and_sees_its_size(three_nod
 
 
 def test_commands_of_the_guide_work(reader):  # noqa: F811
-    reader.follow("docs/kinesis.md")
+    reader.follow("docs/services/kinesis.md")

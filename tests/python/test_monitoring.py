@@ -36,7 +36,7 @@ def test_alerts_pass_promtool_tests_and_are_documented():
     promtool("test", "rules", "alerts-test.yaml")
     for alert in re.findall(r"alert: (\w+)", ALERTS):
         assert f"\n### {alert}\n" in PAGE
-        assert f" runbook: docs/operations.md#{alert.lower()}\n" in ALERTS
+        assert f" runbook: docs/operations/operations.md#{alert.lower()}\n" in ALERTS
         assert alert in (FOLDER / "alerts-test.yaml").read_text()
 
 

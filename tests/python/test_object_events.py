@@ -131,7 +131,7 @@ def key_filter(**rules):
 def test_commands_in_the_guide_work(tmp_path_factory):
     reader = Reader(tmp_path_factory.mktemp("page"))
     try:
-        reader.follow("docs/object-events.md")
+        reader.follow("docs/services/object-events.md")
     finally:
         reader.leave()
 

@@ -51,7 +51,7 @@ def test_status_notes_server_errors_and_failed_key_fetches_but_stays_healthy(clu
     assert protected.get(headers={"Authorization": f"Bearer {issuer.token(algorithm='RS256')}"}).status == 500
 
     status = cluster.nodes[0].status()
-    notices = [notice for notice in status["notices"] if notice.endswith("docs/http-apis.md#monitoring")]
+    notices = [notice for notice in status["notices"] if notice.endswith("docs/services/http-apis.md#monitoring")]
     expected = [
         f"on node 1, JWT authorizers cannot fetch the keys of {issuer.url}: .*--web-upstream-hosts",
         f"2 requests to stage .default of API {api.id} failed .* status 500 on route GET /{{id}}",

@@ -1,4 +1,4 @@
-"""Linked regions that are started from a snapshot of their disk: docs/global-tables.md."""
+"""Linked regions that are started from a snapshot of their disk: docs/services/global-tables.md."""
 
 import shutil
 

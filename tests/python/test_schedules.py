@@ -75,7 +75,7 @@ def schedule(name, expression, target, role=ANY_ROLE, **more):
 def test_commands_in_the_guide_work(tmp_path_factory):
     reader = Reader(tmp_path_factory.mktemp("page"))
     try:
-        reader.follow("docs/schedules.md")
+        reader.follow("docs/services/schedules.md")
     finally:
         reader.leave()
 

@@ -165,7 +165,7 @@ def verified(cluster, body):
 def test_commands_in_the_guide_work(tmp_path_factory):
     reader = Reader(tmp_path_factory.mktemp("page"))
     try:
-        reader.follow("docs/topics.md")
+        reader.follow("docs/services/topics.md")
     finally:
         reader.leave()
 

@@ -324,7 +324,7 @@ def test_messages_reach_the_dead_letter_queue_and_return_through_any_node(three_
 
 
 def test_commands_of_the_guide_work(reader):  # noqa: F811
-    reader.follow("docs/queues.md")
+    reader.follow("docs/services/queues.md")
 
 
 def test_create_queue_and_denied_sends_are_audited_without_the_message(three_nodes):

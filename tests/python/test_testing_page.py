@@ -1,4 +1,4 @@
-"""The table in docs/testing.md has every pair of features, and names only tests that exist."""
+"""The table in docs/design/testing.md has every pair of features, and names only tests that exist."""
 
 import itertools
 import re

@@ -1,4 +1,4 @@
-"""`stator usage` and the admin call GetUsage: docs/usage.md."""
+"""`stator usage` and the admin call GetUsage: docs/operations/usage.md."""
 
 import base64
 import json
@@ -182,4 +182,4 @@ def test_shutdown_stores_the_usage_and_a_node_without_metering_adds_none(tmp_pat
 
 
 def test_commands_of_the_guide_work(reader):  # noqa: F811
-    reader.follow("docs/usage.md")
+    reader.follow("docs/operations/usage.md")

@@ -92,7 +92,7 @@ class Machines:
         )
 
     def new_administrator(self):
-        """Creates a key as docs/terraform.md describes, which may also manage IAM. Returns its id and secret."""
+        """Creates a key as docs/services/terraform.md describes, which may also manage IAM. Returns its id and secret."""
         command = [clusters.binary(), "keys", "create", "--data", self.cluster.nodes[0].data]
         printed = subprocess.check_output(command, text=True, timeout=SECONDS_MAX)
         key, secret = re.findall(r"(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=['\"]?([^\s'\"]+)", printed)

@@ -1,4 +1,4 @@
-"""Benchmark of the throughput and latency of stream triggers. Results are in docs/performance.md.
+"""Benchmark of the throughput and latency of stream triggers. Results are in docs/performance/results.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/triggered_records.py

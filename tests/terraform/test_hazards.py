@@ -1,4 +1,4 @@
-"""The provider behaves as the warnings in docs/terraform.md say, and their workarounds work."""
+"""The provider behaves as the warnings in docs/services/terraform.md say, and their workarounds work."""
 
 import pytest
 

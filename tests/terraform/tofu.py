@@ -93,7 +93,7 @@ class Provider:
 
 
 class Tofu:
-    """A working directory with the provider block of docs/terraform.md, pointed at `endpoint`.
+    """A working directory with the provider block of docs/services/terraform.md, pointed at `endpoint`.
 
     `variables` is passed to every command. Actions have the names of `tofu -json`, such as "update" and "replace".
     """
@@ -128,7 +128,7 @@ class Tofu:
             timeout=COMMAND_SECONDS_MAX,
         )
         stray, self.provider.fallback.requests = self.provider.fallback.requests, []
-        assert not stray, f"the provider block in docs/terraform.md lacks an endpoint for {stray}"
+        assert not stray, f"the provider block in docs/services/terraform.md lacks an endpoint for {stray}"
         return done
 
     def _actions(self, *command):

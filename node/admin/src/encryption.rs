@@ -33,7 +33,7 @@ pub(super) fn plain_backups_notice(catalog: &Catalog) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{notice}. docs/encryption.md#plain-backups"))
+    Some(format!("{notice}. docs/operations/encryption.md#plain-backups"))
 }
 
 pub(super) struct KeyRotationService(pub Arc<dyn EncryptionControl>);

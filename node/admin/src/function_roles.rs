@@ -20,7 +20,7 @@ pub(crate) fn unusable_roles_notice(catalog: &Catalog, now_ms: u64) -> Option<St
     (count > 0).then(|| {
         format!(
             "the role of {} (in at least one version) does not exist or cannot be assumed by Lambda, so all its \
-             requests are denied; see docs/iam.md#roles-for-functions",
+             requests are denied; see docs/services/iam.md#roles-for-functions",
             text::counted(count as u64, "functions")
         )
     })

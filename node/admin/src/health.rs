@@ -136,7 +136,7 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
     if admin.isolation.has_passed(admin.environment.clock.elapsed()) {
         warnings.push(format!(
             "node {node} is isolated and rejects all requests: it has reached no majority, or has lacked catalog \
-             changes, for --isolation-timeout, and resumes by itself. docs/configuration.md#isolated-nodes"
+             changes, for --isolation-timeout, and resumes by itself. docs/operations/configuration.md#isolated-nodes"
         ));
     }
     if admin.audit.is_behind() {
@@ -153,7 +153,7 @@ fn own_notices(admin: &Administration) -> Vec<String> {
     let failures = admin.notices.public_failures.get().map(|report| report()).unwrap_or_default();
     let more = (failures.len() > FAILURES_MAX).then(|| format!("{} more are failing", failures.len() - FAILURES_MAX));
     let lines = failures.into_iter().take(FAILURES_MAX).chain(more).map(|line| line.replace(char::is_control, " "));
-    lines.map(|line| format!("on node {}, {line}. docs/http-apis.md#monitoring", admin.node.id())).collect()
+    lines.map(|line| format!("on node {}, {line}. docs/services/http-apis.md#monitoring", admin.node.id())).collect()
 }
 
 impl ClusterHealth {
@@ -211,7 +211,7 @@ impl ClusterHealth {
             }
         }
         warnings.extend(regions.iter().map(|(region, (nodes, error))| {
-            let (nodes, page) = (format_nodes(nodes), "docs/operations.md#statorregionunreachable");
+            let (nodes, page) = (format_nodes(nodes), "docs/operations/operations.md#statorregionunreachable");
             format!("region {region} is unreachable from {nodes}: {error}. {page}")
         }));
         let missing: BTreeSet<NodeId> = self.missing.intersection(alive).copied().collect();
@@ -308,7 +308,7 @@ impl StreamSizes {
             let state = if *bytes >= quota.0 { "has reached its quota" } else { "is near its quota" };
             format!(
                 "the stream of table {table} {state}: writes are throttled while a partition holds {quota} of records. \
-                 Raise --stream-quota; see docs/operations.md#statorstreamnearquota"
+                 Raise --stream-quota; see docs/operations/operations.md#statorstreamnearquota"
             )
         };
         self.near_quota.iter().map(warning).collect()

@@ -56,7 +56,7 @@ fn missing_listener_notice(catalog: &Catalog) -> Option<String> {
         || catalog.function_urls().ids().next().is_some()
         || catalog.section::<Distributions>().iter().next().is_some();
     let notice = "this node does not serve the cluster's APIs, function URLs and distributions: start it with \
-                  --web-listen, or send their clients to another node. docs/http-apis.md#in-production";
+                  --web-listen, or send their clients to another node. docs/services/http-apis.md#in-production";
     has_endpoints.then(|| notice.to_owned())
 }
 

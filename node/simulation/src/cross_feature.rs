@@ -88,7 +88,7 @@ impl CrossFeature {
         }
         home.world.trace_event(|| format!("{NAME}: {membership:?}"));
         // A restore of a global table may contain only part of a transaction if the regions' clocks differ. See
-        // `docs/backups.md`.
+        // `docs/operations/backups.md`.
         let is_atomic = mix.is_time_steady() || clusters.len() == 1;
         CrossFeature {
             regions: Regions { clusters, links },

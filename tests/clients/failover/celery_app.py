@@ -37,5 +37,5 @@ if __name__ == "__main__":
     if sys.argv[1] == "produce":
         produce()
     else:
-        # The event loop stops after one failed receive: docs/queues.md#celery.
+        # The event loop stops after one failed receive: docs/services/queues.md#celery.
         app.Worker(use_eventloop=False, concurrency=2, quiet=True).start()

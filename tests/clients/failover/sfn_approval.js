@@ -41,7 +41,7 @@ const steps = {
     return types
   },
 
-  /** Runs an Express machine with the option that docs/workflows.md recommends, and returns its output. */
+  /** Runs an Express machine with the option that docs/services/workflows.md recommends, and returns its output. */
   async express(roleArn) {
     const settings = { name: 'express', type: 'EXPRESS', definition: machineWith({ Type: 'Pass', Result: 7 }), roleArn }
     const { stateMachineArn } = await workflows.createStateMachine(settings)

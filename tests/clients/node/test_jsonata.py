@@ -33,7 +33,7 @@ const evaluate = async (text) => require("jsonata")(text).evaluate(undefined, bi
 const outcome = (text) => evaluate(text).then((value) => value === undefined ? "{UNDEFINED}" : value, () => "{ERROR}");
 Promise.all(expressions.map(outcome)).then((outcomes) => console.log(JSON.stringify(outcomes)));
 """
-# Stator's result for each expression in which it differs. docs/workflow-expressions.md lists them for users.
+# Stator's result for each expression in which it differs. docs/services/workflow-expressions.md lists them for users.
 KNOWN_DIFFERENCES = {
     "$contains('ab', /a(?=b)/)": ERROR,
     r"$contains('aa', /(a)\1/)": ERROR,

@@ -1,4 +1,4 @@
-"""ion-js reads an export in Ion. docs/export.md explains how to keep its numbers exact."""
+"""ion-js reads an export in Ion. docs/services/export.md explains how to keep its numbers exact."""
 
 import gzip
 import json

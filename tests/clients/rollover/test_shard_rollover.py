@@ -1,4 +1,4 @@
-"""Each stream reader in docs/compatibility.md reads while its shard rolls over."""
+"""Each stream reader in docs/services/compatibility.md reads while its shard rolls over."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-# The changes that docs/terraform.md warns of. Each has its own table, so that one plan can show them all.
+# The changes that docs/services/terraform.md warns of. Each has its own table, so that one plan can show them all.
 
 variable "edits" {
   description = "The names of the edits that have been made to the configuration."

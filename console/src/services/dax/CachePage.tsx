@@ -21,7 +21,7 @@ import { HitRate } from "./HitRate.tsx";
 
 const PAGE_SIZE = 25;
 
-/** From docs/accelerator.md. */
+/** From docs/services/accelerator.md. */
 const LEVELS = {
   [ConsistencyLevel.FRESH]: {
     name: "Fresh",

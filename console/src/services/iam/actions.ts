@@ -1,4 +1,4 @@
-// The node's rules for single actions that the simulator does not apply. Source: docs/iam.md.
+// The node's rules for single actions that the simulator does not apply. Source: docs/services/iam.md.
 
 const REACHES_ALL_ITEMS = [
   /^dynamodb:(GetRecords|ExportTableToPointInTime|ImportTable|RestoreTable\w+|StartBulkPutItems|CreateTableReplica)$/i,

@@ -32,7 +32,7 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             } else {
                 "# This key can read, change and delete all tables, backups and functions, but not IAM."
             });
-            output::line("# For a key with fewer permissions, create an IAM user: see docs/iam.md.");
+            output::line("# For a key with fewer permissions, create an IAM user: see docs/services/iam.md.");
             output::line("# Paste this into a terminal to configure AWS tools. The secret is shown only once.");
             output::line(&aws_env_commands(&endpoint_url, &region, &id, &reply.secret_access_key));
             output::check_output().map_err(|_| {

@@ -1,4 +1,4 @@
-//! The catalog's metadata for the archive: backups, point-in-time recovery and restores (`docs/backups.md`).
+//! The catalog's metadata for the archive: backups, point-in-time recovery and restores (`docs/operations/backups.md`).
 //!
 //! Archived data is organised in *chains*. A chain is a base snapshot of a table's items plus all later changes, so it
 //! can restore the table to any time between the chain's start and end. A backup refers to one point in time of a

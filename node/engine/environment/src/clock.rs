@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// A node's wall clock and monotonic clock.
 pub trait Clock: Send + Sync + 'static {
     /// Returns milliseconds since the Unix epoch. Wall time can jump in either direction, so use it only for the
-    /// purposes listed under "Time" in `docs/architecture.md`.
+    /// purposes listed under "Time" in `docs/design/architecture.md`.
     fn wall_ms(&self) -> u64;
 
     /// Returns `false` while the wall time may be far off, because the node has not compared it with other clocks yet,

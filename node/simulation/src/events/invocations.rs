@@ -2,7 +2,7 @@
 //! service, and only the execution of the function's code is simulated.
 //!
 //! A message's number determines how often the function fails on it, and thus its destination. A call can be repeated
-//! (`docs/functions.md`), so a destination may get several records of a message, all with the same request id.
+//! (`docs/services/functions.md`), so a destination may get several records of a message, all with the same request id.
 
 use super::{
     Events,

@@ -1,5 +1,5 @@
 //! The route from a polled bucket to a queue. Each message is the key of an object that is never changed or deleted, so
-//! it causes exactly one event (`docs/object-events.md`).
+//! it causes exactly one event (`docs/services/object-events.md`).
 
 use super::{
     api::{Api, Request},

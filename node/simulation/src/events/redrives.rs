@@ -1,5 +1,5 @@
 //! The client that redrives a dead-letter queue. Even a completed redrive may leave messages in its source
-//! (`docs/queues.md`), so the client starts one after another. Each message must arrive exactly once.
+//! (`docs/services/queues.md`), so the client starts one after another. Each message must arrive exactly once.
 
 use super::{Events, api::Request, routes::arn};
 use serde_json::json;

@@ -2,7 +2,7 @@
 //! intervals since the start date.
 //!
 //! The shortest interval is longer than the faults of most runs, so the start dates are spread over the faults. Each
-//! schedule must run twice. It may skip a run only if an earlier one was late (`docs/schedules.md`).
+//! schedule must run twice. It may skip a run only if an earlier one was late (`docs/services/schedules.md`).
 
 use super::{
     Events,

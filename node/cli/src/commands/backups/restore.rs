@@ -106,7 +106,7 @@ pub async fn test_restore(table: String, backup: Option<String>, target: &Target
         return Err(ServerError::Administration(format!(
             "the restored table is missing or has different contents for {} not written since the restore point. \
              Create a new backup, keep this archive, and report a bug. For a global table, see \
-             docs/backups.md#know-that-it-works first",
+             docs/operations/backups.md#know-that-it-works first",
             text::counted(wrong, "items")
         )));
     }

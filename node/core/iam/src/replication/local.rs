@@ -17,7 +17,7 @@ pub const ORIGIN_MARKER: &str = ", copied from ";
 /// Maximum number of entities that a warning names.
 const NAMES_MAX: usize = 5;
 /// `stator regions add` prints the warnings that contain this text.
-const PAGE: &str = "docs/iam.md#linked-regions";
+const PAGE: &str = "docs/services/iam.md#linked-regions";
 
 /// Returns the root keys and the users' keys.
 fn local_keys(catalog: &Catalog) -> BTreeMap<Subject, OwnedKey> {

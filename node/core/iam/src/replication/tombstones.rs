@@ -35,7 +35,7 @@ pub fn check_tombstones(catalog: &Catalog, bytes_max: usize) -> Result<(), IamRe
     }
     Err(IamRefusal::LimitExceeded(format!(
         "Cannot exceed quota for DeletedEntityBytesPerAccount: {bytes_max}. Regions that share keys keep a record of \
-         each deleted entity and access key. Reuse existing ones, or see docs/iam.md#limit-on-deletions"
+         each deleted entity and access key. Reuse existing ones, or see docs/services/iam.md#limit-on-deletions"
     )))
 }
 
@@ -45,7 +45,7 @@ pub fn tombstone_warning(catalog: &Catalog) -> Option<String> {
     (percent >= WARNING_PERCENT).then(|| {
         format!(
             "the records of deleted IAM entities and keys use {percent} % of their limit, at which no more can be \
-             created: see docs/iam.md#limit-on-deletions"
+             created: see docs/services/iam.md#limit-on-deletions"
         )
     })
 }

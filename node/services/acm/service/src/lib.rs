@@ -1,5 +1,5 @@
 //! AWS Certificate Manager (ACM): imports the TLS certificates of custom domains, or orders and renews them by ACME
-//! (RFC 8555). See `docs/custom-domains.md`.
+//! (RFC 8555). See `docs/services/custom-domains.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

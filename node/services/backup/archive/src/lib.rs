@@ -1,5 +1,5 @@
 //! The file formats of the backup archive, and the algorithm that reconstructs a table at any point in time. See
-//! `docs/backups.md`.
+//! `docs/operations/backups.md`.
 //!
 //! For each partition, a backup chain has a *base snapshot* of the items, which is read slowly while writes continue,
 //! and *log segments* with all changes since before that snapshot started. An item at time T is the new image of its

@@ -292,6 +292,6 @@ pub fn ambiguous_history_message(table: &str, chains: &[crate::ChainSpan]) -> St
             lines.push(format!("  and {} earlier ones, which `stator archive list` shows", group.len() - LISTED_MAX));
         }
     }
-    lines.push("See docs/backups.md#choose-a-history".to_owned());
+    lines.push("See docs/operations/backups.md#choose-a-history".to_owned());
     lines.join("\n")
 }

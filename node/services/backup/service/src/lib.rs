@@ -1,4 +1,4 @@
-//! Access to the backup archive (`docs/backups.md`).
+//! Access to the backup archive (`docs/operations/backups.md`).
 //!
 //! A [`Store`] lists, verifies and reads the archive's files and needs no cluster. An [`Archive`] is a node's handle to
 //! its cluster's store: it checks that the store is the right one, fixes consistent points in time for tables, and

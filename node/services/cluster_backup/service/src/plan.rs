@@ -215,7 +215,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
         }
     }
     if histories.is_ambiguous() {
-        let advice = "the archive has more than one history of it. See docs/backups.md#choose-a-history";
+        let advice = "the archive has more than one history of it. See docs/operations/backups.md#choose-a-history";
         return Err(ArchiveError::Lost(advice.to_owned()));
     }
     let found = match (best, damage) {

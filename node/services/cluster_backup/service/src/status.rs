@@ -20,7 +20,7 @@ pub fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
         ));
     }
     if let Some(copy) = &state.copy {
-        let (location, page) = (&copy.location, "docs/backups.md#copy-the-archive");
+        let (location, page) = (&copy.location, "docs/operations/backups.md#copy-the-archive");
         if let Some(failure) = &copy.failure {
             warnings.push(format!("the archive's copy in {location} fails: {failure}. {page}"));
         } else if copy.lag_ms(now_ms) > copy.interval_ms.saturating_add(COPY_GRACE_MS) {
@@ -35,7 +35,7 @@ pub fn notices(catalog: &Catalog, archive: &Archive, now_ms: u64) -> Vec<String>
     let mut notices = Vec::new();
     if is_backed_up(catalog) && archive.store.keys.key_id().is_none() {
         let text = "backups leave out secret access keys, HTTP subscriptions, APIs, certificates, and the code and \
-                    variables of functions, because the archive has no key: see docs/backups.md#encryption";
+                    variables of functions, because the archive has no key: see docs/operations/backups.md#encryption";
         notices.push(text.to_owned());
     }
     if let Some(copy) = &catalog.section::<ClusterBackup>().copy {

@@ -1,4 +1,4 @@
-//! EventBridge's buses and rules. `docs/schedules.md` describes their behaviour.
+//! EventBridge's buses and rules. `docs/services/schedules.md` describes their behaviour.
 //!
 //! - `router` matches events with the rules of a bus, and stores them in the bus's entity.
 //! - `timers` runs scheduled rules. Each has an entity with its timer and the events of its runs.

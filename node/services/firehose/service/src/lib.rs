@@ -1,5 +1,5 @@
 //! Amazon Data Firehose: writes the records of a Kinesis stream, or of direct puts, to objects in a bucket.
-//! `docs/firehose.md` is its guide.
+//! `docs/services/firehose.md` is its guide.
 //!
 //! Both sources are logs of entities (`logs`). Each delivery stream has one `worker`, on the node that leads the
 //! partition of its entities. The worker repeats four steps:

@@ -23,7 +23,7 @@ pub const REPLICATION_CONSUMER: &str = "regions";
 pub(crate) const MISSING_REPLICA_ADVICE: &str = "That region was probably rolled back to an older disk. If it has a \
     table of the same name, save the items that you need and delete that table. Then delete the replica and create \
     it again with `aws dynamodb update-table --replica-updates`. See \
-    docs/global-tables.md#a-replica-does-not-accept-writes";
+    docs/services/global-tables.md#a-replica-does-not-accept-writes";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum duration of a failure before it is reported. Elections and restarts in the other region cause shorter

@@ -21,7 +21,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to warn about a new table that has the name of a global table but is not part of it, in milliseconds since
 /// its creation. The warning expires because this may be intentional.
 const SPLIT_WARNING_MS: u64 = 24 * 60 * 60 * 1_000;
-const ROLLBACK_PAGE: &str = "docs/global-tables.md#roll-a-global-table-back";
+const ROLLBACK_PAGE: &str = "docs/services/global-tables.md#roll-a-global-table-back";
 
 /// For each linked region, the local tables that share a name with one of that region's global tables but no longer
 /// belong to that global table. Based on the region's last response.

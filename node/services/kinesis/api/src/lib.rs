@@ -1,6 +1,6 @@
 //! The wire layer of Kinesis Data Streams: requests in JSON and CBOR, errors, shard iterators and descriptions.
 //!
-//! Source: the Amazon Kinesis Data Streams API Reference. `docs/kinesis.md` lists the differences.
+//! Source: the Amazon Kinesis Data Streams API Reference. `docs/services/kinesis.md` lists the differences.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]

@@ -1,4 +1,4 @@
-//! The API of Kinesis Data Streams. `docs/kinesis.md` is its guide.
+//! The API of Kinesis Data Streams. `docs/services/kinesis.md` is its guide.
 //!
 //! This crate authorizes and answers requests. `stator-kinesis-state` has the definitions of streams, and
 //! `stator-kinesis-shards` stores their records and runs the background jobs.

@@ -1,5 +1,5 @@
 //! The pure part of object events: the notification settings of buckets as a section of the catalog, and the wire
-//! formats. `docs/object-events.md` describes the behaviour.
+//! formats. `docs/services/object-events.md` describes the behaviour.
 //!
 //! - [`Configuration`] has the rules of a bucket, and `xml` reads and writes it in S3's format.
 //! - [`webhook`] parses the requests of object stores into [`ObjectEvent`]s, which render themselves in AWS's formats.

@@ -1,4 +1,4 @@
-//! EventBridge Scheduler. `docs/schedules.md` describes its behaviour.
+//! EventBridge Scheduler. `docs/services/schedules.md` describes its behaviour.
 //!
 //! Each schedule is an entity with its definition, at most one timer, and the runs that are not delivered yet.
 //!

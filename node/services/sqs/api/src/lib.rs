@@ -1,6 +1,6 @@
 //! The wire layer of SQS: requests, errors, queue attributes, and the encodings of messages and receipt handles.
 //!
-//! Source: the Amazon SQS API Reference and Developer Guide. `docs/queues.md` lists the differences.
+//! Source: the Amazon SQS API Reference and Developer Guide. `docs/services/queues.md` lists the differences.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 #![warn(missing_docs)]

@@ -183,7 +183,7 @@ impl TryFrom<ReceiveMessageRequest> for ReceiveParameters {
     type Error = SqsError;
 
     fn try_from(request: ReceiveMessageRequest) -> Result<ReceiveParameters, SqsError> {
-        // The id has no effect, as `docs/queues.md` explains.
+        // The id has no effect, as `docs/services/queues.md` explains.
         check_token("ReceiveRequestAttemptId", request.receive_request_attempt_id.as_deref())?;
         let system = request.attribute_names.into_iter().chain(request.message_system_attribute_names).flatten();
         Ok(ReceiveParameters {

@@ -1,4 +1,4 @@
-//! Translates between Task states and the HTTP requests of Stator's services. See `docs/workflow-tasks.md`.
+//! Translates between Task states and the HTTP requests of Stator's services. See `docs/services/workflow-tasks.md`.
 //!
 //! [`check`] validates a task when its state machine is created. [`Action::request`] builds the request from the task's
 //! parameters, and [`Action::result`] turns the response into the task's result or error. This crate does no I/O.

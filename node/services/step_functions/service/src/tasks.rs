@@ -1,4 +1,4 @@
-//! Runs the service integrations of Task states, and writes execution logs. See `docs/workflow-tasks.md`.
+//! Runs the service integrations of Task states, and writes execution logs. See `docs/services/workflow-tasks.md`.
 //!
 //! Each task is a request through this node's gateway as the state machine's role, so it is validated, authorized and
 //! audited like a client's.

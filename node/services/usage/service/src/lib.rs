@@ -1,4 +1,4 @@
-//! Meters the usage of tables and functions, for `stator usage` (`docs/usage.md`).
+//! Meters the usage of tables and functions, for `stator usage` (`docs/operations/usage.md`).
 //!
 //! Each node adds up the work that it has done in records, by hour and by day, and periodically writes the changed
 //! records to a system table. A record holds totals and has only one writer, so a repeated write is harmless. A report

@@ -7,7 +7,7 @@ use stator_catalog::{
     archive::{DAY_MS, needed_chains},
 };
 
-const DOCS_PAGE: &str = "docs/backups.md#wrong-clocks";
+const DOCS_PAGE: &str = "docs/operations/backups.md#wrong-clocks";
 
 pub(super) fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
     let skewed = catalog.archive_clocks.skews.iter().filter_map(|(table, skews)| {

@@ -22,7 +22,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// One hour: how long irreparable failures are reported, and the longest delay before a scheduled backup counts as
 /// late.
 const HOUR_MS: u64 = 3_600_000;
-const DOCS_PAGE: &str = "docs/backups.md#when-something-fails";
+const DOCS_PAGE: &str = "docs/operations/backups.md#when-something-fails";
 
 /// Returns the archive's location and encryption key id, or `None` if the cluster has no archive.
 pub fn archive_location(archive: &Archive, catalog: &Catalog) -> Option<ArchiveLocation> {

@@ -67,7 +67,7 @@ impl Backups {
                 ))),
                 None => Err(Status::already_exists(format!(
                     "table {target} already exists: choose a new name with --to. To replace the table, see \
-                     docs/backups.md#back-under-the-old-name"
+                     docs/operations/backups.md#back-under-the-old-name"
                 ))),
             };
         }

@@ -1,5 +1,5 @@
 //! Drives backup chains, backups and restores to completion, and deletes files that are no longer needed
-//! (`docs/backups.md`).
+//! (`docs/operations/backups.md`).
 
 mod backups;
 mod chains;

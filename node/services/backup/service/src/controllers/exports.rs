@@ -1,4 +1,4 @@
-//! Drives table exports to completion (`docs/export.md`). Each data file is recorded in the catalog, so at most one is
+//! Drives table exports to completion (`docs/services/export.md`). Each data file is recorded in the catalog, so at most one is
 //! written again after a crash.
 //!
 //! Guarantee: an export is COMPLETED only if every upload has succeeded and a bucket listing has confirmed all files.

@@ -1,4 +1,4 @@
-//! The node's rules for single actions that policies do not show. Source: docs/iam.md.
+//! The node's rules for single actions that policies do not show. Source: docs/services/iam.md.
 
 use stator_dynamodb_api::operation::{ItemAccess, Operation};
 use stator_policy::Action;
