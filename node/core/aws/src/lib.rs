@@ -5,7 +5,6 @@
 //! `docs/design/aws-apis.md` describes how a service uses it with the code that `generator/` writes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod arn;
 pub mod date_time;

@@ -6,7 +6,6 @@
 //! any proposal, so a wrong decision costs performance but never data.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod balancer;
 pub mod cut;

@@ -4,7 +4,6 @@
 //! This crate sees only commands, their outcomes and the time. Its state is local to a node and is not replicated.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod cost;
 pub mod insights;

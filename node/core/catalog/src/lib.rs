@@ -9,7 +9,6 @@
 //! effect. [`placement`] chooses the nodes of new partitions.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod acceleration;
 pub mod anti_entropy;

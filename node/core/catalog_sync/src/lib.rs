@@ -5,7 +5,6 @@
 //! is sent in [`Piece`]s. `stator_cluster` sends the messages. See docs/design/catalog.md.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod changes;
 mod snapshot;

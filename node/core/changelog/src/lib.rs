@@ -5,7 +5,6 @@
 //! lineage. Other crates store and consume the records.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod codec;
 pub mod record;

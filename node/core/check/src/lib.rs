@@ -3,7 +3,6 @@
 //! The check changes nothing. It reports each problem as a sentence, and keeps the first [`FINDINGS_MAX`] of them.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod across;
 mod global;

@@ -6,7 +6,6 @@
 //! commands.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod admission;
 pub mod archive;

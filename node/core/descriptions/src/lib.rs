@@ -3,7 +3,6 @@
 //! This crate has only the types. `stator_catalog` changes the descriptions, and re-exports the types.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod job;
 pub mod mapping;

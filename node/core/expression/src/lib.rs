@@ -9,7 +9,6 @@
 //! to [`KeyCondition::resolve`] and [`SearchCondition::resolve`].
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod check;
 mod error;

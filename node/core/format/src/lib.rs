@@ -6,7 +6,6 @@
 //! the new release is used.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod versioned;
 

@@ -4,7 +4,6 @@
 //! Source: IAM User Guide, "IAM identifiers" and "IAM and AWS STS quotas", and the IAM API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod adoption;
 mod change;

@@ -3,7 +3,6 @@
 //! This crate uses no I/O, clock or async code, and does not depend on tables or expressions.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 #[cfg(test)]
 mod arbitrary;

@@ -9,7 +9,6 @@
 //! scans that find its candidates are in [`Reader`]. All times are in milliseconds since the Unix epoch.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod commands;
 mod evaluate;

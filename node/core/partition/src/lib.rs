@@ -11,7 +11,6 @@
 //! `stator-rows`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 // Core modules that all subsystems of a partition share.
 pub mod apply;

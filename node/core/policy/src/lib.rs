@@ -8,7 +8,6 @@
 //! evaluation logic".
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod actions;
 mod caller;

@@ -5,7 +5,6 @@
 //! This crate knows no commands and no partition state. Its encodings are persisted, so they must not change.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod access;
 pub mod bulk;

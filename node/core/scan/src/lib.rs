@@ -1,7 +1,6 @@
 //! Reads one page of a Query, a Scan or a vector search from the rows of one partition.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod page;
 mod search;

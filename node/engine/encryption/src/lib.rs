@@ -6,8 +6,6 @@
 //!
 //! This crate does no I/O. Its randomness comes from the operating system, so the simulation leaves encryption off.
 
-#![warn(missing_docs)]
-
 mod cipher;
 pub mod fuzz;
 mod key;

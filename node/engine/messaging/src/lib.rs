@@ -9,7 +9,6 @@
 //! This crate knows no service. Its jobs do nothing until the first message creates the system table.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod backlog;
 mod cleanup;

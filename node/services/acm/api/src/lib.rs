@@ -3,7 +3,6 @@
 //! All code is pure. Source: AWS Certificate Manager API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod describe;
 pub mod generated;

@@ -2,8 +2,6 @@
 //!
 //! Source: the two specifications, and "OpenAPI extensions for API Gateway" in AWS's developer guide.
 
-#![warn(missing_docs)]
-
 /// Expands to the full name of one of API Gateway's OpenAPI extensions.
 macro_rules! extension {
     ($name:literal) => {

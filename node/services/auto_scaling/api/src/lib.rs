@@ -8,7 +8,6 @@
 //! to the network or the clock. Errors are DynamoDB's `ApiError`, because most responses use its exception types.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod activities;
 mod error;

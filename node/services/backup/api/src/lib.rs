@@ -5,7 +5,6 @@
 //! crate has no access to the archive, the network or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod backups;
 mod bucket_members;

@@ -11,7 +11,6 @@
 //! written.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod file;
 mod fold;

@@ -6,7 +6,6 @@
 //! This crate does not access the backup archive, a bucket or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod columns;
 mod data_file;

@@ -7,7 +7,6 @@
 //! the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod compression;
 mod csv;

@@ -4,7 +4,6 @@
 //! needs it.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod export;
 pub mod import;

@@ -2,7 +2,6 @@
 //! changes that restore it, and the catalog section. See `docs/design/cluster-backup.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod apis;
 pub mod events;

@@ -4,7 +4,6 @@
 //! The crate has no access to the cache, the network or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod control;
 pub mod data;

@@ -8,7 +8,6 @@
 //! Go.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod attribute_list;
 mod cbor;

@@ -5,7 +5,6 @@
 //! This crate is pure and deterministic. It knows neither the wire protocol nor the cache.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 use serde::{Deserialize, Serialize};
 use stator_catalog::{

@@ -8,7 +8,6 @@
 //! passed in.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod arn;
 pub mod capacity;

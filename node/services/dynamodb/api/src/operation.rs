@@ -78,7 +78,6 @@ macro_rules! operations {
     ($(#[$doc:meta])+ $($name:ident),+ $(,)?) => {
         $(#[$doc])+
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-        #[allow(missing_docs, reason = "each variant is named after its AWS operation")]
         pub enum Operation {
             $($name),+
         }

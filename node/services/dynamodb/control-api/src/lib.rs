@@ -9,7 +9,6 @@
 //! Source: the Amazon DynamoDB API Reference, which has one page for each operation.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod contributor_insights;
 pub mod create_table;

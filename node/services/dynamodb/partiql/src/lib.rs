@@ -9,7 +9,6 @@
 //! This crate does not depend on tables, partitions or JSON.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod error;
 pub mod fuzz;

@@ -2,7 +2,6 @@
 //! Source: Amazon EventBridge User Guide, "How EventBridge retries delivering events" and "Using dead-letter queues".
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::{Arn, Owner};

@@ -1,7 +1,6 @@
 //! EventBridge's buses, rules and targets, as a section of the catalog. This crate is pure and deterministic.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod change;
 #[cfg(test)]

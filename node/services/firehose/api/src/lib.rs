@@ -4,7 +4,6 @@
 //! Developer Guide.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod describe;
 pub mod generated;

@@ -2,7 +2,6 @@
 //! entities: see `docs/design/messages.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod stream;
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! Source: IAM API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod describe;
 pub mod generated;

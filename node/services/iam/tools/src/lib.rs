@@ -2,8 +2,6 @@
 //!
 //! Errors are messages for the user of the command.
 
-#![warn(missing_docs)]
-
 mod account;
 mod explain;
 mod principal;

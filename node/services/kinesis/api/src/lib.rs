@@ -3,7 +3,6 @@
 //! Source: the Amazon Kinesis Data Streams API Reference. `docs/services/kinesis.md` lists the differences.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod cbor;
 pub mod describe;

@@ -2,7 +2,6 @@
 //! explains the design.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod consumer;
 mod controller;

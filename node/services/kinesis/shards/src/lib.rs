@@ -5,7 +5,6 @@
 //! shows that it is outdated. They never switch to a new stream with the same name, and they do not authorize.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod closed;
 mod lifecycle;

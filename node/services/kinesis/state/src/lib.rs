@@ -2,7 +2,6 @@
 //! `docs/design/kinesis.md` explains the design, and `stator-kinesis-shards` reads and writes the records.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod change;
 mod destination;

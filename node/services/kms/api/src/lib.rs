@@ -7,7 +7,6 @@
 //! Source: AWS Key Management Service API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod generated;
 

@@ -6,7 +6,6 @@
 //! no functions and does not use the network, the clock or other nodes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod error_table;
 pub mod event_stream;

@@ -4,7 +4,6 @@
 //! This crate is pure and deterministic. It knows neither Lambda's wire protocol nor how functions run.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod encoding;
 mod function;

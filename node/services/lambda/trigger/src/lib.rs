@@ -5,7 +5,6 @@
 //! This crate does not invoke functions, or access partitions or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod batches;
 pub mod discard;

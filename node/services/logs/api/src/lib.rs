@@ -7,7 +7,6 @@
 //! Source: Amazon CloudWatch Logs API Reference and User Guide ("Filter pattern syntax").
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod batch;
 mod cursor;

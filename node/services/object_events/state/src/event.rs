@@ -14,7 +14,6 @@ const UNKNOWN_ADDRESS: &str = "0.0.0.0";
 
 /// The supported types of events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants have S3's names")]
 pub enum EventType {
     Put,
     Post,

@@ -6,7 +6,6 @@
 //! - [`api`] has Stator's own operations.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod api;
 mod configuration;

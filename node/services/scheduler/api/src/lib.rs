@@ -4,7 +4,6 @@
 //! Reference and User Guide.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod generated;
 mod payload;

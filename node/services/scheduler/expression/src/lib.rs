@@ -4,7 +4,6 @@
 //! Parsing and evaluation terminate and never panic. All times are in milliseconds since the Unix epoch.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod cron;
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Source: Amazon SNS API Reference and Developer Guide.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod access_policy;
 pub mod attributes;

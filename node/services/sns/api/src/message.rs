@@ -48,7 +48,6 @@ pub struct Attribute {
 
 /// The data type of an attribute, without its custom part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs)]
 pub enum AttributeKind {
     String,
     StringArray,

@@ -55,7 +55,6 @@ pub enum Update {
 
 /// The reason why a [`TopicChange`] had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum TopicRefusal {
     #[error("Topic does not exist")]
     NoSuchTopic,

@@ -2,7 +2,6 @@
 //! messages.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod change;
 mod id;

@@ -12,7 +12,6 @@ const FIXED_BYTES: usize = 256;
 pub type Attributes = BTreeMap<String, String>;
 
 /// The names of the attributes that affect deliveries.
-#[allow(missing_docs)]
 pub mod attribute {
     pub const CONTENT_BASED_DEDUPLICATION: &str = "ContentBasedDeduplication";
     pub const DELIVERY_POLICY: &str = "DeliveryPolicy";

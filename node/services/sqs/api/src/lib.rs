@@ -3,7 +3,6 @@
 //! Source: the Amazon SQS API Reference and Developer Guide. `docs/services/queues.md` lists the differences.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod attributes;
 mod error;

@@ -1,7 +1,6 @@
 //! The queues of SQS, as a section of the catalog. Their messages are in entities: see `docs/design/messages.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod queue;
 #[cfg(test)]

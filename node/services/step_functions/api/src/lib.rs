@@ -3,7 +3,6 @@
 //! Parsing terminates and never panics for any input. All code is pure. Source: AWS Step Functions API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod arns;
 pub mod generated;

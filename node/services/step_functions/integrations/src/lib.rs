@@ -6,7 +6,6 @@
 //! Source: Step Functions Developer Guide, "Integrating optimized services" and "AWS SDK service integrations".
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod model;
 mod parameters;

@@ -138,7 +138,6 @@ pub(crate) fn location(states: &[StateDefinition], index: usize) -> String {
 }
 
 /// The `Type` of a state.
-#[allow(missing_docs)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum StateType {
     Pass,

@@ -17,7 +17,6 @@ use crate::{
 macro_rules! event_types {
     ($($name:ident)*) => {
         /// The type of a history event, with AWS's name.
-        #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum EventType { $($name),* }
 

@@ -6,7 +6,6 @@
 //! tasks. History is never replayed. All times are in milliseconds since the Unix epoch.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod codec;
 mod definition;

@@ -4,7 +4,6 @@
 //! All times are in milliseconds since the Unix epoch.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 mod change;
 #[cfg(test)]

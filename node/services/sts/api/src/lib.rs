@@ -3,7 +3,6 @@
 //! Source: AWS Security Token Service API Reference.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
-#![warn(missing_docs)]
 
 pub mod generated;
 
