@@ -6,6 +6,7 @@
 //! broken switch.
 
 use crate::node::Ports;
+use stator_launcher::path_with_sbin;
 use std::{
     env,
     io::{self, Write},
@@ -32,6 +33,9 @@ pub fn inside_namespace(test: &str) -> bool {
     let mut again = Command::new("unshare");
     again.args(["--map-root-user", "--net", "--mount", "--user"]).arg(this);
     again.args(["--exact", test, "--nocapture", "--test-threads=1"]).env(INSIDE, test);
+    // The nodes appear to run as root, so in a shared directory they would use the real root's folder for discovery.
+    let temporary = tempfile::tempdir().expect("create a temporary directory");
+    again.env("TMPDIR", temporary.path()).env("PATH", path_with_sbin());
     let output = again.output().expect("unshare already ran in the availability check");
     let printed = [output.stdout, output.stderr].concat();
     let printed = String::from_utf8_lossy(&printed);
@@ -50,7 +54,7 @@ fn has_one_passed_test(output: &str) -> bool {
 fn unavailable_reason() -> Option<&'static str> {
     let runs = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(program);
-        command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(arguments).env("PATH", path_with_sbin()).stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
     };
     if !runs("ip", &["-V"]) {

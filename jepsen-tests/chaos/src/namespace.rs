@@ -6,6 +6,7 @@
 //! the kernel supports it.
 
 use crate::error::Error;
+use stator_launcher::path_with_sbin;
 use std::{
     collections::BTreeSet,
     env,
@@ -20,7 +21,7 @@ const UNSHARE: [&str; 4] = ["--map-root-user", "--net", "--mount", "--user"];
 pub fn unavailable_reason() -> Option<String> {
     let runs = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(program);
-        command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(arguments).env("PATH", path_with_sbin()).stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
     };
     if !runs("ip", &["-V"]) {
@@ -49,7 +50,7 @@ pub fn user() -> String {
 pub fn run_inside() -> Result<ExitCode, Error> {
     let this = env::current_exe().map_err(Error::io("find this program"))?;
     let mut again = Command::new("unshare");
-    again.args(UNSHARE).arg(this).args(env::args_os().skip(1)).env(INSIDE, user());
+    again.args(UNSHARE).arg(this).args(env::args_os().skip(1)).env(INSIDE, user()).env("PATH", path_with_sbin());
     let mut child = again.spawn().map_err(Error::io("run unshare"))?;
     let status = child.wait().map_err(Error::io("wait for the run in the namespace"))?;
     Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)))

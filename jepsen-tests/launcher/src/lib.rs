@@ -6,7 +6,7 @@ pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use std::{
     env,
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     fs::{self, OpenOptions},
     io,
     net::{Ipv4Addr, TcpListener, UdpSocket},
@@ -52,6 +52,13 @@ pub fn command(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// Returns `PATH` with the directories of `ip`, `nft` and `tc` appended, which an ordinary user's `PATH` may lack.
+pub fn path_with_sbin() -> OsString {
+    let mut path = env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    path.push(":/usr/sbin:/sbin");
+    path
 }
 
 /// The settings that every node of a local cluster needs.
