@@ -90,7 +90,7 @@ async fn oversized_body_is_rejected_without_being_read() {
 
 #[tokio::test]
 async fn stalled_and_idle_connections_are_closed_after_the_timeout() {
-    let short_timeout = std::time::Duration::from_millis(100);
+    let short_timeout = std::time::Duration::from_secs(1);
     let edge = Edge::start(Settings { header_timeout: short_timeout, body_timeout: short_timeout, ..no_auth() }).await;
     for (case, sent) in
         [("nothing", String::new()), ("partial HTTP/2 preface", "PR".into()), ("partial headers", HEAD.into())]

@@ -273,7 +273,7 @@ async fn oversized_or_malformed_request_closes_the_connection() {
 
 #[tokio::test]
 async fn only_unauthenticated_connections_time_out_when_idle() {
-    let short = Duration::from_millis(100);
+    let short = Duration::from_secs(1);
     let settings = Settings { unauthenticated_timeout: short, header_timeout: short, ..Settings::default() };
     let accelerator = DaxServer::start(settings).await;
     let mut authenticated = accelerator.connect().await;
