@@ -1,1 +1,1 @@
-"""The benchmarks of `make bench`. docs/performance/results.md describes the method and shows the results."""
+"""The benchmarks of `make bench`. docs/performance/method.md describes them."""

@@ -2,15 +2,13 @@
 
 import statistics
 
-from .tables import bold, markdown_table, name_of, ratio_cell, value_cell, with_scale
+from .tables import markdown_table, name_of, ratio_cell, value_cell, with_scale
 
 # A process of the generator that is this busy cannot send faster.
 GENERATOR_LOAD_MAX = 0.9
 # On a machine that is this busy, the generator takes its CPU time from the servers.
 MACHINE_LOAD_MAX = 0.8
 GENERATOR_SHARE_MAX = 0.15
-LAG_MS_MAX = 50
-GROWTH_MIB_MAX = 100
 COMPARISONS = {
     "queues": ("Send, receive and delete on three nodes", "cycle", "rabbitmq"),
     "kinesis": ("PutRecords on three nodes", "put-records", "nats"),
@@ -20,11 +18,6 @@ TIMERS = {
     "one-time": "`at` schedules, 1,000 in the same instant",
     "delayed": "Messages with `DelaySeconds`",
 }
-LAG_NOTE = (
-    "A schedule is late by the time until its target queue stores the run (`SentTimestamp`), and a delayed message by\n"
-    "the time until a long poll claims it (`ApproximateFirstReceiveTimestamp`). The histogram is\n"
-    "`stator_messages_push_delay_seconds`, which counts a schedule's timer and its delivery separately."
-)
 
 
 def _column(samples, metric):
@@ -58,35 +51,34 @@ def _warnings(name, samples):
     if _median(samples, "generator_load") > GENERATOR_LOAD_MAX:
         yield f"{start} one of its processes was never idle."
     elif _median(samples, "machine_load") > MACHINE_LOAD_MAX and _generator_share(samples) > GENERATOR_SHARE_MAX:
-        yield f"{start} the servers needed its CPU time. Compare their CPU times too."
+        yield f"{start} both shared the cores."
 
 
-def _row(label, metric, own, other, goal=None):
+def _row(label, metric, own, other):
     columns = [_column(samples, metric) for samples in (own, other)]
-    goal_cell = "" if goal is None else f"{'≥' if metric == 'per_second' else '≤'} {goal}"
-    return [label, *(value_cell(column, metric) for column in columns), ratio_cell(*columns, metric, goal), goal_cell]
+    return [label, *(value_cell(column, metric) for column in columns), ratio_cell(*columns)]
 
 
 def _throughput(results):
     rows, warnings = [], []
     if section := results.get("queues"):
         both = [_samples(section, "stator", workload) for workload in ("node-cycle", "put")]
-        rows.append([with_scale("**Send, receive and delete on one node**", section), "", "PutItem", "", ""])
-        rows.append(_row("CPU time for a message", "cpu_us", *both, goal=1))
+        rows.append([with_scale("**Send, receive and delete on one node**", section), "", "PutItem", ""])
+        rows.append(_row("CPU time for a message", "cpu_us", *both))
     for name, (title, workload, peer) in COMPARISONS.items():
         if not (section := results.get(name)):
             continue
         own, other = both = [_best(section, database, workload) for database in ("stator", peer)]
         rows += [
-            [with_scale(f"**{title}**", section), "", name_of(section, peer), "", ""],
-            _row("Messages", "per_second", *both, goal=1),
+            [with_scale(f"**{title}**", section), "", name_of(section, peer), ""],
+            _row("Messages", "per_second", *both),
             _row("Servers' CPU time for a message", "cpu_us", *both),
-            ["Messages in flight at the best rate", *(f"{samples[0]['in_flight']:,}" for samples in both), "", ""],
-            ["Load generator's share of the CPU time", *(f"{_generator_share(one):.0%}" for one in both), "", ""],
+            ["Messages in flight at the best rate", *(f"{samples[0]['in_flight']:,}" for samples in both), ""],
+            ["Load generator's share of the CPU time", *(f"{_generator_share(one):.0%}" for one in both), ""],
         ]
         warnings += [*_warnings(f"Stator in `{name}`", own), *_warnings(name_of(section, peer), other)]
-    header = ["Measurement", "Stator", "Compared with", "Ratio", "Goal"]
-    return [markdown_table(header, ["---", "--:", "--:", "---", "---"], rows), *warnings] if rows else []
+    header = ["Measurement", "Stator", "Compared with", "Ratio"]
+    return [markdown_table(header, ["---", "--:", "--:", "---"], rows), *warnings] if rows else []
 
 
 def _timers(section):
@@ -100,16 +92,15 @@ def _timers(section):
                 label,
                 value_cell(_column(samples, "per_second"), "per_second"),
                 f"{_median(samples, 'p50_ms'):,.0f} ms",
-                bold(f"{p99:,.0f} ms", p99 > LAG_MS_MAX),
+                f"{p99:,.0f} ms",
                 f"≤ {statistics.median_high(bounds):g} ms" if all(bounds) else "",
                 value_cell(_column(samples, "cpu_us"), "cpu_us"),
-                bold(f"{growth:,.0f} MiB", growth > GROWTH_MIB_MAX),
+                f"{growth:,.0f} MiB",
             ]
         )
     header = [with_scale(f"Timers, beside {section['samples'][0]['waiting']:,} that wait", section), "Rate", "p50 lag"]
-    header += [f"p99 lag (goal: ≤ {LAG_MS_MAX} ms)", "Histogram's p99", "CPU"]
-    header += [f"Highest memory growth (goal: ≤ {GROWTH_MIB_MAX} MiB)"]
-    return [markdown_table(header, ["---", *["--:"] * 6], rows), LAG_NOTE]
+    header += ["p99 lag", "Histogram's p99", "CPU", "Highest memory growth"]
+    return [markdown_table(header, ["---", *["--:"] * 6], rows)]
 
 
 def render(results):

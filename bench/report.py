@@ -9,9 +9,8 @@ import re
 from . import api_tables, event_tables, tables, workflow_tables
 from .plots import PLOTS
 
-PAGE = "performance.md"
-FOLDER = "performance"
-RESULTS = f"{FOLDER}/results.json"
+PAGE = "results.md"
+RESULTS = "results.json"
 START = "<!-- `make bench` writes everything from here to the end marker. -->"
 END = "<!-- End of the output of `make bench`. -->"
 
@@ -26,14 +25,13 @@ def write(out, results):
     _, end, after = rest.partition(END)
     if not start or not end:
         raise ValueError(f"{out / PAGE} must contain the line {START} and, after it, {END}")
-    (out / FOLDER).mkdir(exist_ok=True)
     if results:
         # One line for each sample keeps the file short.
         text = re.sub(r"\n {4}|\n {3}(?=})", " ", json.dumps(results, indent=1, ensure_ascii=False))
         (out / RESULTS).write_text(text + "\n")
     for name, (_, draw) in PLOTS.items():
         if name in results:
-            (out / FOLDER / f"{name}.svg").write_text(draw(results[name]))
+            (out / f"{name}.svg").write_text(draw(results[name]))
     (out / PAGE).write_text(f"{before}{START}\n\n{render(results)}\n\n{END}{after}")
 
 
@@ -41,14 +39,14 @@ def render(results):
     def missing(name):
         return f"Not measured. Run `make bench ONLY={name}`."
 
-    parts = ["### Goals", tables.goals(results)]
+    parts = ["## Reads and writes", tables.reads_and_writes(results)]
     for name, (title, _) in PLOTS.items():
-        parts += [f"### {title}", f"![{title}]({FOLDER}/{name}.svg)" if name in results else missing(name)]
+        parts += [f"### {title}", f"![{title}]({name}.svg)" if name in results else missing(name)]
     parts += ["### YCSB", tables.ycsb(results["ycsb"]) if "ycsb" in results else missing("ycsb")]
-    parts += ["### Events", *event_tables.render(results)]
-    parts += ["### APIs", api_tables.render(results["apis"]) if "apis" in results else missing("apis")]
+    parts += ["## Events", *event_tables.render(results)]
+    parts += ["## APIs", api_tables.render(results["apis"]) if "apis" in results else missing("apis")]
     workflows = results.get("workflows")
-    parts += ["### Workflows", workflow_tables.render(workflows) if workflows else missing("workflows")]
+    parts += ["## Workflows", workflow_tables.render(workflows) if workflows else missing("workflows")]
     if results:
-        parts += ["### Builds and machines", tables.origins(results), f"[results.json]({RESULTS}) has every sample."]
+        parts += ["## Builds and machines", tables.origins(results), f"[results.json]({RESULTS}) has every sample."]
     return "\n\n".join(parts)

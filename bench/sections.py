@@ -1,4 +1,4 @@
-"""The sections of `make bench` in their default order: those with goals come first, and short ones before long ones."""
+"""The sections of `make bench` in their default order: tables before plots, and short ones before long ones."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

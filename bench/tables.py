@@ -20,23 +20,20 @@ NOT_MEASURED = "not measured"
 
 @dataclass
 class Row:
-    """`goal` applies to the ratio to `peer`, or to the value if there is no peer. Only `per_second` should be high."""
-
     label: str
     workload: str
     metric: str
     peer: str | None = None
-    goal: float | None = None
     database: str = "stator"
     has_p99: bool = True
 
 
-GOALS = {
+SECTION_ROWS = {
     "cluster": (
         "Three nodes, 12 partitions",
         [
-            Row("PutItem", "put", "per_second", "etcd", 3),
-            Row("Strongly consistent GetItem", "strong-get", "per_second", "etcd", 5),
+            Row("PutItem", "put", "per_second", "etcd"),
+            Row("Strongly consistent GetItem", "strong-get", "per_second", "etcd"),
             Row("PutItem, routing client", "put", "per_second", "etcd", database="routed"),
             Row("Strongly consistent GetItem, routing client", "strong-get", "per_second", "etcd", database="routed"),
             Row("Servers' CPU time for a PutItem", "put", "cpu_us", "etcd", has_p99=False),
@@ -48,38 +45,38 @@ GOALS = {
     "transactions": (
         "Three nodes, three tables of one partition",
         [
-            Row("Transaction of three puts in three partitions", "transact", "per_second", "etcd", 1.5),
+            Row("Transaction of three puts in three partitions", "transact", "per_second", "etcd"),
             Row("The same with a `ClientRequestToken`", "transact", "per_second", "etcd", database="tokens"),
         ],
     ),
     "node": (
         "One node, items in memory",
         [
-            Row("CPU time of a GetItem", "get", "cpu_us", "baseline", 0.55),
-            Row("CPU time of a PutItem", "put", "cpu_us", "baseline"),
-            Row("CPU time of a Query of 100 items", "query", "cpu_us", "baseline", 1.05),
-            Row("CPU time of a Scan of 100 items", "scan", "cpu_us", "baseline", 1.05),
+            Row("CPU time of a GetItem", "get", "cpu_us"),
+            Row("CPU time of a PutItem", "put", "cpu_us"),
+            Row("CPU time of a Query of 100 items", "query", "cpu_us"),
+            Row("CPU time of a Scan of 100 items", "scan", "cpu_us"),
         ],
     ),
     "ranges": (
         "One node, items in files",
         [
-            Row("CPU time of a Query of 100 items", "query", "cpu_us", "baseline", 1.05),
-            Row("CPU time of a Scan of 100 items", "scan", "cpu_us", "baseline", 1.05),
+            Row("CPU time of a Query of 100 items", "query", "cpu_us"),
+            Row("CPU time of a Scan of 100 items", "scan", "cpu_us"),
         ],
     ),
     "large": (
         "One node, large table",
         [
-            Row("CPU time of a PutItem", "put", "cpu_us", "baseline", 0.6),
-            Row("CPU time of a strongly consistent GetItem", "strong-get", "cpu_us", "baseline", 0.6),
-            Row("CPU time of a Scan of 100 items", "scan", "cpu_us", "baseline", 1.05),
-            Row("Bytes written per byte put", "put", "written_per_byte", goal=6),
-            Row("The same while batches overwrite the table twice", "batch-write", "written_per_byte"),
-            Row("Size of the directory per byte of data", "put", "directory_per_byte", goal=1.5),
+            Row("CPU time of a PutItem", "put", "cpu_us"),
+            Row("CPU time of a strongly consistent GetItem", "strong-get", "cpu_us"),
+            Row("CPU time of a Scan of 100 items", "scan", "cpu_us"),
+            Row("Bytes written per byte put", "put", "written_per_byte", has_p99=False),
+            Row("The same while batches overwrite the table twice", "batch-write", "written_per_byte", has_p99=False),
+            Row("Size of the directory per byte of data", "put", "directory_per_byte", has_p99=False),
         ],
     ),
-    "cache": ("Cache", [Row("CPU time of a hit", "hit", "cpu_us", "redis", 1.4)]),
+    "cache": ("Cache", [Row("CPU time of a hit", "hit", "cpu_us", "redis")]),
 }
 YCSB = {
     "ycsb-a": "A: 50 % reads, 50 % updates",
@@ -112,25 +109,17 @@ def with_scale(title, section):
     )
 
 
-def value_cell(numbers, metric, is_missed=False):
-    return bold(UNITS[metric].format(statistics.median(numbers)), is_missed) if numbers else ""
+def value_cell(numbers, metric):
+    return UNITS[metric].format(statistics.median(numbers)) if numbers else ""
 
 
-def bold(text, is_bold):
-    return f"**{text}**" if is_bold else text
-
-
-def _misses(value, metric, goal):
-    return goal is not None and (value < goal if metric == "per_second" else value > goal)
-
-
-def ratio_cell(own, other, metric, goal=None):
+def ratio_cell(own, other):
     """Returns the ratio of the medians, followed by the lowest and the highest ratio of single rounds."""
     if not own or not other or 0 in other:
         return ""
     ratio, rounds = statistics.median(own) / statistics.median(other), [a / b for a, b in zip(own, other)]
     spread = f" ({min(rounds):.2f} to {max(rounds):.2f})" if len(rounds) > 1 else ""
-    return f"{bold(f'{ratio:.2f}', _misses(ratio, metric, goal))} ×{spread}"
+    return f"{ratio:.2f} ×{spread}"
 
 
 def markdown_table(header, alignments, rows):
@@ -141,35 +130,35 @@ def _line(cells):
     return "|" + "".join(f" {cell} |" if cell else " |" for cell in cells)
 
 
-def _goal_cells(section, row):
-    goal = "" if row.goal is None else f"{'≥' if row.metric == 'per_second' else '≤'} {row.goal:g}"
+def _cells(section, row):
     own = values(section, row.database, row.workload, row.metric)
-    if not own:
-        return [row.label, NOT_MEASURED, "", "", goal, "", ""]
-    peer = row.peer or "baseline"
-    other = values(section, peer, row.workload, row.metric)
-    compared = f"{name_of(section, peer)}: {value_cell(other, row.metric)}" if other else ""
-    if not row.peer:
-        result = value_cell(own, row.metric, _misses(statistics.median(own), row.metric, row.goal))
-        return [row.label, result, compared, "", goal, "", ""]
-    p99, p99_before = (values(section, database, row.workload, "p99_ms") for database in (row.database, "baseline"))
-    is_slower = bool(p99_before) and statistics.median(p99) > statistics.median(p99_before)
-    ratio = ratio_cell(own, other, row.metric, row.goal) or NOT_MEASURED
-    latencies = [value_cell(p99, "p99_ms", is_slower), value_cell(p99_before, "p99_ms")] if row.has_p99 else ["", ""]
-    return [row.label, value_cell(own, row.metric), compared, ratio, goal, *latencies]
+    other, baseline = (values(section, peer, row.workload, row.metric) for peer in (row.peer, "baseline"))
+    p99, baseline_p99 = (
+        value_cell(values(section, database, row.workload, "p99_ms"), "p99_ms") if row.has_p99 else ""
+        for database in (row.database, "baseline")
+    )
+    compared = f"{name_of(section, row.peer)}: {value_cell(other, row.metric)}" if other else ""
+    result = value_cell(own, row.metric) or NOT_MEASURED
+    return [row.label, result, p99, compared, ratio_cell(own, other), ratio_cell(own, baseline), baseline_p99]
 
 
-def goals(results):
+def _table_with_baseline(header, alignments, rows, baseline_columns):
+    """Omits the last `baseline_columns` columns if no baseline was measured."""
+    end = None if any(any(row[-baseline_columns:]) for row in rows) else -baseline_columns
+    return markdown_table(header[:end], alignments[:end], [row[:end] for row in rows])
+
+
+def reads_and_writes(results):
     rows = []
-    for name, (title, section_rows) in GOALS.items():
+    for name, (title, section_rows) in SECTION_ROWS.items():
         section = results.get(name)
         if name == "large" and section:
             sample = section["samples"][0]
             title = f"One node, {sample['items'] / 1e6:g} GB in {sample['limit_mib'] / 1_024:.3g} GiB of memory"
         rows.append([with_scale(f"**{title}**", section), *[""] * 6])
-        rows += [_goal_cells(section, row) for row in section_rows]
-    header = ["Measurement", "Result", "Compared with", "Ratio", "Goal", "p99", "Baseline's p99"]
-    return markdown_table(header, ["---", "--:", "---", "---", "---", "--:", "--:"], rows)
+        rows += [_cells(section, row) for row in section_rows]
+    header = ["Measurement", "Result", "p99", "Compared with", "Ratio", "Ratio to baseline", "Baseline's p99"]
+    return _table_with_baseline(header, ["---", "--:", "--:", "---", "---", "---", "--:"], rows, 2)
 
 
 def ycsb(section):
@@ -177,12 +166,12 @@ def ycsb(section):
     for workload, label in YCSB.items():
         own = {metric: values(section, "stator", workload, metric) for metric in ("per_second", "p99_ms", "cpu_us")}
         peers = [("etcd", "per_second"), ("etcd", "cpu_us"), ("mongodb", "cpu_us"), ("baseline", "cpu_us")]
-        ratios = [ratio_cell(own[metric], values(section, peer, workload, metric), metric) for peer, metric in peers]
+        ratios = [ratio_cell(own[metric], values(section, peer, workload, metric)) for peer, metric in peers]
         rows.append([label, *(value_cell(numbers, metric) for metric, numbers in own.items()), *ratios])
     etcd, mongodb = name_of(section, "etcd"), name_of(section, "mongodb")
     header = [with_scale("Workload", section)]
     header += ["Result", "p99", "CPU", f"Rate / {etcd}", f"CPU / {etcd}", f"CPU / {mongodb}", "CPU / baseline"]
-    return markdown_table(header, ["---", *["--:"] * 3, *["---"] * 4], rows)
+    return _table_with_baseline(header, ["---", *["--:"] * 3, *["---"] * 4], rows, 1)
 
 
 def origins(results):

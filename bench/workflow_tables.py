@@ -2,13 +2,11 @@
 
 import statistics
 
-from .tables import bold, markdown_table, name_of, ratio_cell, value_cell, values, with_scale
+from .tables import markdown_table, name_of, ratio_cell, value_cell, values, with_scale
 
 # The number of Task states in the workflow.
 TASKS = 10
-# The lowest ratio of Stator's rate to each peer's that meets the goal.
-RATE_GOALS = {"temporal": 5, "restate": 0.5}
-TRANSITION_CPU_GOAL, WAITING_MIB_GOAL = 2, 100
+PEERS = ("temporal", "restate")
 
 
 def _per_task(section, metric):
@@ -22,17 +20,16 @@ def _cell(numbers, metric):
     return f"{statistics.median(numbers):,.1f}/s" if metric == "per_second" else value_cell(numbers, metric)
 
 
-def _comparison(label, own, name, other, metric, goal=None):
-    target = "" if goal is None else f"{'≥' if metric == 'per_second' else '≤'} {goal:g}"
-    return [label, _cell(own, metric), f"{name}: {_cell(other, metric)}", ratio_cell(own, other, metric, goal), target]
+def _comparison(label, own, name, other, metric):
+    return [label, _cell(own, metric), f"{name}: {_cell(other, metric)}", ratio_cell(own, other)]
 
 
 def _peer_rows(section):
     for label, metric in [("Workflows of ten tasks", "per_second"), ("CPU time of a workflow", "cpu_us")]:
-        for peer, goal in RATE_GOALS.items():
+        for peer in PEERS:
             own, other = (values(section, database, "workflow", metric) for database in ("stator", peer))
             name = name_of(section, peer)
-            yield _comparison(label, own, name, other, metric, goal if metric == "per_second" else None)
+            yield _comparison(label, own, name, other, metric)
 
 
 def _transition_rows(section):
@@ -40,23 +37,21 @@ def _transition_rows(section):
     invoke, update = (values(section, "stator", workload, "server_cpu_us") for workload in ("invoke", "update"))
     without_call = [task - call for task, call in zip(with_call, invoke)]
     yield _comparison("Node's CPU time for a task", with_call, "UpdateItem", update, "cpu_us")
-    yield _comparison("The same, less an Invoke", without_call, "UpdateItem", update, "cpu_us", TRANSITION_CPU_GOAL)
-    entries = round(statistics.median(_per_task(section, "log_entries")), 1)
-    yield ["Log entries of a transition", bold(f"{entries:.1f}", entries > 1), "", "", "1"]
+    yield _comparison("The same, less an Invoke", without_call, "UpdateItem", update, "cpu_us")
+    entries = statistics.median(_per_task(section, "log_entries"))
+    yield ["Log entries of a transition", f"{entries:.1f}", "", ""]
     whole = statistics.median(values(section, "stator", "workflow", "log_entries"))
-    yield ["Log entries of a workflow", f"{whole:.1f}", "", "", ""]
+    yield ["Log entries of a workflow", f"{whole:.1f}", "", ""]
 
 
 def _waiting_rows(section):
     (sample,) = [sample for sample in section["samples"] if sample["workload"] == "waiting"]
-    growth = bold(f"{sample['growth_mib']:.0f} MiB", sample["growth_mib"] > WAITING_MIB_GOAL)
-    yield [f"Memory of {sample['operations']:,} waiting executions", growth, "", "", f"≤ {WAITING_MIB_GOAL} MiB"]
-    entries = bold(f"{sample['quiet_entries']:,}", sample["quiet_entries"] > 0)
-    yield [f"Log entries while they wait for {sample['quiet_seconds']:g} s", entries, "", "", "0"]
-    yield ["Bytes written to disk in that time", f"{sample['quiet_bytes']:,}", "", "", ""]
+    yield [f"Memory of {sample['operations']:,} waiting executions", f"{sample['growth_mib']:.0f} MiB", "", ""]
+    yield [f"Log entries while they wait for {sample['quiet_seconds']:g} s", f"{sample['quiet_entries']:,}", "", ""]
+    yield ["Bytes written to disk in that time", f"{sample['quiet_bytes']:,}", "", ""]
 
 
 def render(section):
-    header = [with_scale("One node", section), "Stator", "Compared with", "Ratio", "Goal"]
+    header = [with_scale("One node", section), "Stator", "Compared with", "Ratio"]
     rows = [*_peer_rows(section), *_transition_rows(section), *_waiting_rows(section)]
-    return markdown_table(header, ["---", "--:", *["---"] * 3], rows)
+    return markdown_table(header, ["---", "--:", "---", "---"], rows)

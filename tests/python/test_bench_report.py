@@ -46,37 +46,35 @@ def out(tmp_path):
     return tmp_path
 
 
-def test_goal_row_has_medians_spread_and_the_version_of_the_peer():
+def test_row_has_medians_spread_and_the_version_of_the_peer():
     own = [sample("stator", "put", per_second=rate) for rate in (3_000, 9_000, 4_000)]
-    text = tables.goals({"cluster": section(*own, *[sample("etcd", "put")] * 3)})
-    assert cells(text, "PutItem") == ["4,000/s", "etcd 3.4.23: 1,000/s", "4.00 × (3.00 to 9.00)", "≥ 3", "10.0 ms", ""]
+    text = tables.reads_and_writes({"cluster": section(*own, *[sample("etcd", "put")] * 3)})
+    assert cells(text, "PutItem") == ["4,000/s", "10.0 ms", "etcd 3.4.23: 1,000/s", "4.00 × (3.00 to 9.00)"]
 
 
-def test_low_rate_high_cost_and_worse_p99_are_bold():
-    cluster = section(sample("stator", "put", p99_ms=11), sample("etcd", "put"), sample("baseline", "put"))
-    node = section(sample("stator", "get", cpu_us=60), sample("baseline", "get"))
-    text = tables.goals({"cluster": cluster, "node": node})
-    assert cells(text, "PutItem")[2:] == ["**1.00** ×", "≥ 3", "**11.0 ms**", "10.0 ms"]
-    assert cells(text, "CPU time of a GetItem")[1:4] == ["baseline bbbb2222: 100.0 µs", "**0.60** ×", "≤ 0.55"]
+def test_baseline_adds_its_ratio_and_its_p99():
+    node = section(sample("stator", "get", cpu_us=60, p99_ms=11), sample("baseline", "get"))
+    text = tables.reads_and_writes({"node": node})
+    assert cells(text, "CPU time of a GetItem") == ["60.0 µs", "11.0 ms", "", "", "0.60 ×", "10.0 ms"]
 
 
-def test_missing_section_or_baseline_is_reported_as_not_measured():
-    text = tables.goals({"node": section(sample("stator", "get"))})
+def test_missing_section_is_reported_as_not_measured_and_missing_baseline_has_no_columns():
+    text = tables.reads_and_writes({"node": section(sample("stator", "get"))})
     assert cells(text, "PutItem")[0] == "not measured"
-    assert cells(text, "CPU time of a GetItem")[:3] == ["100.0 µs", "", "not measured"]
+    assert cells(text, "CPU time of a GetItem") == ["100.0 µs", "10.0 ms", "", ""]
 
 
 def test_scaled_large_table_is_labelled_with_its_real_sizes():
     put = sample("stator", "put", items=400_000, limit_mib=1_024, written_per_byte=7, directory_per_byte=1.2)
-    text = tables.goals({"large": section(put, scale=0.1)})
+    text = tables.reads_and_writes({"large": section(put, scale=0.1)})
     assert "**One node, 0.4 GB in 1 GiB of memory** (scaled run: 0.1 of the full size)" in text
-    assert cells(text, "Bytes written per byte put")[0] == "**7.0**"
+    assert cells(text, "Bytes written per byte put")[0] == "7.0"
     assert cells(text, "Size of the directory per byte of data")[0] == "1.20"
 
 
 def test_ycsb_row_compares_only_with_the_databases_that_ran_the_workload():
     text = tables.ycsb(section(sample("stator", "ycsb-e"), sample("mongodb", "ycsb-e", cpu_us=400)))
-    assert cells(text, tables.YCSB["ycsb-e"]) == ["1,000/s", "10.0 ms", "100.0 µs", "", "", "0.25 ×", ""]
+    assert cells(text, tables.YCSB["ycsb-e"]) == ["1,000/s", "10.0 ms", "100.0 µs", "", "", "0.25 ×"]
 
 
 def test_event_table_compares_the_best_levels_and_warns_about_a_costly_generator():
@@ -87,7 +85,7 @@ def test_event_table_compares_the_best_levels_and_warns_about_a_costly_generator
     own = level("stator", 1_500, 100, 100, 900) + level("stator", 3_000, 200, 200, 200)
     other = level("nats", 1_500, 400, 400, 400, generator_cpu_us=100) + level("nats", 3_000, 300, 300, 300)
     table, warning, missing = event_tables.render({"kinesis": section(*own, *other)})
-    assert cells(table, "Messages") == ["200/s", "400/s", "**0.50** × (0.50 to 0.50)", "≥ 1"]
+    assert cells(table, "Messages") == ["200/s", "400/s", "0.50 × (0.50 to 0.50)"]
     assert cells(table, "Messages in flight at the best rate")[:2] == ["3,000", "1,500"]
     assert cells(table, "Load generator's share of the CPU time")[:2] == ["5%", "50%"]
     assert "limited the rate of NATS 2.15.1" in warning and 'ONLY="queues timers"' in missing
@@ -97,14 +95,14 @@ def test_timer_table_has_the_median_lag_and_the_highest_memory_growth():
     rounds = [{"p50_ms": 1, "p99_ms": p99, "growth_mib": mib} for p99, mib in [(20, 10), (30, 101), (90, 20)]]
     samples = [sample("stator", workload, waiting=10, **one) for workload in event_tables.TIMERS for one in rounds]
     row = cells(event_tables.render({"timers": section(*samples)})[0], event_tables.TIMERS["recurring"])
-    assert (row[2], row[-1]) == ("30 ms", "**101 MiB**")
+    assert (row[2], row[-1]) == ("30 ms", "101 MiB")
 
 
 def test_api_table_compares_an_api_key_with_the_plain_rest_route():
     costs = [("route", 90, 40), ("rest-route", 100, 50), ("api-key", 120, 70)]
     samples = [sample("stator", workload, cpu_us=total, server_cpu_us=own) for workload, total, own in costs]
     row = cells(api_tables.render(section(*samples)), "With an API key")
-    assert row == ["120.0 µs", "Plain route: 100.0 µs", "**1.20** ×", "≤ 1.1", "1.40 ×"]
+    assert row == ["120.0 µs", "Plain route: 100.0 µs", "1.20 ×", "1.40 ×"]
 
 
 def test_api_table_divides_a_table_workload_beside_a_flood_by_the_same_alone():
@@ -120,10 +118,10 @@ def test_workflow_table_subtracts_the_start_and_the_function_call_from_a_transit
     waiting = sample("stator", "waiting", growth_mib=20, quiet_seconds=60, quiet_entries=2, quiet_bytes=0)
     peers = [sample("temporal", "workflow", per_second=10), sample("restate", "workflow")]
     text = workflow_tables.render(section(*own, waiting, *peers))
-    assert cells(text, "Workflows of ten tasks") == ["1,000.0/s", "Temporal 1.31.0: 10.0/s", "100.00 ×", "≥ 5"]
-    assert cells(text, "The same, less an Invoke") == ["250.0 µs", "UpdateItem: 100.0 µs", "**2.50** ×", "≤ 2"]
+    assert cells(text, "Workflows of ten tasks") == ["1,000.0/s", "Temporal 1.31.0: 10.0/s", "100.00 ×"]
+    assert cells(text, "The same, less an Invoke") == ["250.0 µs", "UpdateItem: 100.0 µs", "2.50 ×"]
     assert cells(text, "Log entries of a transition")[0] == "1.0"
-    assert cells(text, "Log entries while they wait for 60 s")[0] == "**2**"
+    assert cells(text, "Log entries while they wait for 60 s")[0] == "2"
 
 
 def test_write_keeps_the_rest_of_the_page_and_the_sections_that_were_not_rerun(out):
@@ -146,11 +144,11 @@ def test_plot_is_valid_svg_with_its_points_versions_and_scale(out, name):
     sizes = [{"rate": 100 * n, "partitions": n, "items": 1_000 * n, "limit_mib": 2_048} for n in (1, 4)]
     samples = [sample(database, "put", **size) for database in ("stator", "etcd") for size in sizes]
     report.write(out, {name: section(*samples, scale=0.5)})
-    picture = ElementTree.parse(out / report.FOLDER / f"{name}.svg").getroot()
+    picture = ElementTree.parse(out / f"{name}.svg").getroot()
     text = " ".join(picture.itertext())
     assert len(picture.findall(".//{*}circle")) == 4
     assert "Stator aaaa1111" in text and "etcd 3.4.23" in text and "scaled run: 0.5" in text
-    assert f"({report.FOLDER}/{name}.svg)" in (out / report.PAGE).read_text()
+    assert f"({name}.svg)" in (out / report.PAGE).read_text()
 
 
 def test_latency_plot_omits_loads_that_the_database_did_not_sustain():
@@ -168,6 +166,6 @@ def test_axis_encloses_its_values(values, is_logarithmic):
 
 
 def test_performance_page_shows_the_saved_results():
-    docs = ROOT / "docs"
+    docs = ROOT / "docs/performance"
     generated = f"{report.START}\n\n{report.render(report.read(docs))}\n\n{report.END}"
     assert generated in (docs / report.PAGE).read_text(), "run `make bench ONLY=none` to rewrite the page"
