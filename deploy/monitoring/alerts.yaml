@@ -1,4 +1,4 @@
-# Runbooks: docs/operations/operations.md. Test with `promtool test rules alerts-test.yaml`.
+# Runbooks: docs/operations/runbook.md. Test with `promtool test rules alerts-test.yaml`.
 groups:
   - name: stator
     rules:
@@ -12,7 +12,7 @@ groups:
           severity: page
         annotations:
           summary: "Cluster {{ $labels.cluster }} has no majority, or no node responds"
-          runbook: docs/operations/operations.md#statorunavailable
+          runbook: docs/operations/runbook.md#statorunavailable
 
       # The second condition finds a cluster member that is no longer a scrape target.
       - alert: StatorNodeDown
@@ -24,7 +24,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A node of cluster {{ $labels.cluster }} is down or isolated; run stator status to identify it"
-          runbook: docs/operations/operations.md#statornodedown
+          runbook: docs/operations/runbook.md#statornodedown
 
       # Other nodes take over from a node with a stalled disk or a wrong clock. A full disk rejects writes, so it pages.
       - alert: StatorNodeImpaired
@@ -35,7 +35,7 @@ groups:
           severity: '{{ if eq $labels.reason "disk_full" }}page{{ else }}ticket{{ end }}'
         annotations:
           summary: "Node {{ $labels.instance }} is impaired ({{ $labels.reason }})"
-          runbook: docs/operations/operations.md#statornodeimpaired
+          runbook: docs/operations/runbook.md#statornodeimpaired
 
       # Client errors and capacity throttling are excluded. The window is shorter than `for`, so a burst does not page.
       - alert: StatorRequestsFail
@@ -51,7 +51,7 @@ groups:
           severity: page
         annotations:
           summary: "Cluster {{ $labels.cluster }} is failing {{ $value | humanizePercentage }} of its requests"
-          runbook: docs/operations/operations.md#statorrequestsfail
+          runbook: docs/operations/runbook.md#statorrequestsfail
 
       # An event source mapping may batch records for up to five minutes.
       - alert: StatorConsumerBehind
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "Consumer {{ $labels.consumer }}{{ $labels.function }} in cluster {{ $labels.cluster }}
             is lagging or failing"
-          runbook: docs/operations/operations.md#statorconsumerbehind
+          runbook: docs/operations/runbook.md#statorconsumerbehind
 
       # A backup is overdue until it completes. Failures are retried at least once a minute; a single one does not fire.
       - alert: StatorBackupsLate
@@ -77,7 +77,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} has overdue or failing
             backups{{ with $labels.table }} of {{ . }}{{ end }}; run stator status for the cause"
-          runbook: docs/operations/operations.md#statorbackupslate
+          runbook: docs/operations/runbook.md#statorbackupslate
 
       # Every node reports the lag. Failed passes are retried at least once a minute; a single one does not fire.
       - alert: StatorArchiveCopyLate
@@ -89,7 +89,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The copy of the archive of cluster {{ $labels.cluster }} is late or failing; run stator status"
-          runbook: docs/operations/operations.md#statorarchivecopylate
+          runbook: docs/operations/runbook.md#statorarchivecopylate
 
       # Records are retained for a day, so a partition at its quota rejects writes for hours.
       - alert: StatorStreamNearQuota
@@ -100,7 +100,7 @@ groups:
           severity: page
         annotations:
           summary: "A stream in cluster {{ $labels.cluster }} is at {{ $value | humanizePercentage }} of its quota"
-          runbook: docs/operations/operations.md#statorstreamnearquota
+          runbook: docs/operations/runbook.md#statorstreamnearquota
 
       # Clients are refused from 90% of the quota on.
       - alert: StatorMessagesNearQuota
@@ -111,7 +111,7 @@ groups:
           severity: page
         annotations:
           summary: "Messages in cluster {{ $labels.cluster }} take {{ $value | humanizePercentage }} of their quota"
-          runbook: docs/operations/operations.md#statormessagesnearquota
+          runbook: docs/operations/runbook.md#statormessagesnearquota
 
       # Polls that fail only delay events, and count as stalled work.
       - alert: StatorObjectEventsDropped
@@ -122,7 +122,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Cluster {{ $labels.cluster }} has discarded events of a bucket; the log names the destination"
-          runbook: docs/operations/operations.md#statorobjecteventsdropped
+          runbook: docs/operations/runbook.md#statorobjecteventsdropped
 
       # One node is enough, because each node sends the changes of the partitions that it leads.
       - alert: StatorRegionUnreachable
@@ -133,7 +133,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Cluster {{ $labels.cluster }} cannot reach region {{ $labels.region }}"
-          runbook: docs/operations/operations.md#statorregionunreachable
+          runbook: docs/operations/runbook.md#statorregionunreachable
 
       # The node applies a threshold per kind of work. Slow but progressing work and disabled mappings report 0.
       - alert: StatorWorkStalled
@@ -144,7 +144,7 @@ groups:
           severity: ticket
         annotations:
           summary: "In cluster {{ $labels.cluster }}, {{ $labels.work }} is stalled; run stator status for next steps"
-          runbook: docs/operations/operations.md#statorworkstalled
+          runbook: docs/operations/runbook.md#statorworkstalled
 
       # Every node of the region that ran the pass reports the same count. Other regions may report none.
       - alert: StatorRegionsDiffer
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} found {{ $value }} items of {{ $labels.table }}
             that differ between regions"
-          runbook: docs/operations/operations.md#statorregionsdiffer
+          runbook: docs/operations/runbook.md#statorregionsdiffer
 
       # A node that restarts can cancel one or two. The sum covers a change of the catalog's leader, which counts them.
       - alert: StatorResizesCancelled
@@ -167,7 +167,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Splits or merges in cluster {{ $labels.cluster }} keep being cancelled; run stator status"
-          runbook: docs/operations/operations.md#statorresizescancelled
+          runbook: docs/operations/runbook.md#statorresizescancelled
 
       # Only the catalog's leader reports this. The window bridges the time in which a new leader measures the load.
       - alert: StatorHotKey
@@ -178,4 +178,4 @@ groups:
           severity: ticket
         annotations:
           summary: "Cluster {{ $labels.cluster }} has a hot partition key; run stator insights to find it"
-          runbook: docs/operations/operations.md#statorhotkey
+          runbook: docs/operations/runbook.md#statorhotkey

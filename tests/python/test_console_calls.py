@@ -1,4 +1,4 @@
-"""The admin calls that the web console makes on the client port: proto/stator/console.proto and docs/operations/security.md."""
+"""The web console's admin calls on the client port: proto/stator/console.proto and docs/operations/security.md."""
 
 import json
 import struct

@@ -1,4 +1,4 @@
-"""The table "Reading JSON and Ion exports" of docs/services/export.md: how each reader loses data, and the advice that helps.
+"""How each reader loses data, and the advice that helps: docs/services/export.md#reading-json-and-ion-exports.
 
 ion-js is tested in tests/clients/python/test_ion_js.py.
 """

@@ -23,7 +23,7 @@ from test_triggers import STREAM, create_table
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "deploy" / "monitoring"
 ALERTS, DASHBOARD = (FOLDER / "alerts.yaml").read_text(), (FOLDER / "dashboard.json").read_text()
-PAGE = (ROOT / "docs" / "operations.md").read_text()
+PAGE = (ROOT / "docs/operations/runbook.md").read_text()
 
 
 def promtool(*words):
@@ -36,7 +36,7 @@ def test_alerts_pass_promtool_tests_and_are_documented():
     promtool("test", "rules", "alerts-test.yaml")
     for alert in re.findall(r"alert: (\w+)", ALERTS):
         assert f"\n### {alert}\n" in PAGE
-        assert f" runbook: docs/operations/operations.md#{alert.lower()}\n" in ALERTS
+        assert f" runbook: docs/operations/runbook.md#{alert.lower()}\n" in ALERTS
         assert alert in (FOLDER / "alerts-test.yaml").read_text()
 
 

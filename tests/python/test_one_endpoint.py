@@ -1,4 +1,4 @@
-"""Tools with one fixed endpoint sign requests for a linked region and send them to this one: docs/services/terraform.md."""
+"""Tools with one fixed endpoint send a linked region's requests to this one: docs/services/terraform.md."""
 
 import gzip
 import json

@@ -92,7 +92,7 @@ class Machines:
         )
 
     def new_administrator(self):
-        """Creates a key as docs/services/terraform.md describes, which may also manage IAM. Returns its id and secret."""
+        """Creates a key that may also manage IAM, as in docs/services/terraform.md. Returns its id and secret."""
         command = [clusters.binary(), "keys", "create", "--data", self.cluster.nodes[0].data]
         printed = subprocess.check_output(command, text=True, timeout=SECONDS_MAX)
         key, secret = re.findall(r"(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=['\"]?([^\s'\"]+)", printed)
@@ -119,7 +119,7 @@ class Machines:
 def haproxy(machines, file_name="haproxy.cfg", **more_variables):
     """Runs HAProxy without root as the page describes, using a shipped configuration. Yields its address."""
     program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
-    assert program, "HAProxy is missing: setup/packages installs it"
+    assert program, "HAProxy is missing: run `setup/tools test`"
     (port,), configuration = clusters.free_ports(1), ROOT / "deploy/haproxy" / file_name
     lines = re.search(r"echo '(.*)'", HAPROXY.replace(":8000", f":{machines.port}"), re.DOTALL)[1].splitlines()
     variables = dict(line.split("=") for line in lines) | {"LISTEN": f"127.0.0.1:{port}"} | more_variables

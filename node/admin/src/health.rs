@@ -211,7 +211,7 @@ impl ClusterHealth {
             }
         }
         warnings.extend(regions.iter().map(|(region, (nodes, error))| {
-            let (nodes, page) = (format_nodes(nodes), "docs/operations/operations.md#statorregionunreachable");
+            let (nodes, page) = (format_nodes(nodes), "docs/operations/runbook.md#statorregionunreachable");
             format!("region {region} is unreachable from {nodes}: {error}. {page}")
         }));
         let missing: BTreeSet<NodeId> = self.missing.intersection(alive).copied().collect();
@@ -308,7 +308,7 @@ impl StreamSizes {
             let state = if *bytes >= quota.0 { "has reached its quota" } else { "is near its quota" };
             format!(
                 "the stream of table {table} {state}: writes are throttled while a partition holds {quota} of records. \
-                 Raise --stream-quota; see docs/operations/operations.md#statorstreamnearquota"
+                 Raise --stream-quota; see docs/operations/runbook.md#statorstreamnearquota"
             )
         };
         self.near_quota.iter().map(warning).collect()

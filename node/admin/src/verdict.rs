@@ -18,7 +18,7 @@ const CONSUMER_LAG_MS_MAX: u64 = 600_000;
 const NAMES_MAX: usize = 5;
 const NO_MAJORITY_ADVICE: &str = "restart the missing nodes or repair the network to them, and the cluster will resume \
      automatically. Do not remove any node. If they are permanently lost, use `stator recover`: \
-     docs/operations/operations.md#a-majority-is-lost-for-good";
+     docs/operations/runbook.md#a-majority-is-lost-for-good";
 
 /// Overall cluster health. The discriminant is the exit status of `stator status`; 1 and 2 keep their usual meanings
 /// (failure, usage error).
@@ -271,7 +271,7 @@ fn lags(status: &StatusReply) -> BTreeSet<String> {
         let threshold = text::duration(CONSUMER_LAG_MS_MAX);
         format!(
             "changes to table {table} have been waiting for the {consumer} consumer for more than {threshold}: \
-             docs/operations/operations.md#statorconsumerbehind"
+             docs/operations/runbook.md#statorconsumerbehind"
         )
     });
     long.collect()

@@ -184,7 +184,7 @@ def test_celery_runs_every_acknowledged_task_while_nodes_are_killed(machines, cl
 
 
 def start_celery_worker_command(machines, start, tmp_path, **variables):
-    # The event loop ignores AWS_CA_BUNDLE. As docs/services/queues.md says, add the certificate to certifi, here to a copy.
+    # The event loop ignores AWS_CA_BUNDLE. Add the certificate to a copy of certifi (docs/services/queues.md).
     bundle = shutil.copytree(Path(certifi.__file__).parent, tmp_path / "certifi") / "cacert.pem"
     bundle.write_text(bundle.read_text() + machines.certificate.read_text())
     command = [PROGRAMS / "celery", "--quiet", "--app", "celery_app", "worker", "--concurrency", "2"]

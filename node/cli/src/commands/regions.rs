@@ -95,7 +95,8 @@ async fn report_shared_keys(target: &Target) -> Result<(), ServerError> {
         output::line("WARNING: could not check for conflicting IAM entities: run `stator status`");
         return Ok(());
     };
-    for warning in reply.into_inner().warnings.iter().filter(|warning| warning.contains("docs/services/iam.md#linked-regions")) {
+    let page = "docs/services/iam.md#linked-regions";
+    for warning in reply.into_inner().warnings.iter().filter(|warning| warning.contains(page)) {
         output::line(&format!("WARNING: {warning}"));
         output::line(
             "Check the permissions of each user, group and role, then delete its inline policy \

@@ -1,4 +1,5 @@
-//! Tracks unfinished background work, and detects work that has stalled (`docs/operations/configuration.md`, "Stalled work").
+//! Tracks unfinished background work, and detects work that has stalled (`docs/operations/configuration.md`, "Stalled
+//! work").
 //!
 //! The monitor in `stator_jobs` lists the work items for which this node is responsible, each with a value (its
 //! position) that changes when the work advances. An item is stalled when its position has not changed for

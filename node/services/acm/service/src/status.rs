@@ -28,5 +28,6 @@ fn problem(certificate: &Certificate, now_ms: u64) -> Option<String> {
         (_, Some(error)) => format!("cannot be issued: {error}"),
         (_, None) => return None,
     };
-    Some(format!("the certificate for {} {problem}. docs/services/custom-domains.md#certificates", certificate.domain_name()))
+    let domain = certificate.domain_name();
+    Some(format!("the certificate for {domain} {problem}. docs/services/custom-domains.md#certificates"))
 }
