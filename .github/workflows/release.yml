@@ -80,7 +80,7 @@ jobs:
           GH_REPO: ${{ github.repository }}
         run: |
           sha256sum stator* > SHA256SUMS
-          docs="$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME"
+          tree="$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME"
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Stator ${GITHUB_REF_NAME#v}" \
-            --notes "[How to install]($docs/docs/guides/install.md), [what has changed]($docs/CHANGELOG.md)." \
+            --notes "[How to install]($tree/docs/guides/install.md), [what has changed]($tree/CHANGELOG.md)." \
             stator* SHA256SUMS

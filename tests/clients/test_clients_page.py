@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "compatibility.md"
+PAGE = ROOT / "docs/services/compatibility.md"
 # Both lock files contain the SDK. The tests use the workspace's version.
 LOCKS = [ROOT / "examples" / "orders" / "rust" / "Cargo.lock", ROOT / "Cargo.lock"]
 FROM_CRATES = {"aws-sdk-dynamodb", "aws_lambda_events", "lambda_runtime"}

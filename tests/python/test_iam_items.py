@@ -61,7 +61,7 @@ def item(owner, number=1, **more):
 
 def create_tenant(cluster, table):
     """Creates a user with the tenant policy of docs/services/iam.md, plus the indexes that are keyed by the tenant."""
-    guide = (Path(__file__).parents[2] / "docs" / "iam.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/services/iam.md").read_text()
     text = re.search(r"## Fine-grained access to items\n.*?```json\n(.*?)```", guide, re.DOTALL)[1]
     (statement,) = json.loads(text.replace("table/orders", f"table/{table}"))["Statement"]
     statement["Resource"] = [statement["Resource"] + index for index in ("", "/index/by-l", "/index/by-owner")]

@@ -1,4 +1,7 @@
-"""Copied, rolled-back, moved and cloned data directories, and signals: docs/operations/configuration.md and docs/operations/backups.md."""
+"""Copied, rolled-back, moved and cloned data directories, and signals.
+
+See docs/operations/configuration.md and docs/operations/backups.md.
+"""
 
 import contextlib
 import json
@@ -142,7 +145,7 @@ def test_cluster_starts_after_all_addresses_change(three_node_cluster, cleanup):
 
 def clone_as_documented(source, target, cleanup):
     """Runs the two commands from docs/operations/backups.md. Returns the clone and the output of `stator clone`."""
-    page = (Path(__file__).parents[2] / "docs" / "backups.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operations/backups.md").read_text()
     section = page.split("## If you clone a cluster")[1].split("\n## ")[0]
     port, peer_port = free_ports(2)
     local = {"/mnt/snapshot": source, "/var/lib/staging": target}

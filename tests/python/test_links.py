@@ -45,3 +45,21 @@ def test_source_files_named_in_markdown_exist():
         if path not in suffixes
     ]
     assert not missing, "\n".join(missing)
+
+
+def test_pages_named_in_code_exist():
+    """Error messages, alerts and comments name pages by their path from the repository's root."""
+    pattern = r"(docs/[a-z/-]+\.md(#[a-z0-9-]+)?|README\.md#[a-z-]+)"
+    command = ["git", "grep", "-IoE", pattern, "--", ":!*.md", ":!findings"]
+    broken = []
+    for line in set(subprocess.check_output(command, cwd=ROOT, text=True).splitlines()):
+        path, _, anchor = line.partition(":")[2].partition("#")
+        if not (ROOT / path).exists() or (anchor and anchor not in anchors(ROOT / path)):
+            broken.append(line)
+    assert not broken, "\n".join(sorted(broken))
+
+
+def test_index_links_every_page():
+    docs = ROOT / "docs"
+    linked = {"README.md", *re.findall(r"\]\(([^)#]+)", (docs / "README.md").read_text())}
+    assert not {str(page.relative_to(docs)) for page in docs.rglob("*.md")} - linked

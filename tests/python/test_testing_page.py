@@ -10,7 +10,7 @@ FEATURES = ["TTL", "transactions", "indexes", "streams", "triggers", "regions", 
 
 def rows():
     """Returns the table's rows as (feature, feature, tests or reason)."""
-    return re.findall(r"^\| (\w+) \+ (\w+) \| (.*) \|$", (ROOT / "docs" / "testing.md").read_text(), re.MULTILINE)
+    return re.findall(r"^\| (\w+) \+ (\w+) \| (.*) \|$", (ROOT / "docs/design/testing.md").read_text(), re.MULTILINE)
 
 
 def names_in(files, pattern):

@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "terraform.md"
+PAGE = ROOT / "docs/services/terraform.md"
 
 
 def all_pages():
