@@ -26,8 +26,8 @@ STEP = re.compile(r"^```(\w*)\n(.*?)^```$|^<!-- (test): (.*?) -->$", re.MULTILIN
 PORTS = ("8000", "8001", "8002", "8100", "8101", "8102", "9100")
 HERE = "this machine"
 SECONDS_MAX = 120
-# These blocks are skipped: a test cannot build the binary or run all tests, and the demo has its own tests.
-SKIPPED_BLOCKS = ("make test\n", "stator demo\n")
+# These blocks are skipped: a test cannot run all tests.
+SKIPPED_BLOCKS = ("make test\n",)
 
 
 def steps(page):
