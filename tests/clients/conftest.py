@@ -10,10 +10,11 @@ import pytest
 
 from cluster import REGION
 from execution_role import ROLE, create_role_in
-from node_fixtures import cluster, one_node, three_nodes  # noqa: F401
+
+pytest_plugins = ["node_fixtures"]
 
 NUMBERS = itertools.count(1)
-# Nodes run functions with this environment's Python, which has AWS's own runtime client installed.
+# Clients and functions need this environment's programs, such as Node.js.
 PROGRAMS = Path(sys.executable).parent
 os.environ["PATH"] = f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}"
 

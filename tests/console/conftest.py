@@ -13,7 +13,8 @@ from playwright.sync_api import expect, sync_playwright
 
 import cluster as clusters
 from browser import DESKTOP, INSECURE_HOST, Console
-from node_fixtures import one_node, three_nodes  # noqa: F401
+
+pytest_plugins = ["node_fixtures"]
 
 TIMEOUT_MS = 1_000 * int(os.environ.get("STATOR_BROWSER_TIMEOUT", "60"))
 NUMBERS = itertools.count(1)

@@ -4,9 +4,12 @@ import json
 import os
 import random
 import re
+import shutil
 import signal
 import socket
 import subprocess
+import sys
+import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -18,9 +21,12 @@ from botocore.config import Config
 REGION = "us-east-1"
 ROOT_KEY = "AKIATESTROOT00000001"
 ROOT_SECRET = "test-root-secret-0123456789abcdefghijklmn"
-READY_SECONDS_MAX = 30
+# Only a failing test waits this long, so it allows for unoptimised nodes on a busy machine.
+READY_SECONDS_MAX = 90
 # Exit statuses of `stator status`.
 DEGRADED, UNAVAILABLE = 3, 4
+# The nodes that the current test file has started.
+STARTED = set()
 _claims = []
 
 
@@ -35,12 +41,14 @@ def wait_until(predicate, seconds_max=READY_SECONDS_MAX, description="the condit
     """Polls `predicate` and returns its first truthy result. `description` names the event in the timeout error."""
     end = time.monotonic() + seconds_max
     while True:
+        started = time.monotonic()
         answer = predicate()
         if answer:
             return answer
         if time.monotonic() > end:
             raise AssertionError(f"timed out after {seconds_max} s waiting for {description}")
-        time.sleep(0.05)
+        # A costly poll, such as one that starts a process, must leave most of the CPU to the nodes.
+        time.sleep(min(max(0.05, 3 * (time.monotonic() - started)), 0.5))
 
 
 def free_ports(count):
@@ -87,10 +95,13 @@ class Node:
         environment["STATOR_SHARED_DISK"] = "true"
         # Metering creates a system table after some minutes or at shutdown, and many tests count partitions.
         environment["STATOR_USAGE_INTERVAL"] = "off"
+        # Functions import boto3, which the machine's own Python may lack.
+        environment["STATOR_FUNCTIONS_PYTHON"] = sys.executable
         environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET} | self.variables
         with self.log.open("ab") as log:
             command = [*self.wrapper, self.binary, *self.arguments]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        STARTED.add(self)
         return self
 
     def wait_ready(self, seconds_max=READY_SECONDS_MAX):
@@ -107,19 +118,21 @@ class Node:
 
     def metrics(self):
         """Returns the node's metrics in the Prometheus text format."""
-        with urllib.request.urlopen(f"{self.endpoint}/metrics", timeout=10) as reply:
+        with urllib.request.urlopen(f"{self.endpoint}/metrics", timeout=READY_SECONDS_MAX) as reply:
             return reply.read().decode()
 
     def kill(self):
         """Kills the process with SIGKILL, so that it cannot clean up."""
         if self.process is not None and self.process.poll() is None:
             os.kill(self.process.pid, signal.SIGKILL)
-            self.process.wait(10)
+            self.process.wait(READY_SECONDS_MAX)
+            if "--ephemeral" in self.arguments:
+                shutil.rmtree(Path(tempfile.gettempdir(), f"stator-dev-{self.process.pid}"), ignore_errors=True)
 
     def stop(self):
         """Stops the process with SIGTERM and asserts that it exits successfully."""
         self.process.terminate()
-        assert self.process.wait(30) == 0, self.log.read_text()
+        assert self.process.wait(READY_SECONDS_MAX) == 0, self.log.read_text()
 
     def status(self):
         """Returns the output of `stator status --json`, or None while the node is not serving."""
@@ -129,7 +142,7 @@ class Node:
     def ask(self, *command):
         """Runs a `stator` command against this node with `--json`. Returns the parsed output, or None if it fails."""
         command = [self.binary, *command, "--json", "--data", str(self.data)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=20)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=READY_SECONDS_MAX)
         return json.loads(done.stdout) if done.returncode in (0, DEGRADED, UNAVAILABLE) else None
 
 
@@ -220,20 +233,24 @@ def started_nodes(folder, count, *more):
 
 
 def start(cluster, seconds_max=READY_SECONDS_MAX):
-    """Starts all nodes and waits until the others have joined the first."""
+    """Starts all nodes and waits until the others have joined the first and can survive its loss."""
     try:
         for node in cluster.nodes:
             node.start()
         for node in cluster.nodes:
             node.wait_ready(seconds_max)
         if len(cluster.nodes) > 1:
-            wait_until(lambda: knows_all_nodes(cluster), description="a cluster of all nodes")
+            wait_until(lambda: is_formed(cluster), description="a cluster of all nodes")
     except BaseException:
         cluster.kill()
         raise
     return cluster
 
 
-def knows_all_nodes(cluster):
+def is_formed(cluster):
+    """Whether all nodes are alive, and the catalog has three voters if enough nodes store data."""
     status = cluster.nodes[0].status()
-    return status is not None and sum(node["alive"] for node in status["nodes"]) == len(cluster.nodes)
+    if status is None or sum(node["alive"] for node in status["nodes"]) != len(cluster.nodes):
+        return False
+    voters = sum(replica["role"] in ("leader", "voter") for replica in status["catalog_replicas"])
+    return voters >= 3 or sum(node.arguments[0] == "start" for node in cluster.nodes) < 3

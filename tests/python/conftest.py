@@ -8,14 +8,11 @@ import cluster as clusters
 import oidc
 import web
 from cluster import wait_until
-from node_fixtures import cluster, one_node, three_nodes  # noqa: F401
 from s3 import S3, Proxy
 
+pytest_plugins = ["node_fixtures"]
+
 NUMBERS = itertools.count(1)
-
-
-def pytest_configure(config):
-    config.addinivalue_line("markers", "slow: runs in `make test-full`, but not in `make test`")
 
 
 @pytest.fixture(scope="session")

@@ -131,7 +131,7 @@ class Reader:
         settings = {"STATOR_LISTEN": "127.0.0.1:8000", "STATOR_PEER_LISTEN": "127.0.0.1:8100"}
         settings = {name: self.localised(value) for name, value in settings.items()}
         settings |= {"STATOR_MEMORY": "512MiB", "STATOR_FUNCTIONS_SANDBOX": "best-effort"}
-        settings["STATOR_SHARED_DISK"] = "true"
+        settings |= {"STATOR_SHARED_DISK": "true", "STATOR_FUNCTIONS_PYTHON": sys.executable}
         log = self.folder / f"node-{len(self.processes)}.log"
         with log.open("w") as file:
             process = subprocess.Popen(

@@ -14,6 +14,7 @@ from botocore.credentials import Credentials
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
+from node_fixtures import cluster_sizes
 from s3 import CREDENTIALS, Proxy
 from test_backup_commands import back_up, backups, numbered, stator, wait_archived, warnings
 from test_backups import BY_G, TYPES, fill, items, recover
@@ -22,7 +23,7 @@ from test_backups import BY_G, TYPES, fill, items, recover
 ON_ONE_NODE = pytest.mark.parametrize("cluster", [1], ids=["one_node"], indirect=True, scope="module")
 
 
-@pytest.fixture(scope="module", params=[1, 3], ids=["one_node", "three_nodes"])
+@pytest.fixture(scope="module", params=cluster_sizes())
 def cluster(request, s3, tmp_path_factory):
     proxy, bucket = Proxy(s3), s3.bucket()
     settings = ["--archive", f"s3://{bucket}/an archive", "--archive-interval", "1s", "--partitions", "3"]

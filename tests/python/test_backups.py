@@ -10,6 +10,7 @@ import pytest
 
 from cluster import wait_until
 from conftest import create_table, drop_table
+from node_fixtures import on_one_and_three_nodes
 from refusals import refused
 
 BY_G = {
@@ -168,6 +169,7 @@ def test_restore_overrides_set_indexes_and_billing_mode(client, source, restore)
         client.restore_table_from_backup(BackupArn=arn, TargetTableName=source)
 
 
+@on_one_and_three_nodes
 def test_backups_are_listed_and_deleted(cluster, client, source):
     arns = [backup_of(client, source, name) for name in ("first", "same", "same")]
     listed = client.list_backups(TableName=source)["BackupSummaries"]

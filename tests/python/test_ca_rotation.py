@@ -84,7 +84,7 @@ def test_ca_rotation_fails_no_writes_and_rejects_old_certificates(tmp_path):
             node.stop()
             node.start().wait_ready()
             wait_until(lambda: voters_everywhere(us.cluster), description="three voters of every partition")
-        wait_until(lambda: clusters.knows_all_nodes(us.cluster), description="a cluster of all nodes")
+        wait_until(lambda: clusters.is_formed(us.cluster), description="a cluster of all nodes")
         us.wait_for_links(eu_west_1=True)
         eu.wait_for_links(us_east_1=True)
         acknowledged = {name for writer in writers for name in writer.acknowledged}
@@ -121,7 +121,7 @@ def test_ca_rotation_waits_for_a_down_node_and_lets_a_new_node_join(tmp_path):
         )
         down.start().wait_ready()
         wait_until(lambda: all(is_rotated(node) for node in cluster.nodes), description="the end of the rotation")
-        wait_until(lambda: clusters.knows_all_nodes(cluster), description="a cluster of all nodes")
+        wait_until(lambda: clusters.is_formed(cluster), description="a cluster of all nodes")
         for node in cluster.nodes:
             log = node.log.read_text()
             assert "presents a certificate from the new CA" in log and "no longer trusts the old CA" in log

@@ -9,6 +9,7 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
+from node_fixtures import cluster_sizes
 
 ITEMS = 60
 
@@ -21,7 +22,7 @@ def checked(node):
     return report
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", cluster_sizes())
 def test_check_compares_a_global_index_with_its_table(tmp_path, count):
     cluster = clusters.start(clusters.started_nodes(tmp_path, count, "--partitions", "4" if count > 1 else "1"))
     try:

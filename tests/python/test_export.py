@@ -20,6 +20,7 @@ import cluster as clusters
 from conftest import create_table, drop_table
 from exports import Files, ended, ordered, recoverable
 from host_faults import set_clock
+from node_fixtures import cluster_sizes
 from s3 import CREDENTIALS
 from test_cli import aws
 from test_imports import counts, import_when, parameters, start_import
@@ -68,7 +69,7 @@ def three(tmp_path_factory, s3_proxy):
     yield from running(tmp_path_factory.mktemp("export-three"), 3, s3_proxy)
 
 
-@pytest.fixture(params=["one", "three"])
+@pytest.fixture(params=cluster_sizes("one", "three"))
 def nodes(request):
     return request.getfixturevalue(request.param)
 

@@ -94,8 +94,8 @@ class Bucket:
         return self.lines()
 
 
-def test_commands_in_the_guide_work(tmp_path_factory):
-    reader = Reader(tmp_path_factory.mktemp("page"))
+def test_commands_in_the_guide_work(tmp_path):
+    reader = Reader(tmp_path)
     try:
         reader.follow("docs/services/firehose.md")
     finally:

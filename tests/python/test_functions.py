@@ -430,6 +430,8 @@ def test_node_without_a_sandbox_serves_tables_and_refuses_functions_with_a_warni
         )
         program.chmod(0o755)
         monkeypatch.setenv("STATOR_BINARY", str(program))
+        # The node appears to run as root, and must not use the real root's folders in /tmp.
+        monkeypatch.setenv("TMPDIR", str(tmp_path))
     cluster = clusters.started_nodes(tmp_path, 1)
     (node,) = cluster.nodes
     node.arguments = [argument for argument in node.arguments if argument not in ("--functions-sandbox", "best-effort")]

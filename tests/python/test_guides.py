@@ -25,9 +25,8 @@ GUIDES = (
 
 
 @pytest.fixture
-def reader(tmp_path_factory):
-    # Keep the name short, because the length of a Unix socket path is limited.
-    reader = Reader(tmp_path_factory.mktemp("page"))
+def reader(tmp_path):
+    reader = Reader(tmp_path)
     yield reader
     reader.leave()
 

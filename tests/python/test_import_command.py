@@ -10,8 +10,7 @@ import pytest
 from cluster import binary, wait_until
 from conftest import create_table
 from exports import export_files, with_wrong_crc
-
-on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
+from node_fixtures import on_one_node
 
 
 @pytest.fixture

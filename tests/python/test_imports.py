@@ -13,6 +13,7 @@ import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
 from exports import with_wrong_crc
+from node_fixtures import cluster_sizes, on_one_node
 from test_import_command import EXPORT, items
 from test_streams import everything, streams_client
 
@@ -31,12 +32,9 @@ def nodes(s3_proxy, tmp_path_factory):
         cluster.kill()
 
 
-@pytest.fixture(params=["one_node", "three_nodes"])
+@pytest.fixture(params=cluster_sizes("one_node", "three_nodes"))
 def cluster(nodes, request):
     return nodes(request.param)
-
-
-on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
 
 
 @pytest.fixture

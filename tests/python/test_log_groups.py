@@ -7,6 +7,7 @@ import pytest
 
 import cluster as clusters
 from cluster import REGION, wait_until
+from node_fixtures import on_one_and_three_nodes
 from test_functions import lambda_client, refused
 from test_logs import create, logs_client, print_lines, printed
 from test_sts_kms import aws
@@ -71,6 +72,7 @@ def test_invalid_tag_requests_change_nothing(logs, name):
     assert tags(logs, name) == full
 
 
+@on_one_and_three_nodes
 def test_concurrent_changes_of_a_group_are_all_kept(cluster, logs, name):
     logs.create_log_group(logGroupName=name)
     clients = [logs_client(cluster, node=number % len(cluster.nodes)) for number in range(6)]

@@ -14,6 +14,7 @@ from botocore.session import Session
 
 import cluster as clusters
 from cluster import REGION, binary, wait_until
+from node_fixtures import on_one_and_three_nodes
 from test_cli import AWS, environment
 from test_compatibility_page import PAGE
 from test_functions import ROLE, invoke, lambda_client, refused, zipped
@@ -255,6 +256,7 @@ def test_log_groups_can_be_created_given_retention_and_deleted(functions, logs, 
     assert messages(logs, function) == [], "a recreated group must be empty"
 
 
+@on_one_and_three_nodes
 def test_invalid_or_unsupported_logs_requests_are_rejected(cluster, logs, functions, function):
     assert refused(logs.create_log_group, logGroupName="a b")[1] == "InvalidParameterException"
     assert "kmsKeyId" in refused(logs.create_log_group, logGroupName="a", kmsKeyId="k")[2]
@@ -360,7 +362,7 @@ def test_logs_survive_loss_of_node_that_ran_function(durable):
         assert follow.stdout.readline().rstrip().endswith("Z after it died")
     finally:
         follow.terminate()
-        follow.wait(10)
+        follow.wait(60)
     result = subprocess.run(
         [binary(), "logs", "outlived", "--since", "1h", "--data", str(durable.nodes[1].data)],
         capture_output=True,

@@ -128,8 +128,8 @@ def key_filter(**rules):
     return {"Key": {"FilterRules": [{"Name": name, "Value": value} for name, value in rules.items()]}}
 
 
-def test_commands_in_the_guide_work(tmp_path_factory):
-    reader = Reader(tmp_path_factory.mktemp("page"))
+def test_commands_in_the_guide_work(tmp_path):
+    reader = Reader(tmp_path)
     try:
         reader.follow("docs/services/object-events.md")
     finally:
@@ -254,7 +254,7 @@ def test_webhook_accepts_only_the_current_token_of_the_bucket_and_never_logs_it(
 def test_events_reach_a_function_a_topic_and_the_default_bus(bucket, node):
     functions, sns, events = lambda_client(node), connect("sns", node), connect("events", node)
     code = {"Runtime": "python3.12", "Handler": "app.handler", "Code": {"ZipFile": zipped(app=PRINTER)}}
-    function = functions.create_function(FunctionName=bucket.name, Role=ROLE, **code)["FunctionArn"]
+    function = functions.create_function(FunctionName=bucket.name, Role=ROLE, Timeout=30, **code)["FunctionArn"]
     topic = sns.create_topic(Name=bucket.name, Attributes={"Policy": bucket.policy("sns:Publish")})["TopicArn"]
     services = {"Principal": {"Service": ["sns.amazonaws.com", "events.amazonaws.com"]}}
     attributes = {"Policy": policy(allow("sqs:SendMessage") | services)}

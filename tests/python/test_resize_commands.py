@@ -7,6 +7,7 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table, drop_table
+from node_fixtures import cluster_sizes
 from test_backup_commands import stator
 from test_backups import BY_G, TYPES, fill, item, items
 from test_streams import everything, shards, streams_client
@@ -18,7 +19,7 @@ ITEMS = [item(number) for number in range(50)]
 FLAGS = ("--balance", "off")
 
 
-@pytest.fixture(scope="module", params=[1, 3], ids=["one_node", "three_nodes"])
+@pytest.fixture(scope="module", params=cluster_sizes())
 def cluster(request, tmp_path_factory):
     cluster = clusters.start(clusters.started_nodes(tmp_path_factory.mktemp("resize"), request.param, *FLAGS))
     yield cluster

@@ -72,8 +72,8 @@ def schedule(name, expression, target, role=ANY_ROLE, **more):
     return required | {"Target": {"RoleArn": role} | target} | more
 
 
-def test_commands_in_the_guide_work(tmp_path_factory):
-    reader = Reader(tmp_path_factory.mktemp("page"))
+def test_commands_in_the_guide_work(tmp_path):
+    reader = Reader(tmp_path)
     try:
         reader.follow("docs/services/schedules.md")
     finally:
@@ -271,7 +271,7 @@ def test_schedule_and_rule_reach_a_function_and_a_topic(one_node, events, schedu
     with zipfile.ZipFile(code, "w") as package:
         package.writestr("f.py", "def handler(event, context):\n    return event['n'] + 1\n")
     settings = {"Runtime": "python3.12", "Handler": "f.handler", "Role": ANY_ROLE, "Code": {"ZipFile": code.getvalue()}}
-    function = functions.create_function(FunctionName=name, **settings)["FunctionArn"]
+    function = functions.create_function(FunctionName=name, Timeout=30, **settings)["FunctionArn"]
     bus = events.create_event_bus(Name=name)["EventBusArn"]
     functions.put_function_event_invoke_config(FunctionName=name, DestinationConfig={"OnSuccess": {"Destination": bus}})
     topic = sns.create_topic(Name=name)["TopicArn"]

@@ -162,8 +162,8 @@ def verified(cluster, body):
     return message
 
 
-def test_commands_in_the_guide_work(tmp_path_factory):
-    reader = Reader(tmp_path_factory.mktemp("page"))
+def test_commands_in_the_guide_work(tmp_path):
+    reader = Reader(tmp_path)
     try:
         reader.follow("docs/services/topics.md")
     finally:
@@ -275,7 +275,7 @@ def test_function_gets_the_sns_event_and_its_result_goes_to_another_topic(sns, t
     results = sns.create_topic(Name=unique("topic"))["TopicArn"]
     code = {"ZipFile": zipped(app="def handle(event, context):\n    return event['Records'][0]['Sns']\n")}
     created = functions.create_function(
-        FunctionName=name, Role=ROLE, Runtime="python3.12", Handler="app.handle", Code=code
+        FunctionName=name, Role=ROLE, Runtime="python3.12", Handler="app.handle", Code=code, Timeout=30
     )
     destinations = {"OnSuccess": {"Destination": results}}
     functions.put_function_event_invoke_config(FunctionName=name, DestinationConfig=destinations)

@@ -11,12 +11,13 @@ import pytest
 
 import cluster as clusters
 from cluster import binary, wait_until
+from node_fixtures import cluster_sizes
 from test_streams import change_stream, create, everything, latest, text
 
 TIMEOUT_SECONDS = 60
 
 
-@pytest.fixture(scope="module", params=[1, 3])
+@pytest.fixture(scope="module", params=cluster_sizes())
 def nodes(request, tmp_path_factory):
     """A cluster whose nodes have admin sockets. The shared single-node fixture has none."""
     cluster = clusters.start(
@@ -192,9 +193,8 @@ def test_tail_explains_missing_stream_or_invalid_token(nodes, table, table_name)
     assert "another table" in tail_error(nodes, f"{table_name}-other", "--from", token)
 
 
+@pytest.mark.parametrize("nodes", [3], ids=["three_nodes"], indirect=True)
 def test_tail_loses_no_records_when_leader_is_killed(nodes, table):
-    if len(nodes.nodes) == 1:
-        pytest.skip("there is no other node")
     client, tail = nodes.client(attempts_max=20), TailProcess(nodes, table, "--from", "beginning")
 
     def leaders():

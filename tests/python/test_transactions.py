@@ -6,6 +6,7 @@ import uuid
 import pytest
 
 from conftest import NUMBERS, create_table
+from node_fixtures import on_one_and_three_nodes
 from refusals import refused
 
 CANCELLED = "Transaction cancelled, please refer cancellation reasons for specific reasons"
@@ -224,6 +225,7 @@ def test_transact_get_applies_projection(client, keys):
         )
 
 
+@on_one_and_three_nodes
 def test_concurrent_transfers_preserve_total_balance(cluster, keys):
     """Several clients transfer money concurrently. Every transactional read must see the same total."""
     accounts = keys[:4]

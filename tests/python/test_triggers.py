@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 
 from cluster import wait_until
 from conftest import drop_table
+from node_fixtures import on_one_and_three_nodes, on_three_nodes
 from test_functions import ROLE, lambda_client, zipped
 
 EXAMPLE = pathlib.Path(__file__).parents[2] / "examples" / "orders" / "run.py"
@@ -218,6 +219,7 @@ def test_discarded_record_is_sent_to_failure_function(client, functions, source,
         functions.delete_function(FunctionName=destination)
 
 
+@on_one_and_three_nodes
 def test_mapping_reads_stream_with_function_role(cluster, client, functions, source, mapping, notes):
     name, arn, uuid = source["TableName"], source["LatestStreamArn"], mapping()["UUID"]
     statement = {"Effect": "Deny", "Principal": {"AWS": ROLE}, "Action": "dynamodb:GetRecords", "Resource": "arn:aws:*"}
@@ -279,6 +281,7 @@ def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
     write_and_wait("c", enable)
 
 
+@on_one_and_three_nodes
 def test_client_cannot_forge_the_recursion_depth_in_the_trace_header(cluster, source, mapping, notes):
     """Otherwise a client could hide its changes from functions. Nodes that skip signature checks trust every caller."""
     mapping()
@@ -326,10 +329,9 @@ def metric(node, name, function):
     return [float(number) for number in re.findall(pattern, node.metrics(), re.MULTILINE)]
 
 
+# An ephemeral node has no admin socket.
+@on_three_nodes
 def test_status_reports_trigger_lag(cluster, client, source, function, mapping, notes):
-    if not cluster.nodes[0].data:
-        pytest.skip("an ephemeral node has no admin socket")
-
     def lag():
         return {one["name"]: one for one in cluster.nodes[0].status()["tables"]}[source["TableName"]]["lags_ms"].get(
             "triggers"

@@ -11,6 +11,7 @@ import cluster as clusters
 import pytest
 from cluster import wait_until
 from conftest import NUMBERS, create_table
+from node_fixtures import cluster_sizes
 from refusals import refused
 
 HOUR_S = 60 * 60
@@ -19,7 +20,7 @@ DELETION_TIMEOUT_SECONDS = 30
 FIVE_YEARS_S = 5 * 365 * 24 * HOUR_S
 
 
-@pytest.fixture(scope="module", params=[clusters.one_node, clusters.three_nodes])
+@pytest.fixture(scope="module", params=cluster_sizes(clusters.one_node, clusters.three_nodes))
 def nodes(request, tmp_path_factory):
     """A cluster without a rate limit on TTL changes."""
     cluster = clusters.start(request.param(tmp_path_factory.mktemp("ttl"), "--ttl-changes", "unlimited"))
@@ -98,9 +99,9 @@ def test_describe_ttl_reports_status_while_enabling(client, table):
     assert client.describe_table(TableName=table)["Table"]["TableStatus"] == "ACTIVE"
 
 
+# An ephemeral node has no admin socket.
+@pytest.mark.parametrize("nodes", [clusters.three_nodes], indirect=True)
 def test_status_reports_expiry_lag(ttl_client, nodes):
-    if not nodes.nodes[0].data:
-        pytest.skip("an ephemeral node has no admin socket")
     name = create_with_ttl(ttl_client)
     plain = create(ttl_client)
 
@@ -300,7 +301,7 @@ def test_metrics_report_expired_items_and_backlog(ttl_client, nodes):
     wait_until(lambda: nodes.metric('stator_consumers_lag_seconds{consumer="expiry"}') == 0, description="no lag")
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", cluster_sizes())
 def test_items_expired_during_downtime_are_deleted_after_restart(tmp_path, count):
     nodes = clusters.start(clusters.started_nodes(tmp_path, count))
     try:

@@ -35,7 +35,7 @@ def test_approval_survives_the_loss_of_each_node_and_a_change_of_its_machine(clu
         survivor = boto3.client("stepfunctions", **cluster._settings((number + 1) % 3, 10, 30, {}))
         assert survivor.describe_execution(executionArn=arn)["status"] == "RUNNING"
         node.start().wait_ready()
-        wait_until(lambda: clusters.knows_all_nodes(cluster), description="the return of the node")
+        wait_until(lambda: clusters.is_formed(cluster), description="the return of the node")
     change(tofu, [address for address in created if address.startswith("aws_sfn_")])
 
     connect("stepfunctions", cluster, node=2).send_task_success(taskToken=message["Body"], output='{"by": "ada"}')

@@ -40,7 +40,7 @@ def test_approval_survives_the_loss_of_each_node_and_is_approved_through_another
         assert run((number + 1) % 3, "describe", arn) == {"status": "RUNNING"}
         if number < 2:
             node.start().wait_ready()
-            wait_until(lambda: clusters.knows_all_nodes(cluster), description="the return of the node")
+            wait_until(lambda: clusters.is_formed(cluster), description="the return of the node")
 
     events = run(1, "approve", arn, token)
     # The task may not have been submitted yet if its node died first, and a callback does not wait for that.
