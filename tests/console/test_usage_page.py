@@ -17,6 +17,7 @@ def metered(tmp_path):
     cluster.kill()
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_page_lists_usage_in_total_by_day_by_name_and_by_month(console, metered):
     client, functions = metered.client(), lambda_client(metered)
     key = {

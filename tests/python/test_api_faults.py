@@ -176,6 +176,7 @@ def test_rate_limit_passes_90_to_110_percent(three_nodes, nodes):
     assert passed / seconds == pytest.approx(rate, rel=0.1)
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_quota_is_shared_by_all_nodes(three_nodes):
     api, key = api_with_key(three_nodes, quota={"limit": 100, "period": "MONTH"})
     with Load([api], headers=key.headers) as load:
@@ -183,6 +184,7 @@ def test_quota_is_shared_by_all_nodes(three_nodes):
     assert set(load.totals()) == {200, 429} and load.totals()[200] == 100
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_quota_is_not_exceeded_after_all_nodes_crash(start):
     cluster = start(3)
     api, key = api_with_key(cluster, quota={"limit": 200, "period": "MONTH"})

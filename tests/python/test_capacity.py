@@ -6,6 +6,7 @@ Requests are expensive and capacities tiny, so a capacity deficit lasts for minu
 import cluster as clusters
 import pytest
 from conftest import NUMBERS, create_table, drop_table
+from node_fixtures import cluster_sizes
 from refusals import refused
 
 # An item with this value costs 300 capacity units to write and 75 to read.
@@ -17,7 +18,7 @@ def three_nodes_by_capacity(folder, *more):
     return clusters.started_nodes(folder, 3, *more)
 
 
-@pytest.fixture(scope="module", params=[clusters.one_node, three_nodes_by_capacity])
+@pytest.fixture(scope="module", params=cluster_sizes(clusters.one_node, three_nodes_by_capacity))
 def enforcing(request, tmp_path_factory):
     """A cluster that throttles requests above a table's capacity."""
     cluster = clusters.start(request.param(tmp_path_factory.mktemp("enforcing"), "--throttling", "enforce"))
@@ -278,6 +279,7 @@ def test_throttling_is_off_by_default(client):
     drop_table(client, table)
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_fifth_capacity_decrease_in_a_day_is_refused(client):
     table = create(client, read=20)
     for units in (19, 18, 17, 16):

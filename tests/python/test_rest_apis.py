@@ -161,16 +161,16 @@ def test_api_key_must_be_enabled_and_in_a_plan_of_the_stage(api, echo, web_funct
     assert api.get(headers=key.headers).error() == FORBIDDEN
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_quota_refuses_further_requests_and_get_usage_reports_it(api):
     key = api.mock("GET /", apiKeyRequired=True).deploy().create_key(quota={"limit": 3, "period": "MONTH"})
-    first_day = str(datetime.datetime.now(datetime.UTC).date())
+    today = str(datetime.datetime.now(datetime.UTC).date())
     assert [api.get(headers=key.headers).status for _ in range(3)] == [200] * 3
     assert api.get(headers=key.headers).error() == (429, "Limit Exceeded")
     assert api.get(headers=api.create_key().headers).status == 200
 
     def is_reported():
-        today = str(datetime.datetime.now(datetime.UTC).date())
-        days = api.client.get_usage(usagePlanId=key.plan, startDate=first_day, endDate=today)["items"].get(key.id, [])
+        days = api.client.get_usage(usagePlanId=key.plan, startDate=today, endDate=today)["items"].get(key.id, [])
         return sum(used for used, _ in days) == 3 and days[-1][1] == 0
 
     wait_until(is_reported, description="three used and no remaining requests")

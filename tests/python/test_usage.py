@@ -181,5 +181,6 @@ def test_shutdown_stores_the_usage_and_a_node_without_metering_adds_none(tmp_pat
         cluster.kill()
 
 
+@pytest.mark.usefixtures("same_utc_day")
 def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/operations/usage.md")
