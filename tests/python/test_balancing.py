@@ -16,8 +16,10 @@ def run(node, *command):
 
 
 def replicas_on(observer, node_id):
-    partitions = (observer.status() or {}).get("partitions", [])
-    return sum(replica["node"] == node_id for one in partitions if one["table"] for replica in one["replicas"])
+    """Counts the catalog's replica too, as the balancer does. It moves to the new node if another node stalls."""
+    status = wait_until(observer.status, description="a status")
+    groups = [status["catalog_replicas"], *(one["replicas"] for one in status["partitions"] if one["table"])]
+    return sum(replica["node"] == node_id for replicas in groups for replica in replicas)
 
 
 def test_new_node_fills_itself_and_is_replaced_only_after_a_hold_is_released(tmp_path):
@@ -25,8 +27,7 @@ def test_new_node_fills_itself_and_is_replaced_only_after_a_hold_is_released(tmp
     cluster = clusters.started_nodes(tmp_path, 4, *flags)
     first, last = cluster.nodes[0], cluster.nodes[3]
     try:
-        for node in cluster.nodes[:3]:
-            node.start().wait_ready()
+        clusters.start(clusters.Cluster(cluster.nodes[:3], cluster.access_key, cluster.secret_key))
         create_table(cluster.client(), TABLE)
         last.start().wait_ready()
         wait_until(lambda: replicas_on(first, 4) >= 3, 60, "replicas on the new node")
@@ -36,7 +37,7 @@ def test_new_node_fills_itself_and_is_replaced_only_after_a_hold_is_released(tmp
         assert "on hold until" in run(first, "nodes", "list")
         assert "released" in run(first, "nodes", "release")
         assert "on hold" not in run(first, "nodes", "list")
-        wait_until(lambda: replicas_on(first, 4) == 0 and replicas_on(first, 1) == 4, 90, "the node's replacement")
+        wait_until(lambda: replicas_on(first, 4) == 0 and replicas_on(first, 1) == 5, 90, "the node's replacement")
     finally:
         cluster.kill()
 
