@@ -325,7 +325,7 @@ def test_restore_from_the_copy_alone_brings_back_everything_as_of_one_time(lost,
     assert without_step_tag(settings(cluster)) == lost.settings
 
     as_user = cluster.client(access_key=lost.user.access_key, secret_key=lost.user.secret_key)
-    assert as_user.scan(TableName="orders")["Count"] == 30
+    assert as_user.scan(TableName="orders", ConsistentRead=True)["Count"] == 30
     with denied():
         as_user.scan(TableName="ledger")
     functions = lambda_of(cluster)

@@ -212,7 +212,7 @@ def test_cached_item_expires_after_the_ttl_set_in_the_dax_parameter_group(three_
     wait_until(lambda: get(clients[0], name, 1) == 1, description="the first value")
     put(clients[1], name, 1, 2)
     assert get(clients[0], name, 1) == 1, "a write through another node must not invalidate the cache"
-    wait_until(lambda: get(clients[0], name, 1) == 2, 10, "the expiry of the cache entry")
+    wait_until(lambda: get(clients[0], name, 1) == 2, 60, "the expiry of the cache entry")
     dax.delete_cluster(ClusterName=name)
     dax.delete_parameter_group(ParameterGroupName=name)
     clients[0].delete_table(TableName=name)

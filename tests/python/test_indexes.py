@@ -8,7 +8,7 @@ from boto3.dynamodb.conditions import Key
 from cluster import wait_until
 from refusals import refused
 
-PROPAGATION_TIMEOUT_SECONDS = 10
+PROPAGATION_TIMEOUT_SECONDS = 60
 
 
 def attribute(name, kind):

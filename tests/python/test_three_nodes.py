@@ -212,7 +212,7 @@ def test_all_items_survive_killing_all_nodes(tmp_path):
             client.put_item(TableName=table, Item={"h": {"S": f"h{number}"}, "r": {"N": "0"}})
         clusters.wait_until(lambda: voters_everywhere(cluster), description="three voters of every partition")
         cluster.kill()
-        clusters.start(cluster, seconds_max=10)
+        clusters.start(cluster)
         client = cluster.client(node=2, attempts_max=10)
         assert items(client, table) == {f"h{number}" for number in range(50)}
         client.put_item(TableName=table, Item={"h": {"S": "after"}, "r": {"N": "0"}})

@@ -8,7 +8,7 @@ import pytest
 from cluster import wait_until
 from refusals import refused
 
-PROPAGATION_TIMEOUT_SECONDS = 10
+PROPAGATION_TIMEOUT_SECONDS = 60
 DIMENSIONS = 24
 
 

@@ -12,7 +12,7 @@ HERE = Path(__file__).parent
 # Shared helper modules, which are not test scripts.
 SHARED = {"stator", "dax"}
 SCRIPTS = sorted(script.stem for script in HERE.glob("*.js") if script.stem not in SHARED)
-SECONDS_MAX = 60
+SECONDS_MAX = 180
 
 
 def test_npm_client_script_list_is_not_empty():

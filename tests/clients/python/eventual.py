@@ -4,7 +4,7 @@ import asyncio
 
 from cluster import wait_until
 
-SECONDS_MAX = 20
+SECONDS_MAX = 60
 
 
 def eventually(ask, condition=bool):

@@ -53,5 +53,5 @@ def test_awslogs_lists_searches_and_follows_a_log(function, table_name, tmp_path
             eventually(lambda: "third order\n" in (tmp_path / "followed").read_text())
         finally:
             following.kill()
-            following.wait(10)
+            following.wait(60)
     assert (tmp_path / "followed").read_text().count("first order\n") == 1

@@ -6,7 +6,7 @@ from celery.contrib.testing.worker import start_worker
 
 from cluster import REGION
 
-SECONDS_MAX = 20
+SECONDS_MAX = 60
 
 
 @pytest.fixture

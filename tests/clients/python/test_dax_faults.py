@@ -85,6 +85,14 @@ class Counters:
             lambda: all(self.counted().values()), description="counting by all clients"
         )
 
+    def wait_for_progress(self):
+        """Waits until each client has made 50 more increments."""
+        before = self.counted()
+        wait_until(
+            lambda: all(count >= before[client] + 50 for client, count in self.counted().items()),
+            description="more increments by all clients",
+        )
+
     def counted(self):
         """Returns the stored value of each client's counter."""
 
@@ -159,8 +167,11 @@ def test_dax_clients_recover_from_a_node_crash_without_losing_acknowledged_write
 ):
     counters.start(three_nodes, three_nodes.client(node=1))
     three_nodes.nodes[0].kill()
-    time.sleep(7)
-    before = time.time() - 2
+    # The clients have five seconds to drop the node. The election may take longer on a busy machine.
+    time.sleep(5)
+    counters.wait_for_progress()
+    before = time.time()
+    counters.wait_for_progress()
     for client, calls in counters.stop().items():
         good = len(calls) - len(failed(calls))
         # Each of the four in-flight calls may have been applied before its node died, and then retried by the client.
