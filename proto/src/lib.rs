@@ -1,22 +1,23 @@
 //! The gRPC messages and services used by nodes and tools, generated from `stator/*.proto`.
 //!
 //! Each service has its own file and the package `stator.<service>.v1`. Never renumber a field or reuse a field number.
+//! The services between nodes are `v2`, so that no call to or from a pre-release build reaches a handler.
 
 mod wire_names;
 
 /// Messages between two nodes of a cluster.
 pub mod link {
-    tonic::include_proto!("stator.link.v1");
+    tonic::include_proto!("stator.link.v2");
 }
 
 /// The protocol by which a new node joins a cluster.
 pub mod join {
-    tonic::include_proto!("stator.join.v1");
+    tonic::include_proto!("stator.join.v2");
 }
 
 /// Messages between linked clusters. Each cluster is one region.
 pub mod region {
-    tonic::include_proto!("stator.region.v1");
+    tonic::include_proto!("stator.region.v2");
 }
 
 /// Administration of a cluster through one of its nodes.
@@ -71,9 +72,9 @@ mod tests {
 
     /// The services and methods that earlier releases call and serve.
     const RELEASED: &[(&str, &str)] = &[
-        ("stator.link.v1.Link", "Open"),
-        ("stator.join.v1.Join", "Join"),
-        ("stator.region.v1.Region", "Meet Call Identify"),
+        ("stator.link.v2.Link", "Open"),
+        ("stator.join.v2.Join", "Join"),
+        ("stator.region.v2.Region", "Meet Call Identify"),
         (
             "stator.admin.v1.Admin",
             "Status Insights FindLogs Tail ListKeys CreateKey DisableKey DeleteKey ListNodes RemoveNode \

@@ -3,6 +3,7 @@
 use crate::{SocketError, socket_path, token::Token};
 use hyper_util::rt::TokioIo;
 use stator_proto::admin::{DiscoverRequest, admin_client::AdminClient};
+use stator_storage::DataDirectory;
 use std::{io, path::Path, time::Duration};
 use tokio::net::UnixStream;
 use tonic::{Status, body::Body, service::interceptor::InterceptedService, transport::Endpoint};
@@ -32,6 +33,10 @@ pub async fn open_socket(data: &Path, call_timeout: Duration) -> Result<Channel,
     // Connect directly first, because the socket's error is more specific than the gRPC channel's.
     UnixStream::connect(&path).await.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::ConnectionRefused => {
+            // The advice to start a node would not help if the node refuses the directory.
+            if let Err(refusal) = DataDirectory::check_supported(data) {
+                return SocketError::Call(refusal.to_string());
+            }
             SocketError::Call(format!(
                 "no stator node is running on the data directory {}: start one, or choose another directory with \
                  --data or STATOR_DATA",

@@ -86,7 +86,7 @@ impl ServerError {
     pub fn exit_code(&self) -> u8 {
         match self {
             ServerError::Usage(_) => 2,
-            ServerError::StaleDirectory { .. } => 78,
+            ServerError::StaleDirectory { .. } | ServerError::Directory(DirectoryError::PreRelease { .. }) => 78,
             ServerError::OutputClosed => 141,
             ServerError::CommandLine(error) => error.exit_code() as u8,
             _ => 1,

@@ -20,7 +20,7 @@ use accelerator::AcceleratorSettings;
 use clap::{Args, ValueEnum};
 use functions::FunctionSettings;
 use stator_admin_common::Size;
-use stator_format::CLUSTER_FORMAT;
+use stator_format::{CLUSTER_FORMAT, CLUSTER_FORMAT_MAX};
 use std::{net::SocketAddr, path::PathBuf};
 use values::{account_id, address, host_and_port, origin, region};
 
@@ -240,13 +240,13 @@ pub struct ClusterArgs {
     /// Let the balancer ignore how full this node's disk is, because the other nodes use the same disk
     #[arg(long, env = "STATOR_SHARED_DISK", help_heading = "Cluster")]
     pub shared_disk: bool,
-    /// Use this older cluster format, so that tests can simulate older releases
+    /// Report this cluster format, so that tests can simulate the next release (needs debug assertions)
     #[arg(
         long,
         env = "STATOR_FORMAT",
         hide = true,
         default_value_t = CLUSTER_FORMAT,
-        value_parser = clap::value_parser!(u32).range(..=i64::from(CLUSTER_FORMAT))
+        value_parser = clap::value_parser!(u32).range(i64::from(CLUSTER_FORMAT)..=i64::from(CLUSTER_FORMAT_MAX))
     )]
     pub format: u32,
     /// Exit when the parent process with this PID exits, so that `stator demo` leaves no nodes behind

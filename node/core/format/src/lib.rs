@@ -11,10 +11,22 @@ pub mod versioned;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// The newest cluster format version that this release supports. The number increases by one in each release that adds
-/// a format version to any record type. Features that need the new record version are enabled only once all nodes can
-/// read it.
-pub const CLUSTER_FORMAT: u32 = 12;
+/// The newest cluster format that this release supports. It increases by one in each tagged release that changes a
+/// record. Features that need the changed record are enabled only once all nodes can read it.
+///
+/// Pre-release builds also counted from 1. Their numbers never reach this build, because it refuses their data
+/// directories by the `format` file and their nodes by the gRPC package.
+pub const CLUSTER_FORMAT: u32 = 1;
+
+/// The highest cluster format that a node may report. A build with debug assertions can report the next one, so that
+/// rolling upgrades are tested without a second build.
+pub const CLUSTER_FORMAT_MAX: u32 = if cfg!(debug_assertions) { CLUSTER_FORMAT + 1 } else { CLUSTER_FORMAT };
+
+/// The end of every error message that refuses a data directory or a node of a pre-release build.
+pub const PRE_RELEASE_ADVICE: &str = "Move the tables by backup and restore: run `stator backup create TABLE` with the \
+    older build, start the newer one with an empty data directory, and run `stator archive restore ARCHIVE --table \
+    TABLE` there. ARCHIVE is the old node's --archive, or else the folder `archive` in its data directory. See \
+    docs/operations/configuration.md#move-from-a-pre-release-build";
 
 /// A versioned type that is stored or sent between nodes.
 pub trait Record: Serialize + DeserializeOwned {

@@ -2,6 +2,7 @@
 
 use crate::raft_log::has_segments;
 use rustix::fs::{FlockOperation, flock};
+use stator_format::PRE_RELEASE_ADVICE;
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Read, Write},
@@ -10,10 +11,11 @@ use std::{
 };
 
 /// The newest directory format version that this program can read.
-const FORMAT_VERSION: u32 = 2;
-const PLAIN_FORMAT: u32 = 1;
-/// The format of a directory that may contain encrypted files. Releases without encryption refuse it.
-const ENCRYPTED_FORMAT: u32 = 2;
+const FORMAT_VERSION: u32 = ENCRYPTED_FORMAT;
+/// The oldest format that this program can read. Pre-release builds wrote 1 and 2, and refuse anything higher.
+const PLAIN_FORMAT: u32 = 3;
+/// The format of a directory that may contain encrypted files, so that a lost key file is noticed.
+const ENCRYPTED_FORMAT: u32 = 4;
 /// The file with the data keys of an encrypted directory.
 pub const KEY_FILE: &str = "encryption-keys";
 const FORMAT_PREFIX: &str = "stator data directory, format ";
@@ -33,6 +35,8 @@ pub enum DirectoryError {
          stator that wrote it"
     )]
     Newer { path: String, found: u32 },
+    #[error("{path} was written by a pre-release build, and this stator cannot read it. {PRE_RELEASE_ADVICE}")]
+    PreRelease { path: String },
     #[error("{path} is not empty and is not a stator data directory: specify an empty or new directory with --data")]
     NotOurs { path: String },
     #[error("{path} is a file: specify a directory with --data")]
@@ -65,6 +69,11 @@ impl DataDirectory {
         }
     }
 
+    /// Fails if the directory has a format that this program cannot read. Does not modify the directory.
+    pub fn check_supported(path: &Path) -> Result<(), DirectoryError> {
+        if path.is_dir() { read_format(path).map(drop) } else { Ok(()) }
+    }
+
     /// Locks the directory and checks its format version. Creates the directory if it does not exist.
     pub fn open(path: &Path) -> Result<DataDirectory, DirectoryError> {
         let failed = |action| move |error: io::Error| classify(path, action, &error);
@@ -72,7 +81,8 @@ impl DataDirectory {
             return Err(DirectoryError::File { path: show(path) });
         }
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("create the directory"))?;
-        // Check the format before creating the lock file, so that nothing is added to an unrelated directory.
+        // Locking writes to the lock file, so check first: a refused directory must stay unchanged.
+        DataDirectory::check_supported(path)?;
         if !path.join(LOCK).exists() {
             check_format(path)?;
         }
@@ -168,16 +178,18 @@ fn try_lock(path: &Path, mut file: &File) -> Result<(), DirectoryError> {
 /// Returns whether the directory is new. Fails if it is neither new nor a data directory in a supported format.
 fn check_format(path: &Path) -> Result<bool, DirectoryError> {
     match read_format(path)? {
-        Some(found) if found > FORMAT_VERSION => Err(DirectoryError::Newer { path: show(path), found }),
         Some(_) => Ok(false),
         None => check_new(path).map(|()| true),
     }
 }
 
+/// Returns the directory's format, or `None` if it has no `format` file. Fails if the format is not supported.
 fn read_format(path: &Path) -> Result<Option<u32>, DirectoryError> {
     match fs::read_to_string(path.join("format")) {
         Ok(text) => match text.trim_end().strip_prefix(FORMAT_PREFIX).and_then(|version| version.parse().ok()) {
-            Some(version) => Ok(Some(version)),
+            Some(found) if found < PLAIN_FORMAT => Err(DirectoryError::PreRelease { path: show(path) }),
+            Some(found) if found > FORMAT_VERSION => Err(DirectoryError::Newer { path: show(path), found }),
+            Some(found) => Ok(Some(found)),
             None => Err(DirectoryError::Damaged { path: show(path), reason: "the file `format` is unreadable".into() }),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -224,9 +236,6 @@ pub fn read_key_file(path: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
         return Ok(None);
     }
     let format = read_format(path)?.unwrap_or(PLAIN_FORMAT);
-    if format > FORMAT_VERSION {
-        return Err(DirectoryError::Newer { path: show(path), found: format });
-    }
     match fs::read(path.join(KEY_FILE)) {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(classify(path, "read the data keys", &error)),
@@ -381,14 +390,29 @@ mod tests {
         let path = parent.path().join("data");
         assert_eq!(read_key_file(&path).expect("a missing directory is plain"), None);
         let _open = DataDirectory::open(&path).expect("new");
-        assert_eq!(read_format(&path).expect("readable"), Some(1));
+        assert_eq!(read_format(&path).expect("readable"), Some(PLAIN_FORMAT));
         for content in [b"one", b"two"] {
             save_key_file(&path, content).expect("saved");
             assert_eq!(read_key_file(&path).expect("readable"), Some(content.to_vec()));
         }
-        assert_eq!(read_format(&path).expect("readable"), Some(2));
+        assert_eq!(read_format(&path).expect("readable"), Some(ENCRYPTED_FORMAT));
         fs::remove_file(path.join(KEY_FILE)).expect("remove");
         assert!(matches!(read_key_file(&path), Err(DirectoryError::Damaged { .. })));
+    }
+
+    #[test]
+    fn directory_of_an_unsupported_format_is_refused_and_left_unchanged() {
+        for (format, advice) in [(1, PRE_RELEASE_ADVICE), (2, PRE_RELEASE_ADVICE), (FORMAT_VERSION + 1, "newer")] {
+            let directory = tempfile::tempdir().expect("create a temp directory");
+            let path = directory.path();
+            fs::write(path.join("format"), format!("{FORMAT_PREFIX}{format}\n")).expect("write");
+            assert!(error(path).contains(advice), "{}", error(path));
+            assert_eq!(read_key_file(path).expect_err("refused").to_string(), error(path));
+            assert_eq!(fs::read_dir(path).expect("readable").count(), 1);
+            fs::write(path.join(LOCK), "old").expect("write");
+            assert!(error(path).contains(advice), "{}", error(path));
+            assert_eq!(fs::read_to_string(path.join(LOCK)).expect("readable"), "old");
+        }
     }
 
     #[test]

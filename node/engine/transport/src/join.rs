@@ -10,6 +10,7 @@ use crate::{
 };
 use rustls_pki_types::ServerName;
 use stator_environment::{BoxFuture, Environment};
+use stator_format::PRE_RELEASE_ADVICE;
 use stator_proto::{
     join::{JoinReply, JoinRequest, join_client::JoinClient, join_server},
     region::{LinkRegionReply, LinkRegionRequest},
@@ -141,6 +142,12 @@ fn status_error(address: &str, status: &Status) -> TransportError {
     match status.code() {
         Code::PermissionDenied => TransportError::SecretWrong { address, reason },
         Code::FailedPrecondition => TransportError::JoinRefused { address, reason },
+        // TLS has shown that the peer is a Stator node, and only pre-release builds lack these services.
+        Code::Unimplemented => {
+            let reason =
+                format!("that node runs a pre-release build, which cannot work with this one. {PRE_RELEASE_ADVICE}");
+            TransportError::JoinRefused { address, reason }
+        }
         _ => TransportError::JoinUnreachable { address, reason },
     }
 }

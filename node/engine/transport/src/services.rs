@@ -1,6 +1,7 @@
 //! Dispatches requests to the gRPC services of one listener. There are too few services to need a router.
 
 use crate::{hello::Caller, join::JoinService, link_service::LinkService, regions::RegionRpcService};
+use stator_format::PRE_RELEASE_ADVICE;
 use stator_proto::{join::join_server::JoinServer, link::link_server::LinkServer, region::region_server::RegionServer};
 use std::{
     convert::Infallible,
@@ -13,6 +14,10 @@ use tonic::{
     codegen::{BoxFuture, Service, http},
     server::NamedService,
 };
+
+/// The services that pre-release builds call. Their records have the same version numbers as ours but other encodings,
+/// so they must never be decoded.
+const PRE_RELEASE_SERVICES: [&str; 3] = ["stator.link.v1.Link", "stator.join.v1.Join", "stator.region.v1.Region"];
 
 #[derive(Clone)]
 pub(crate) struct Services {
@@ -35,6 +40,12 @@ impl Service<http::Request<Body>> for Services {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let service = request.uri().path().split('/').nth(1);
+        if service.is_some_and(|service| PRE_RELEASE_SERVICES.contains(&service)) {
+            let reason = format!("a pre-release build cannot work with a newer node. {PRE_RELEASE_ADVICE}");
+            tracing::warn!("a node was refused: {reason}");
+            // Pre-release builds show the message of this code, and do not retry a join.
+            return Box::pin(ready(Ok(Status::failed_precondition(reason).into_http())));
+        }
         let is_for_regions = service == Some(RegionServer::<RegionRpcService>::NAME);
         if let Some(Caller::Region(..)) = request.extensions().get() {
             if is_for_regions {

@@ -4,6 +4,7 @@ mod authentication;
 mod calls;
 mod faults;
 mod joining;
+mod pre_release;
 mod probing;
 mod regions;
 mod renewal;

@@ -74,7 +74,7 @@ async fn unreachable(node: &Node, to: RegionId) -> String {
 }
 
 /// Connects to node `to` with a certificate for node 2 that the given CA has signed.
-async fn connection(to: &Node, authority: &CertificateAuthority) -> Channel {
+pub(super) async fn connection(to: &Node, authority: &CertificateAuthority) -> Channel {
     let config = pinned_client_config(vec![AUTHORITY.fingerprint()], Some(&credentials(authority, 2)))
         .expect("the TLS configuration should be valid");
     let name = ServerName::try_from("node.stator").expect("the DNS name should be valid");
