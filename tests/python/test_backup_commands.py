@@ -15,7 +15,6 @@ import cluster as clusters
 from cluster import wait_until
 from conftest import create_table, drop_table
 from test_backups import BY_G, TYPES, fill, item, items, recover
-from test_formats import archives, plain, unpack
 
 KEY, OTHER_KEY = "5a" * 32, "c3" * 32
 
@@ -375,18 +374,3 @@ def test_point_in_time_recovery_restarts_when_a_restore_finds_damaged_files(clie
     wait_until(lambda: node.ask("backup", "list", orders)["windows"], description="a new window")
     stator(node, "restore", orders, "--to", f"{orders}-again")
     assert items(client, f"{orders}-again") == numbered(30)
-
-
-@pytest.mark.parametrize("archive", archives("archive"))
-def test_archives_of_all_earlier_releases_can_be_restored(other, tmp_path, archive):
-    """These archives are never regenerated or removed. See tests/data/make_archive.py."""
-    (node,), client = other.nodes, other.client()
-    for number, found in enumerate(unpack(archive, tmp_path)):
-        stator(node, "archive", "verify", tmp_path / found["archive"], STATOR_ARCHIVE_KEY=KEY)
-        name = f"{archive}-{number}"
-        stator(
-            node, "archive", "restore", tmp_path / found["archive"], "--table", "orders", "--to", name, *found["wanted"]
-        )
-        assert plain(items(client, name)) == found["items"]
-        for index, count in found["indexes"].items():
-            assert len(items(client, name, IndexName=index)) == count

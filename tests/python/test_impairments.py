@@ -6,7 +6,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from cluster import wait_until
 from host_faults import Disk, set_clock
-from test_formats import TABLE
+from test_upgrade import TABLE
 from test_removing import KEY, form, run
 
 

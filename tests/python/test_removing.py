@@ -8,7 +8,7 @@ import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
 from test_check import checked
-from test_formats import TABLE, Client, all_nodes_by_one_name, end_without_loss, wait_for_progress
+from test_upgrade import TABLE, Client, all_nodes_by_one_name, end_without_loss, wait_for_progress
 from test_three_nodes import voters_everywhere
 
 KEY = {"h": {"S": "kept"}, "r": {"N": "1"}}

@@ -10,7 +10,7 @@ import boto3
 import pytest
 
 import cluster as clusters
-import test_formats as formats
+import test_upgrade as upgrade
 import test_triggers as triggers
 from cluster import wait_until
 from conftest import create_table
@@ -40,7 +40,7 @@ class Writer(threading.Thread):
 
     def __init__(self, cluster, name):
         super().__init__(daemon=True)
-        settings = cluster._settings(0, 11, 20, {}) | {"endpoint_url": f"http://{formats.ALL_NODES}:8000"}
+        settings = cluster._settings(0, 11, 20, {}) | {"endpoint_url": f"http://{upgrade.ALL_NODES}:8000"}
         self.client, self.prefix, self.random = boto3.client("dynamodb", **settings), name, random.Random(name)
         self.acknowledged, self.failure, self.ends = [], None, threading.Event()
         self.items, self.versions, self.expired = {}, defaultdict(list), set()
@@ -153,12 +153,12 @@ def grow_and_shrink(cluster, spares, wait):
 
 def test_loaded_cluster_grows_to_six_nodes_and_shrinks_to_three_without_losing_data(tmp_path, monkeypatch):
     cluster = clusters.started_nodes(tmp_path, 6, "--archive", str(tmp_path / "archive"), *FLAGS)
-    formats.all_nodes_by_one_name(cluster, monkeypatch)
+    upgrade.all_nodes_by_one_name(cluster, monkeypatch)
     all_nodes, cluster.nodes = cluster.nodes, cluster.nodes[:1]
     writers = [Writer(cluster, name) for name in ("a", "b")]
 
     def wait(predicate, description):
-        wait_until(lambda: formats.wait_for_progress(writers) or predicate(), SECONDS_MAX, description)
+        wait_until(lambda: upgrade.wait_for_progress(writers) or predicate(), SECONDS_MAX, description)
 
     try:
         clusters.start(cluster)
