@@ -1,6 +1,7 @@
 """STS GetCallerIdentity and KMS DescribeKey, with boto3, the AWS CLI and plain HTTP."""
 
 import json
+import re
 import subprocess
 import urllib.error
 import urllib.request
@@ -126,13 +127,46 @@ def test_other_sts_actions_are_rejected_by_name(cluster):
     [
         ("ses", "list_identities", {}),
         ("cloudformation", "list_stacks", {}),
+        ("route53", "list_hosted_zones", {}),
+        ("efs", "describe_file_systems", {}),
+        ("appsync", "list_graphql_apis", {}),
+        ("ec2", "describe_vpcs", {}),
+        ("cloudwatch", "list_metrics", {}),
+        ("cloudwatchomni", "list_access_grants", {}),  # Its only protocol is CBOR.
         ("cognito-idp", "list_user_pools", {"MaxResults": 1}),
         ("cognito-idp", "get_user", {"AccessToken": "unsigned"}),
         ("cognito-identity", "get_id", {"IdentityPoolId": "unsigned"}),
     ],
 )
 def test_other_services_are_rejected_by_name(cluster, service, operation, arguments):
-    assert f"does not serve {service}." in refused(getattr(connect(service, cluster), operation), **arguments)[2]
+    client = connect(service, cluster)
+    status, _, message = refused(getattr(client, operation), **arguments)
+    assert status == 400 and f"does not serve {client.meta.service_model.signing_name}." in message
+
+
+def test_cloudformation_error_points_to_terraform_and_to_no_other_endpoint(one_node):
+    message = refused(connect("cloudformation", one_node).list_stacks)[2]
+    assert all(tool in message for tool in ("SAM", "CDK", "Serverless", "Terraform"))
+    assert "endpoint" not in message.lower()
+
+
+@pytest.mark.parametrize(
+    ("service", "operation", "arguments"),
+    [
+        ("ssm", "describe_parameters", {}),
+        ("secretsmanager", "list_secrets", {}),
+        ("cloudwatch", "list_metrics", {}),
+        ("cognito-idp", "list_user_pools", {"MaxResults": 1}),
+        ("cognito-identity", "list_identity_pools", {"MaxResults": 1}),
+        ("kms", "list_keys", {}),
+    ],
+)
+def test_error_of_a_missing_service_names_only_its_own_variable(one_node, service, operation, arguments):
+    client = connect(service, one_node)
+    message = refused(getattr(client, operation), **arguments)[2]
+    suffix = client.meta.service_model.service_id.upper().replace(" ", "_")
+    assert re.findall(r"AWS_ENDPOINT_URL_(\w+)", message) == [suffix]
+    assert "keep AWS_ENDPOINT_URL " in message and "not for deployment tools" in message
 
 
 @pytest.mark.parametrize(

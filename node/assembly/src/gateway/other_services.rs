@@ -1,5 +1,8 @@
 //! Rejects requests for AWS services that Stator does not implement. AWS tools send them here when `AWS_ENDPOINT_URL`
 //! is set, and could not parse an error in DynamoDB's format.
+//!
+//! No message may advise unsetting `AWS_ENDPOINT_URL`, or giving a deployment tool another endpoint: with real
+//! credentials, the tool would then create its resources at AWS.
 
 use http::{HeaderValue, Response, request};
 use serde_json::json;
@@ -13,6 +16,9 @@ use std::borrow::Cow;
 
 const ERROR: &str = "UnknownOperationException";
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
+const CBOR: HeaderValue = HeaderValue::from_static("application/cbor");
+const SMITHY_PROTOCOL: &str = "smithy-protocol";
+const RPC_V2_CBOR: HeaderValue = HeaderValue::from_static("rpc-v2-cbor");
 
 /// Handles the requests that are signed for an AWS service that is not listed in `served`.
 pub(super) struct OtherServices {
@@ -29,8 +35,11 @@ pub(super) struct OtherRequest {
 /// The error format that the service's clients expect.
 enum Protocol {
     Json,
-    /// The AWS Query protocol, used by EC2 and other services with form-encoded requests.
-    Query,
+    /// The Query and REST-XML protocols, whose errors have the same form.
+    Xml,
+    Ec2,
+    /// Smithy RPC v2 CBOR, which newer SDKs use for CloudWatch and others.
+    Cbor,
 }
 
 impl Handler for OtherServices {
@@ -62,23 +71,70 @@ impl Service for OtherServices {
         if self.served.contains(&name) {
             return None;
         }
-        let protocol = if is_form(head) { Protocol::Query } else { Protocol::Json };
+        let protocol = match name {
+            _ if head.headers.get(SMITHY_PROTOCOL).is_some_and(|value| *value == RPC_V2_CBOR) => Protocol::Cbor,
+            "ec2" => Protocol::Ec2,
+            _ if name == "route53" || is_form(head) => Protocol::Xml,
+            _ => Protocol::Json,
+        };
         Some(OtherRequest { name: name.to_owned(), protocol })
     }
 
     fn refuse(request: &OtherRequest, _: &Gateway, _: Error) -> ErrorReply {
-        let text = format!(
-            "Stator does not serve {}. Set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL, so that \
-             requests for other services go to AWS.",
-            request.name
-        );
+        let text =
+            format!("Stator does not serve {}. {} See README.md#what-works", request.name, advice(&request.name));
         let xml = format!("<Error><Code>{ERROR}</Code><Message>{text}</Message></Error>");
         let response = match request.protocol {
             Protocol::Json => reply::typed(400, json!({ "__type": ERROR, "message": text }).to_string(), JSON_1_1),
-            Protocol::Query => reply::typed(400, format!("<ErrorResponse>{xml}</ErrorResponse>"), XML),
+            Protocol::Xml => reply::typed(400, format!("<ErrorResponse>{xml}</ErrorResponse>"), XML),
+            Protocol::Ec2 => reply::typed(400, format!("<Response><Errors>{xml}</Errors></Response>"), XML),
+            Protocol::Cbor => cbor_error(&text),
         };
         (ERROR.into(), response)
     }
+}
+
+/// Says what to do without the service that has this signing name. The text needs no escaping in XML.
+///
+/// Only services that applications call get a variable. Its suffix is the `serviceId` of botocore's model, which
+/// cannot be derived from the signing name.
+fn advice(name: &str) -> String {
+    const REMOVE: &str = "Remove its resources from your deployment.";
+    let suffix = match name {
+        "cloudformation" | "cloudcontrolapi" | "serverlessrepo" => {
+            return "SAM, the CDK and the Serverless Framework cannot deploy to Stator yet. Deploy with Terraform or \
+                    OpenTofu (docs/services/terraform.md)."
+                .to_owned();
+        }
+        "ecr" => return "Deploy functions as zip files instead of container images.".to_owned(),
+        "route53" => return format!("{REMOVE} Create the records in your own DNS."),
+        "cognito-identity" => "COGNITO_IDENTITY",
+        "cognito-idp" => "COGNITO_IDENTITY_PROVIDER",
+        "monitoring" => "CLOUDWATCH",
+        "secretsmanager" => "SECRETS_MANAGER",
+        "ses" => "SES or AWS_ENDPOINT_URL_SESV2",
+        "ssm" => "SSM",
+        _ => return format!("{REMOVE} If your application calls it, give only that client another endpoint."),
+    };
+    format!(
+        "{REMOVE} If your application calls it, keep AWS_ENDPOINT_URL and set AWS_ENDPOINT_URL_{suffix} for the \
+         application only, not for deployment tools."
+    )
+}
+
+fn cbor_error(text: &str) -> Response<ReplyBody> {
+    // The initial bytes of RFC 8949, section 3.
+    const MAP_OF_TWO_PAIRS: u8 = 0xa2;
+    const TEXT_WITH_64_BIT_LENGTH: u8 = 0x7b;
+    let mut body = vec![MAP_OF_TWO_PAIRS];
+    for string in ["__type", ERROR, "message", text] {
+        body.push(TEXT_WITH_64_BIT_LENGTH);
+        body.extend((string.len() as u64).to_be_bytes());
+        body.extend(string.as_bytes());
+    }
+    let mut response = reply::typed(400, body, CBOR);
+    response.headers_mut().insert(SMITHY_PROTOCOL, RPC_V2_CBOR);
+    response
 }
 
 /// Returns the signing name for a request to Cognito, whose sign-in operations are unsigned.

@@ -43,8 +43,9 @@ pub fn operation_of(target: &str) -> Result<Operation, KmsError> {
     Operation::from_target(target).ok_or_else(|| {
         let name = target.strip_prefix(Operation::TARGET_PREFIX).unwrap_or(target);
         let message = format!(
-            "Stator does not support the KMS operation {name:.128}, only DescribeKey for {ALIAS}. To send KMS \
-             requests to AWS, set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL."
+            "Stator does not support the KMS operation {name:.128}, only DescribeKey for {ALIAS}. If your \
+             application calls it, keep AWS_ENDPOINT_URL and set AWS_ENDPOINT_URL_KMS for the application only, not \
+             for deployment tools."
         );
         KmsError(ErrorResponse::new(400, "UnknownOperationException", message))
     })

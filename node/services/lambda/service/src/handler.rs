@@ -142,8 +142,8 @@ impl Service for Lambda {
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
         let path = head.uri.path();
-        // CloudFront's paths also start with a date.
-        let is_lambda = is_lambda_path(path) && signed_service(head) != Some("cloudfront");
+        // The paths of CloudFront, Route 53, EFS and others also start with a date.
+        let is_lambda = is_lambda_path(path) && signed_service(head).is_none_or(|name| name == Self::SIGNING_NAME);
         is_lambda.then(|| route(head.method.as_str(), path, head.uri.query().unwrap_or_default()))
     }
 

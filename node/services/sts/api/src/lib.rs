@@ -17,8 +17,8 @@ pub fn operation_of(query: &str, body: &[u8]) -> Result<Operation, QueryError> {
     let action = parameters.action(Operation::VERSION)?;
     Operation::from_action(action).ok_or_else(|| {
         QueryError::invalid_action(format!(
-            "Stator does not support the STS action {action}. To send STS requests to AWS, set \
-             AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL."
+            "Stator does not support the STS action {action}. For temporary credentials, use AssumeRole: see \
+             docs/services/iam.md"
         ))
     })
 }
