@@ -22,7 +22,10 @@ use stator_aws::{Error, arn::Owner};
 use stator_catalog::{CatalogRefusal, Change, Outcome};
 use stator_cluster::{ChangeError, Deadline, Tables};
 use stator_environment::Environment;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 /// Maximum number of unsigned requests that are executed at the same time.
 const UNSIGNED_REQUESTS_MAX: usize = 128;
@@ -62,6 +65,7 @@ pub struct Gateway {
     pub(crate) waiters: Arc<Budget>,
     pub replies: Arc<ReplyPool>,
     pub slow_readers: Arc<SlowReaders>,
+    pub(crate) has_warned_about_region: AtomicBool,
 }
 
 /// An error that closes the connection without sending a response.
@@ -88,6 +92,7 @@ impl Gateway {
             overdraft: tokio::sync::Mutex::new(()),
             waiters: Budget::new(settings.waiters_max),
             slow_readers: SlowReaders::new(replies.clone(), settings.body_timeout, metrics.slow_readers.clone()),
+            has_warned_about_region: AtomicBool::new(false),
             replies,
             environment,
             tables,

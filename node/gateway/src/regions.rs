@@ -9,13 +9,14 @@ use crate::{
     gateway::Gateway,
     pipeline::Call,
     reply_body::ReplyBody,
-    service::{Handler, Service},
+    service::{Handler, Service, credential},
 };
 use bytes::Bytes;
 use http::{Response, request};
 use stator_aws::Error;
 use stator_catalog::LinkedRegion;
 use stator_environment::BoxFuture;
+use std::sync::atomic::Ordering;
 
 /// Sends client requests to linked regions.
 pub trait Forwarder: Send + Sync + 'static {
@@ -41,8 +42,13 @@ pub(crate) fn destination<'c, S: Service>(
 
 /// Rejects a request for the resources of a region that is or was linked with this one.
 pub(crate) fn check_region<H: Handler>(request: &H::Request, call: &Call<'_>) -> Result<(), Error> {
-    let Some(caller) = call.caller().filter(|_| H::is_regional(request)) else { return Ok(()) };
-    let (catalog, region) = (call.gateway.tables.catalog(), caller.region.as_str());
+    let region = match call.caller() {
+        Some(caller) => Some(caller.region.as_str()),
+        None if call.gateway.authenticator.is_enabled() => None,
+        None => credential(call.head).and_then(|credential| credential.rsplit('/').nth(2)),
+    };
+    let Some(region) = region.filter(|_| H::is_regional(request)) else { return Ok(()) };
+    let catalog = call.gateway.tables.catalog();
     let Some(own) = catalog.identity().map(|identity| identity.region.as_str()).filter(|own| *own != region) else {
         return Ok(());
     };
@@ -51,6 +57,7 @@ pub(crate) fn check_region<H: Handler>(request: &H::Request, call: &Call<'_>) ->
     } else if catalog.regions().was_linked(region) {
         "which is not linked with this one any more"
     } else {
+        call.gateway.warn_about_region(region, own);
         return Ok(());
     };
     Err(Error::validation(format!(
@@ -60,6 +67,17 @@ pub(crate) fn check_region<H: Handler>(request: &H::Request, call: &Call<'_>) ->
 }
 
 impl Gateway {
+    /// Explains, once per process, why a client that is configured for `region` gets ARNs in `own`.
+    fn warn_about_region(&self, region: &str, own: &str) {
+        // Placeholders such as `local`, or the `any_region` of Stator's own commands, ask for no particular region.
+        if region.contains('-') && !self.has_warned_about_region.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "a client uses the region {region:.64}, but this cluster's ARNs and URLs name {own}. Set the client's \
+                 region to {own}, or start with an empty data directory and --region {region:.64}"
+            );
+        }
+    }
+
     /// Serves a request that a linked region has forwarded, as if it had come directly from the client.
     ///
     /// # Errors

@@ -312,8 +312,13 @@ pub fn is_query(head: &request::Parts, signing_name: &str) -> bool {
 /// Returns the service name in the `Authorization` header: lowercase letters, digits and `-`. The signature is not
 /// verified.
 pub fn signed_service(head: &request::Parts) -> Option<&str> {
+    service_of(credential(head)?)
+}
+
+/// Returns the unverified `access key/date/region/service/aws4_request` of the `Authorization` header.
+pub(crate) fn credential(head: &request::Parts) -> Option<&str> {
     let authorization = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    service_of(authorization.split_once("Credential=")?.1.split([',', ' ']).next()?)
+    authorization.split_once("Credential=")?.1.split([',', ' ']).next()
 }
 
 /// Returns the service name in a signature's scope, `access key/date/region/service/aws4_request`.

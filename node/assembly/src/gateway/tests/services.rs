@@ -132,8 +132,25 @@ async fn unsupported_service_gets_an_error_in_its_own_format() {
 }
 
 #[tokio::test]
+async fn requests_for_an_unknown_region_succeed_with_one_warning_that_names_the_flag() {
+    let warnings = Warnings::default();
+    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let mut node = Node::start().await;
+    for region in ["eu-central-1", "any_region", "eu-west-1", "eu-west-1", "ap-south-1"] {
+        let mut request = targeting("DynamoDB_20120810.ListTables", "{}");
+        let scope = format!("AWS4-HMAC-SHA256 Credential=any/20261222/{region}/dynamodb/aws4_request");
+        set(&mut request, "authorization", &scope);
+        assert_eq!(node.client.send(request).await.status, 200);
+    }
+    let hints: Vec<String> = warnings.0.lock().iter().filter(|line| line.contains("--region")).cloned().collect();
+    assert!(matches!(&hints[..], [hint] if hint.contains("--region eu-west-1")), "{hints:#?}");
+}
+
+#[tokio::test]
 async fn server_errors_of_every_service_are_logged_as_warnings() {
     let warnings = Warnings::default();
+    // With a single dispatcher, tracing disables a call site that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(Warnings::default());
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let mut node = Node::start().await;
     node.client.create_table().await;
