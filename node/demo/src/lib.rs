@@ -103,6 +103,7 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
         true => eprintln!("Console: {}", console.url),
         false => output::line(&format!("Console: {}", console.url)),
     }
+    eprintln!("The demo uses only tables. For functions, APIs and workflows, see examples/README.md");
     eprintln!("Starting the nodes");
     let selected = REGIONS.iter().take(arguments.regions.into()).zip(0..);
     let clusters = selected.map(|(&(name, nodes), number)| {
