@@ -108,7 +108,7 @@ def test_service_keeps_its_data_through_crash_reboot_upgrade_and_package_purge(m
     assert (data / "identity").exists() and not (machine.root / "usr/bin/stator").exists()
 
 
-# The size target for a package is 20 MB. The gzip-compressed packages miss it (docs/performance/results.md), so this only
+# The size target for a package is 20 MB. The gzip-compressed packages miss it, so this only
 # checks that they do not grow.
 @pytest.mark.parametrize(
     ("pattern", "megabytes"), [("*.deb", 20), ("*.whl", 25), ("*.tgz", 25), ("*.tar.gz", 25), ("*.oci.tar", 100)]

@@ -6,7 +6,8 @@
 //! or the catalog: it gets code from a [`CodeSource`] and credentials from a [`CredentialIssuer`], writes log lines to
 //! a [`LogSink`], and passes functions' requests for Stator to an [`Endpoint`].
 //!
-//! `docs/operations/sandbox.md` describes how functions are isolated from the machine, and the limits of that isolation.
+//! `docs/operations/sandbox.md` describes how functions are isolated from the machine, and the limits of that
+//! isolation.
 
 mod code;
 mod deployment;

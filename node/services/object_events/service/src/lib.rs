@@ -1,4 +1,5 @@
-//! Object events: S3's bucket notifications for the buckets of `--buckets`. `docs/services/object-events.md` describes them.
+//! Object events: S3's bucket notifications for the buckets of `--buckets`. `docs/services/object-events.md` describes
+//! them.
 //!
 //! Each bucket has an entity, which holds its undelivered events and, if it is polled, its last listing.
 //!

@@ -1,4 +1,5 @@
-//! Amazon SNS: topics that deliver each message to queues, functions and HTTP endpoints. `docs/services/topics.md` is the guide.
+//! Amazon SNS: topics that deliver each message to queues, functions and HTTP endpoints. `docs/services/topics.md` is
+//! the guide.
 //!
 //! A topic is an entity of `stator-messaging`. The node that receives a message evaluates the filter policies, and
 //! stores the message once, with a pushed delivery for each matching subscription (`publisher.rs`). The deliveries of a

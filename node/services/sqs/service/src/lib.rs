@@ -1,4 +1,5 @@
-//! The SQS service. `docs/services/queues.md` is its guide, and `docs/design/messages.md` explains the mechanism below it.
+//! The SQS service. `docs/services/queues.md` is its guide, and `docs/design/messages.md` explains the mechanism below
+//! it.
 //!
 //! A queue's definition is in the catalog, and its messages are the pulled deliveries of one entity. A message moves to
 //! another queue in two steps: it becomes a pushed delivery of its own entity, and the entity's handler then appends it

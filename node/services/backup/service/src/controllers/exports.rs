@@ -1,5 +1,5 @@
-//! Drives table exports to completion (`docs/services/export.md`). Each data file is recorded in the catalog, so at most one is
-//! written again after a crash.
+//! Drives table exports to completion (`docs/services/export.md`). Each data file is recorded in the catalog, so at
+//! most one is written again after a crash.
 //!
 //! Guarantee: an export is COMPLETED only if every upload has succeeded and a bucket listing has confirmed all files.
 
