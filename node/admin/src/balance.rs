@@ -5,6 +5,7 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
+use stator_admin_common::Size;
 use stator_catalog::{Catalog, Member, placement::target, resize::Resizes};
 use stator_cluster::{
     Node,
@@ -30,6 +31,22 @@ pub(super) fn describe(catalog: &Catalog, balancer: Option<&BalancerStatus>) -> 
         changes: [resizes(catalog), moves(catalog, balancer)].concat(),
         hold_until_ms: balancer.and_then(|status| status.hold_until_ms),
     }
+}
+
+/// Names the nodes whose disks are too full to receive replicas. These are not warnings, because no data is at risk.
+pub(super) fn full_disk_notices(balancer: Option<&BalancerStatus>) -> Vec<String> {
+    // With a single node, there is nothing to move.
+    let Some(status) = balancer.filter(|status| status.nodes.len() > 1) else { return Vec::new() };
+    let staying = status.nodes.iter().filter(|(id, node)| node.drain.is_none() && !status.presumed_lost.contains(id));
+    let notices = staying.filter_map(|(id, node)| {
+        let (disk, excess) = (node.disk?, Size(node.disk_excess_bytes()?));
+        let percent = 100.0 - 100.0 * disk.free_bytes as f64 / disk.total_bytes as f64;
+        Some(format!(
+            "the balancer moves no replicas to node {id}, because its disk is {percent:.0} % full: free more than \
+             {excess}, or use --shared-disk if all nodes are on one disk"
+        ))
+    });
+    notices.collect()
 }
 
 fn resizes(catalog: &Catalog) -> Vec<PartitionChange> {
@@ -90,4 +107,34 @@ pub(super) fn encode_metrics(node: &Node, encoder: &mut DescriptorEncoder<'_>) -
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_cluster::balance::DiskSpace;
+    use stator_item::NodeId;
+
+    fn cluster(free_percent: &[Option<u64>]) -> BalancerStatus {
+        let nodes = (1..).zip(free_percent).map(|(id, free)| {
+            let disk = free.map(|free| DiskSpace { free_bytes: free << 30, total_bytes: 100 << 30 });
+            (NodeId(id), NodeStatus { disk, ..NodeStatus::default() })
+        });
+        BalancerStatus { nodes: nodes.collect(), ..BalancerStatus::default() }
+    }
+
+    #[test]
+    fn status_names_only_the_node_whose_disk_is_too_full_for_replicas() {
+        let notices = full_disk_notices(Some(&cluster(&[Some(90), Some(25), None, Some(19)])));
+        let expected = format!("node 4, because its disk is 81 % full: free more than {},", Size(6 << 30));
+        assert!(matches!(&notices[..], [notice] if notice.contains(&expected)), "{notices:?}");
+    }
+
+    #[test]
+    fn status_omits_the_full_disk_of_a_single_or_lost_node() {
+        let lost = BalancerStatus { presumed_lost: [NodeId(2)].into(), ..cluster(&[Some(90), Some(1)]) };
+        for status in [cluster(&[Some(1)]), lost] {
+            assert!(full_disk_notices(Some(&status)).is_empty());
+        }
+    }
 }

@@ -116,7 +116,8 @@ impl Administration {
                 work::warnings(&unfinished),
             ]
             .concat(),
-            notices: [notices(self, &catalog), node_health.notices()].concat(),
+            notices: [notices(self, &catalog), node_health.notices(), balance::full_disk_notices(balancer.as_ref())]
+                .concat(),
             encryption: node_health.encryption().collect(),
             streams: Some(streams.all),
             work: work::encode(&unfinished),

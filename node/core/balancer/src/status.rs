@@ -2,7 +2,7 @@
 
 pub use crate::report::DiskSpace;
 
-use crate::{Settings, view::ClusterView};
+use crate::{Settings, replicas::DISK_TARGET_MAX, view::ClusterView};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{AcceleratorView, Catalog, Member, decommission::is_leaving, placement::target};
 use stator_item::{KeyPart, NodeId, PartitionId, ReplicaId, TableId, Token};
@@ -47,6 +47,15 @@ pub struct NodeStatus {
     pub disk: Option<DiskSpace>,
     /// The progress of the node's removal, if it is leaving.
     pub drain: Option<DrainStatus>,
+}
+
+impl NodeStatus {
+    /// Returns the bytes to free on the node's disk before replicas move to it, or `None` if it has room.
+    pub fn disk_excess_bytes(&self) -> Option<u64> {
+        let disk = self.disk?;
+        let allowed = (DISK_TARGET_MAX * disk.total_bytes as f64) as u64;
+        disk.total_bytes.saturating_sub(disk.free_bytes).checked_sub(allowed).filter(|excess| *excess > 0)
+    }
 }
 
 /// The progress of moving all replicas off a node.
