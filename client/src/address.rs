@@ -28,6 +28,7 @@ impl Address {
         }
     }
 
+    /// Returns `host:port`, without a scheme.
     pub fn as_str(&self) -> &str {
         &self.0
     }

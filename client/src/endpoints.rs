@@ -86,7 +86,7 @@ impl Endpoints {
     }
 
     /// Returns whether the node is listed and considered alive.
-    pub(crate) fn is_alive(&self, address: &Address) -> bool {
+    pub fn is_alive(&self, address: &Address) -> bool {
         self.0.nodes.lock().iter().any(|node| node.is_alive && node.address == *address)
     }
 

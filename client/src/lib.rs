@@ -1,9 +1,9 @@
-//! Stator's client library: node discovery, routing by partition, and the load generator behind `stator bench`. The
-//! crate in `aws-sdk/` sends the requests of the AWS SDK for Rust to the discovered nodes. It is a separate crate
-//! because the server does not need the SDK.
+//! Stator's client library: node discovery and routing by partition. The crate in `aws-sdk/` sends the requests of the
+//! AWS SDK for Rust to the discovered nodes. It is a separate crate because the server does not need the SDK.
+
+#![warn(missing_docs)]
 
 mod address;
-pub mod bench;
 mod discovery;
 mod endpoints;
 mod error;

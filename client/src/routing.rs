@@ -29,6 +29,7 @@ impl Router {
         Router { endpoints, routes: Arc::default() }
     }
 
+    /// Returns the nodes among which this router chooses.
     pub fn endpoints(&self) -> &Endpoints {
         &self.endpoints
     }
@@ -81,6 +82,7 @@ pub struct Attempt<'r> {
 }
 
 impl Attempt<'_> {
+    /// Returns the node to which the request should be sent.
     pub fn address(&self) -> &Address {
         &self.address
     }

@@ -1,4 +1,5 @@
 //! An in-process HTTP server for tests. It replies through a given handler, counts requests, and can be stopped.
+//! The tests of `bench/load_generator` include this file too.
 
 use crate::Address;
 use bytes::Bytes;

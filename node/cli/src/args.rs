@@ -202,7 +202,7 @@ pub enum Command {
     /// Check all data of a stopped node and report any problems
     Check(crate::commands::check::CheckArgs),
     /// Benchmark Stator, or other systems for comparison
-    Bench(Box<stator_client::bench::BenchArgs>),
+    Bench(Box<stator_load_generator::BenchArgs>),
 }
 
 /// Parses the settings from the command line, the environment, and the settings file that either of them names.

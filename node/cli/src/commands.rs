@@ -84,7 +84,7 @@ fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
         Command::Import(arguments) => return run_client(import::run(arguments)),
         Command::Migrate(arguments) => return run_client(migrate::run(*arguments)),
         Command::Check(arguments) => return check::run(&arguments),
-        Command::Bench(arguments) => return Ok(stator_client::bench::run(*arguments)),
+        Command::Bench(arguments) => return Ok(stator_load_generator::run(*arguments)),
     }?;
     Ok(ExitCode::SUCCESS)
 }

@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     // Disable transparent huge pages. Raft groups allocate large queues and use little of them, but each touched huge
     // page costs 2 MiB, which adds up to 80% of the memory of a node with many partitions. If the kernel refuses, the
     // only cost is higher memory use.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    let _ = stator_environment::os::disable_transparent_huge_pages();
     stator_assembly::register_catalog_sections();
     let error = match args::read(std::env::args_os()).and_then(commands::run) {
         Ok(code) => return code,

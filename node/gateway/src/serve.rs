@@ -289,13 +289,10 @@ impl Gateway {
 pub fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     // By default Linux reports a full socket writable only after a third of its send buffer (up to 4 MiB) has drained,
     // so a client that reads steadily would look stalled. See `TCP_NOTSENT_LOWAT` in the kernel's ip-sysctl page.
-    #[cfg(target_os = "linux")]
-    {
-        let unsent_bytes_max = crate::reply_memory::PendingReply::PROGRESS_BYTES as u32;
-        if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(unsent_bytes_max) {
-            // Some sandboxes lack the option, and the connection works without it.
-            tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
-        }
+    let unsent_bytes_max = crate::reply_memory::PendingReply::PROGRESS_BYTES as u32;
+    if let Err(error) = stator_environment::os::limit_unsent_bytes(stream, unsent_bytes_max) {
+        // Some systems lack the option, and the connection works without it.
+        tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
     }
     // Disable Nagle's algorithm. Replies are written in full, so waiting for more data would only delay them.
     stream.set_nodelay(true)
@@ -322,7 +319,6 @@ async fn detect_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

@@ -15,7 +15,7 @@ use crate::{
     settings::encryption::{EncryptionSettings, MasterKeyArgs},
 };
 use master_key::{open_keys, seal_keys};
-use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 use stator_encryption::{
     DataKeys, Encryption, KeyFile,
     master::{MasterError, Source},
@@ -121,11 +121,10 @@ fn unlock_failed(data: &Path, error: &MasterError) -> ServerError {
     ServerError::Encryption(format!("cannot unlock {}, and no file was changed. {error}", data.display()))
 }
 
-/// Keeps keys and plain data out of core dumps. The limit alone is not enough, because the kernel ignores it when it
-/// pipes dumps to a program. Other processes of the same user also lose access to this one's memory and environment.
+/// Keeps keys and plain data out of core dumps.
 fn disable_core_dumps() -> Result<(), ServerError> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
-        .and_then(|()| set_dumpable_behavior(DumpableBehavior::NotDumpable))
         .map_err(io::Error::from)
+        .and_then(|()| stator_environment::os::disable_piped_core_dumps())
         .map_err(ServerError::io("cannot disable core dumps"))
 }

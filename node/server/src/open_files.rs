@@ -1,6 +1,7 @@
 //! Raises the open file limit and divides it so that connections leave enough file descriptors for storage.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use stator_environment::os;
 use stator_transport::UNAUTHENTICATED_PEERS_MAX;
 
 /// Maximum number of file descriptors reserved for log segments, peer connections and functions combined.
@@ -20,8 +21,9 @@ impl OpenFiles {
     /// programs but allow far more.
     pub fn raise_limit(tables_max: usize) -> OpenFiles {
         let found = getrlimit(Resource::Nofile);
-        let raised = setrlimit(Resource::Nofile, Rlimit { current: found.maximum, maximum: found.maximum });
-        let limit = if raised.is_ok() { found.maximum } else { found.current };
+        let highest = found.maximum.or(os::OPEN_FILES_MAX);
+        let raised = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum: found.maximum });
+        let limit = if raised.is_ok() { highest } else { found.current };
         let all = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         OpenFiles::divide(all, tables_max)
     }

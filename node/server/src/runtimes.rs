@@ -1,7 +1,7 @@
 //! Keeps public requests off the database's threads. See "Isolation from the database" in `docs/design/http-apis.md`.
 
-use rustix::process::{getpriority_process, setpriority_process};
-use stator_environment::{BoxFuture, Environment, Task, Tasks};
+use rustix::process::getpriority_process;
+use stator_environment::{BoxFuture, Environment, Task, Tasks, os};
 use std::{cell::Cell, io, sync::Arc, time::Duration};
 use tokio::{
     net::TcpListener,
@@ -61,8 +61,7 @@ impl PublicRuntime {
             .thread_name("stator-web")
             .on_thread_start(move || {
                 IS_PUBLIC_THREAD.set(true);
-                // On Linux, this affects only the calling thread.
-                if let Err(error) = setpriority_process(None, nice) {
+                if let Err(error) = os::set_thread_nice(nice) {
                     tracing::warn!(%error, "cannot lower the priority of public requests; they may slow down tables");
                 }
             })

@@ -375,10 +375,8 @@ pub fn data_directory(named: Option<PathBuf>) -> Result<PathBuf, ServerError> {
 /// Returns half of the memory available to this process: the machine's RAM or the container's limit, whichever is
 /// lower.
 pub fn memory_default() -> Size {
-    let machine = rustix::system::sysinfo();
-    let machine = (machine.totalram as u64).saturating_mul(u64::from(machine.mem_unit));
-    let container = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
-    let container = container.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
+    let machine = stator_environment::os::machine_memory_bytes();
+    let container = stator_environment::os::container_memory_bytes().unwrap_or(u64::MAX);
     Size(machine.min(container) / 2)
 }
 

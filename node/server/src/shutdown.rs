@@ -1,11 +1,12 @@
 //! Events that stop a node: signals, removal from the cluster, and fatal errors.
 
 use crate::error::ServerError;
-use rustix::process;
+use rustix::process::{Pid, getppid};
 use stator_catalog::{Catalog, NodeState, decommission::is_leaving};
 use stator_cluster::{Deadline, Node};
+use stator_environment::os;
 use stator_transport::TonicNetwork;
-use std::{fs, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
@@ -26,7 +27,8 @@ impl Signals {
         Ok(Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            hangup: should_handle_hangup().then(|| listen(SignalKind::hangup())).transpose()?,
+            // Under `nohup` the process should outlive its terminal, and a handler would defeat that.
+            hangup: (!os::is_hangup_ignored()).then(|| listen(SignalKind::hangup())).transpose()?,
         })
     }
 
@@ -63,22 +65,11 @@ impl Signals {
     }
 }
 
-/// Returns whether to install a SIGHUP handler. If SIGHUP is ignored (as under `nohup`), the process should outlive its
-/// terminal, and a handler would defeat that.
-fn should_handle_hangup() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());
-    // The lowest bit is signal 1, SIGHUP.
-    ignored.is_some_and(|signals| signals & 1 == 0)
-}
-
-/// Asks the kernel to kill this process when its parent exits for any reason.
+/// Makes this process die when its parent exits for any reason.
 pub fn end_with_parent(parent: i32) -> Result<(), ServerError> {
-    let result = process::set_parent_process_death_signal(Some(process::Signal::KILL));
-    result.map_err(|error| ServerError::io("cannot set the parent-death signal")(error.into()))?;
-    // The parent may have exited before the parent-death signal was set.
-    match process::getppid() == process::Pid::from_raw(parent.max(0)) {
+    os::kill_on_parent_exit().map_err(ServerError::io("cannot watch the parent process"))?;
+    // The parent may have exited before that.
+    match getppid() == Pid::from_raw(parent.max(0)) {
         true => Ok(()),
         false => Err(ServerError::Stopped(format!("process {parent} is not the parent of this process"))),
     }

@@ -15,7 +15,7 @@ pub trait Clock: Send + Sync + 'static {
     }
 
     /// Returns the monotonic time since a fixed point before this process started. It includes time during which the
-    /// machine was suspended (`CLOCK_BOOTTIME`), so that leases also expire during a suspension.
+    /// machine was suspended, so that leases also expire during a suspension.
     fn elapsed(&self) -> Duration;
 
     /// Converts a duration on this clock to the duration that a tokio timer must wait. The two differ only in the
@@ -35,7 +35,7 @@ impl Clock for SystemClock {
     }
 
     fn elapsed(&self) -> Duration {
-        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let now = rustix::time::clock_gettime(crate::os::CLOCK_WITH_SUSPENSION);
         Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
     }
 }

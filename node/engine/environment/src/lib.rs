@@ -13,6 +13,7 @@ pub mod in_flight;
 pub mod metrics;
 pub mod network;
 pub mod objects;
+pub mod os;
 pub mod random;
 pub mod regions;
 pub mod tasks;

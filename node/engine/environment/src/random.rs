@@ -26,14 +26,7 @@ pub struct SystemRandom;
 
 impl Random for SystemRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty()) {
-                Ok(count) => filled += count,
-                Err(rustix::io::Errno::INTR) => {}
-                // `getrandom` is documented to fail only for a bad address or an unknown flag. Neither can happen here.
-                Err(error) => panic!("failed to get random bytes from the operating system: {error}"),
-            }
-        }
+        // This fails only on a system without a generator, where no secret could be created safely.
+        getrandom::fill(bytes).expect("the operating system should provide random bytes");
     }
 }

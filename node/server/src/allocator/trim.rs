@@ -2,7 +2,7 @@
 
 use crate::memory::MemoryBudget;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use rustix::time::{ClockId, clock_gettime};
+use stator_environment::os::{cpu_time, resident_bytes};
 use std::{
     sync::atomic::AtomicU64,
     time::{Duration, Instant},
@@ -85,17 +85,6 @@ pub fn trim_periodically(budget: &MemoryBudget, registry: &mut Registry) -> impl
     }
 }
 
-/// Returns the process's resident anonymous memory, or `None` without `/proc`.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let value = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    value.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1_024)
-}
-
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
-}
-
 fn trim() {
     // SAFETY: this is the signature in `mimalloc.h`. The function is thread-safe.
     #[allow(unsafe_code)]
@@ -158,11 +147,5 @@ mod tests {
             pause = if has_trimmed { PAUSE_MAX } else { CHECK_INTERVAL };
         }
         assert_eq!(trims, 1);
-    }
-
-    #[test]
-    fn resident_size_includes_a_buffer_that_was_written() {
-        let buffer = std::hint::black_box(vec![1_u8; 32 << 20]);
-        assert!(resident_bytes().unwrap() >= buffer.len() as u64);
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     settings::{Durability, Settings, free_and_reserve_bytes},
 };
 use stator_encryption::{Encryption, FileCipher, KeyId};
-use stator_environment::DiskError;
+use stator_environment::{DiskError, Random, SystemRandom};
 use stator_item::ReplicaId;
 use std::{
     fs::File,
@@ -87,7 +87,7 @@ impl Writer {
         let RecoveredLog { index, last_header, next_batch, .. } = recovered;
         let salt = match last_header {
             Some(header) => header.salt,
-            None => random_salt()?,
+            None => SystemRandom.next_u64() as u32,
         };
         let header = SegmentHeader {
             number: last_header.map_or(0, |header| header.number) + 1,
@@ -374,11 +374,4 @@ fn drop_empty(shared: &Shared, file_worker: &FileWorker, active: u32) {
     for (_, segment) in state.index.segments.extract_if(.., is_empty) {
         file_worker.remove(segment);
     }
-}
-
-fn random_salt() -> Result<u32, DiskError> {
-    let mut salt = [0; 4];
-    rustix::rand::getrandom(&mut salt, rustix::rand::GetRandomFlags::empty())
-        .map_err(|error| io_error("generate the Raft log's random salt", &error.into()))?;
-    Ok(u32::from_le_bytes(salt))
 }

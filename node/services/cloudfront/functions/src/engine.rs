@@ -138,7 +138,7 @@ impl Supervisor {
         {
             return Ok(self.child.insert(child));
         }
-        let mut command = Command::from(stator_child_process::command(WORKER_ARGUMENT));
+        let mut command = Command::from(stator_child_process::command(WORKER_ARGUMENT)?);
         let child = command.kill_on_drop(true).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         self.metrics.process_starts.inc();
         Ok(self.child.insert(child))

@@ -6,7 +6,7 @@ use crate::{
     log::InstanceLog,
     pool::Lease,
     report::{self, Fault, Report},
-    sandbox::cgroup::Group,
+    sandbox::{cgroup::Group, launch::first_process_kib},
 };
 use stator_environment::Environment;
 use std::{
@@ -221,19 +221,4 @@ impl MemoryUsage {
     fn was_exceeded(&self) -> bool {
         self.refused.load(Ordering::Relaxed) || self.group.as_ref().is_some_and(Group::out_of_memory)
     }
-}
-
-/// Descends from the sandbox helper through each process's first child, and returns the peak resident memory of the
-/// last process in KiB.
-fn first_process_kib(helper: u32) -> Option<u64> {
-    let mut process = helper;
-    while let Some(child) = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"))
-        .ok()
-        .and_then(|children| children.split_whitespace().next()?.parse().ok())
-    {
-        process = child;
-    }
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    line.split_whitespace().next()?.parse().ok()
 }

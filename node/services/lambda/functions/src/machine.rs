@@ -7,8 +7,8 @@ use crate::{
     deployment::RunError,
     sandbox::{
         cgroup::Cgroups,
-        launch::{self, ProbeResult},
-        plan::{Layers, Limits, Plan, system_paths},
+        launch,
+        plan::{Layers, Limits, Plan, ProbeResult, system_paths},
     },
 };
 use sha2::{Digest, Sha256};

@@ -5,14 +5,13 @@ use crate::{
     RunnerSettings,
     machine::{MEMORY_FOLDER, USER_FOLDER, create_private_folder, folder_name},
 };
-use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
+use rustix::fs::{Access, access};
+use stator_environment::os;
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
-/// The file system type of a tmpfs, from statfs(2).
-const TMPFS_MAGIC: i64 = 0x0102_1994;
 /// The most memory that the code of idle functions may take, in bytes.
 const IDLE_BYTES_MAX: u64 = 256 << 20;
 
@@ -25,10 +24,7 @@ impl MemoryFolder {
     /// # Errors
     /// Fails unless `tmpfs` is a folder on a tmpfs to which this process may write.
     pub fn check(tmpfs: &Path) -> io::Result<()> {
-        if statfs(tmpfs)?.f_type != TMPFS_MAGIC || !tmpfs.is_dir() {
-            return Err(io::Error::other("it is not a folder on a tmpfs"));
-        }
-        Ok(access(tmpfs, Access::WRITE_OK | Access::EXEC_OK)?)
+        writable_tmpfs(tmpfs).map(drop)
     }
 
     /// Creates a folder in `tmpfs`, makes `settings` use it, and deletes the code that earlier processes left on disk.
@@ -36,9 +32,8 @@ impl MemoryFolder {
     /// # Errors
     /// Fails if `tmpfs` is not on a tmpfs, or if a folder cannot be created or deleted.
     pub fn create(tmpfs: &Path, settings: &mut RunnerSettings) -> io::Result<MemoryFolder> {
-        MemoryFolder::check(tmpfs)?;
-        let mount = statvfs(tmpfs)?;
-        if mount.f_flag.contains(StatVfsMountFlags::NOEXEC) {
+        let mount = writable_tmpfs(tmpfs)?;
+        if mount.is_noexec {
             tracing::warn!(
                 folder = %tmpfs.display(),
                 "functions with a custom runtime or native libraries will fail, because --functions-tmpfs is mounted \
@@ -58,7 +53,7 @@ impl MemoryFolder {
         create_private_folder(&folders[0])?;
         settings.folder.clone_from(&folders[0]);
         // Leave most of a small tmpfs for the code that is in use. A tmpfs without a limit reports a size of 0.
-        let bytes = mount.f_blocks.saturating_mul(mount.f_frsize);
+        let bytes = mount.bytes;
         settings.code_cache_bytes = if bytes == 0 { IDLE_BYTES_MAX } else { IDLE_BYTES_MAX.min(bytes / 4) };
         Ok(MemoryFolder(folders))
     }
@@ -68,6 +63,13 @@ impl Drop for MemoryFolder {
     fn drop(&mut self) {
         remove(&self.0);
     }
+}
+
+fn writable_tmpfs(folder: &Path) -> io::Result<os::Tmpfs> {
+    let mount = os::tmpfs(folder)?.filter(|_| folder.is_dir());
+    let mount = mount.ok_or_else(|| io::Error::other("it is not a folder on a tmpfs"))?;
+    access(folder, Access::WRITE_OK | Access::EXEC_OK)?;
+    Ok(mount)
 }
 
 /// Ignores errors, because the folders need not exist.

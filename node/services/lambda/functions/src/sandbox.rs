@@ -5,17 +5,33 @@
 //! safe after forking a multi-threaded server. The helper receives its `Plan` over a control socket on its standard
 //! input. When the server dies, that socket closes, and the helper exits together with all of the function's processes.
 
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only the helper uses all of the plan"))]
+
 pub(crate) mod cgroup;
-pub(crate) mod control;
-mod helper;
-mod landlock;
+#[cfg_attr(not(target_os = "linux"), path = "sandbox/unsupported.rs")]
 pub(crate) mod launch;
-mod limits;
-mod mounts;
-mod namespaces;
-mod network;
 pub(crate) mod plan;
+
+#[cfg(target_os = "linux")]
+mod control;
+#[cfg(target_os = "linux")]
+mod helper;
+#[cfg(target_os = "linux")]
+mod landlock;
+#[cfg(target_os = "linux")]
+mod limits;
+#[cfg(target_os = "linux")]
+mod mounts;
+#[cfg(target_os = "linux")]
+mod namespaces;
+#[cfg(target_os = "linux")]
+mod network;
+#[cfg(target_os = "linux")]
 mod privileges;
+#[cfg(target_os = "linux")]
 mod seccomp;
 
+#[cfg(target_os = "linux")]
 pub use helper::entry;
+#[cfg(not(target_os = "linux"))]
+pub use launch::entry;

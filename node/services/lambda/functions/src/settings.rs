@@ -1,5 +1,6 @@
 //! Operator settings for the function runner.
 
+use stator_environment::os;
 use std::{path::PathBuf, time::Duration};
 
 /// Determines whether functions may run in an incomplete sandbox.
@@ -66,14 +67,14 @@ impl RunnerSettings {
             folder: data.join("functions"),
             data,
             secrets: Vec::new(),
-            helper: PathBuf::from("/proc/self/exe"),
+            helper: os::own_executable(),
             sandbox: SandboxMode::BestEffort,
             namespaces: true,
             python: None,
             node: None,
             region: "us-east-1".to_owned(),
             instances_max: 64,
-            memory_max_mb: machine_memory_mb() / 4,
+            memory_max_mb: (os::machine_memory_bytes() >> 20) / 4,
             queued_max: 256,
             queued_bytes_max: 32 << 20,
             processes_max: 1024,
@@ -85,14 +86,4 @@ impl RunnerSettings {
             cgroup: None,
         }
     }
-}
-
-/// Returns the machine's memory in MiB, or 4 GiB if it cannot be determined.
-fn machine_memory_mb() -> u64 {
-    let total = || {
-        let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-        let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-        line.split_whitespace().nth(1)?.parse::<u64>().ok()
-    };
-    total().map_or(4096, |kib| kib / 1024)
 }

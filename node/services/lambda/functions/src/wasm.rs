@@ -23,8 +23,8 @@ const NICE: i32 = 5;
 /// Starts a low-priority thread that runs or compiles a WebAssembly module.
 fn start_thread(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let work = move || {
-        // On Linux, the priority is per thread. If setting it fails, the module still runs.
-        let _ = rustix::process::setpriority_process(None, NICE);
+        // If this fails, the module still runs.
+        let _ = stator_environment::os::set_thread_nice(NICE);
         work();
     };
     thread::Builder::new().name("function".to_owned()).stack_size(2 * STACK_BYTES).spawn(work).map(drop)

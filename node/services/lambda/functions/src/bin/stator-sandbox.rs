@@ -1,5 +1,4 @@
-//! A standalone sandbox helper for this crate's tests and benchmarks. The `stator` binary contains the same entry
-//! point.
+//! A standalone sandbox helper for this crate's tests. The `stator` binary contains the same entry point.
 
 use std::process::ExitCode;
 

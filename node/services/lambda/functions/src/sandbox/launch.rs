@@ -4,7 +4,7 @@
 use super::{
     cgroup::Group,
     control,
-    plan::{HELPER_ARGUMENT, HelperMessage, Layers, Plan},
+    plan::{HELPER_ARGUMENT, HelperMessage, Plan, ProbeResult},
 };
 use crate::deployment::RunError;
 use rustix::fd::OwnedFd;
@@ -129,13 +129,19 @@ impl RunningSandbox {
     }
 }
 
-/// The result of testing which isolation features (namespaces, Landlock, seccomp) this machine supports.
-pub(crate) struct ProbeResult {
-    pub layers: Layers,
-    /// The errors that made isolation features, such as namespaces, unavailable.
-    pub reasons: Vec<String>,
-    /// Whether functions can run with the isolation features that were found to work.
-    pub is_usable: bool,
+/// Descends from the sandbox helper through each process's first child, and returns the peak resident memory of the
+/// last process in KiB.
+pub(crate) fn first_process_kib(helper: u32) -> Option<u64> {
+    let mut process = helper;
+    while let Some(child) = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"))
+        .ok()
+        .and_then(|children| children.split_whitespace().next()?.parse().ok())
+    {
+        process = child;
+    }
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Finds the isolation features (namespaces, Landlock, seccomp) that work on this machine. Starts with those enabled in

@@ -81,6 +81,15 @@ impl Layers {
     }
 }
 
+/// The result of testing which isolation features (namespaces, Landlock, seccomp) this machine supports.
+pub(crate) struct ProbeResult {
+    pub layers: Layers,
+    /// The errors that made isolation features, such as namespaces, unavailable.
+    pub reasons: Vec<String>,
+    /// Whether functions can run with the isolation features that were found to work.
+    pub is_usable: bool,
+}
+
 /// A host file or folder that the function may read, and its path inside the sandbox.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Bind {

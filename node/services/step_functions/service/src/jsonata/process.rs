@@ -50,7 +50,7 @@ impl Process {
             let (socket, remote) = UnixStream::pair()?;
             socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
             socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
-            let mut command = stator_child_process::command(WORKER_ARGUMENT);
+            let mut command = stator_child_process::command(WORKER_ARGUMENT)?;
             // By default mimalloc reserves 1 GiB at the start, which the limit on growth would not count.
             command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
             let child = command.stdin(OwnedFd::from(remote.try_clone()?)).stdout(OwnedFd::from(remote)).spawn()?;

@@ -6,7 +6,8 @@ use super::{
     worker::{Failure, now_ms},
     workload::Call,
 };
-use crate::{Error, ROUTE_HEADER, Router};
+use crate::Error;
+use stator_client::{ROUTE_HEADER, Router};
 
 /// One worker's connections, at most one to each node. Only one of them has a request in flight.
 pub struct RoutedConnections {

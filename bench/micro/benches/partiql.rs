@@ -1,6 +1,6 @@
 //! Measures the time, in nanoseconds, to parse and plan a PartiQL statement.
 //!
-//! `cargo bench -p stator-partiql [-- NAME [TIMES]]`.
+//! `cargo bench -p stator-microbenchmarks --bench partiql [-- NAME [TIMES]]`.
 
 use stator_item::{KeyType, Number, Value};
 use stator_partiql::{KeyNames, KeySchema, Statement, extract_key};

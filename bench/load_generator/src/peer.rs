@@ -9,8 +9,9 @@ use super::{
     signed::SignedRequests,
     workload::{Table, Workload},
 };
-use crate::{Address, Endpoints, Error, REFRESH_INTERVAL, Router};
+use crate::Error;
 use fastrand::Rng;
+use stator_client::{Address, Endpoints, REFRESH_INTERVAL, Router};
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::AtomicU64},

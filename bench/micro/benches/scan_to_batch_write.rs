@@ -1,4 +1,4 @@
-//! The baseline of `tests/python/migrated_items.py`: a parallel Scan piped into BatchWriteItem, on all cores, with no
+//! The baseline of `bench/scripts/migrated_items.py`: a parallel Scan piped into BatchWriteItem, on all cores, with no
 //! budget, checkpoint or stream. Items are not decoded.
 //!
 //! Usage: `scan_to_batch_write SOURCE_URL TARGET_URL TABLE`. Both tables must exist and accept any credentials.
@@ -68,7 +68,7 @@ async fn write(target: &HttpsClient, mut batch: Bytes) {
 
 #[tokio::main]
 async fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let [source, target, table] = &arguments[..] else { panic!("usage: SOURCE_URL TARGET_URL TABLE") };
     let write_permits = Arc::new(Semaphore::new(CONCURRENT_WRITES));
     let pipe = Arc::new(Pipe { source: client(source), target: client(target), table: json!(table), write_permits });

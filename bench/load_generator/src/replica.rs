@@ -8,8 +8,9 @@ use super::{
     worker::{Caller, Failure, RETRY_DELAY},
     workload::{Call, Presence, ReadConsistency, Table},
 };
-use crate::{Address, Endpoints, Error};
+use crate::Error;
 use serde_json::{Value, json};
+use stator_client::{Address, Endpoints};
 use std::{
     sync::Arc,
     time::{Duration, Instant},

@@ -8,7 +8,7 @@
 mod args;
 mod calibration;
 mod connection;
-mod cpu;
+mod error;
 mod etcd;
 mod load;
 mod pace;
@@ -23,11 +23,19 @@ mod streams;
 mod tables;
 mod tally;
 #[cfg(test)]
+#[path = "../../../client/src/test_server.rs"]
+mod test_server;
+#[cfg(test)]
 mod tests;
 mod worker;
 mod workload;
 mod zipf;
 
 pub use args::BenchArgs;
+pub use error::Error;
 pub use run::run;
 pub use workload::Workload;
+
+// The test server imports it from the root of the crate.
+#[cfg(test)]
+use stator_client::Address;

@@ -3,12 +3,13 @@
 mod grpc;
 mod http1;
 
-use crate::{Address, Error};
+use crate::Error;
 use bytes::Bytes;
 use grpc::Grpc;
 use http::Request;
 use http_body_util::Full;
 use http1::Http1;
+use stator_client::Address;
 use std::time::Duration;
 use tokio::{net::TcpStream, time::timeout};
 

@@ -5,7 +5,7 @@
 //! generator's CPU time, which is then unavailable to a server on the same machine.
 
 use super::{REFUSAL_BYTES_MAX, Reply};
-use crate::ROUTE_HEADER;
+use stator_client::ROUTE_HEADER;
 use std::io::{self, ErrorKind};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

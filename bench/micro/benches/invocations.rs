@@ -1,4 +1,4 @@
-//! Benchmarks invocations: `cargo run --release -p stator-functions --features wasm --example measure [COUNT]`.
+//! Benchmarks invocations: `cargo bench -p stator-microbenchmarks --bench invocations --features wasm [-- COUNT]`.
 //!
 //! Measures the latency of `Runner::invoke` for handlers that return immediately, and the phases of a cold start. To
 //! include AWS's runtime client, set `STATOR_AWSLAMBDARIC_PYTHON` to a Python that has awslambdaric. This program also
@@ -34,7 +34,10 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     if let Ok(api) = std::env::var("AWS_LAMBDA_RUNTIME_API") {
         return runtime(&api);
     }
-    let warm = std::env::args().nth(1).map_or(Ok(WARM_INVOCATIONS), |count| count.parse())?;
+    let warm = std::env::args()
+        .skip(1)
+        .find(|argument| argument != "--bench")
+        .map_or(Ok(WARM_INVOCATIONS), |count| count.parse())?;
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(measure(warm))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -6,9 +6,10 @@ use super::{
     signed::SignedRequests,
     workload::{BATCH_ITEMS, Call, NEAREST, Presence, ReadConsistency, TRANSACTION_ITEMS, Table},
 };
-use crate::{Address, Error};
+use crate::Error;
 use fastrand::Rng;
 use stator_aws::sigv4::Signer;
+use stator_client::Address;
 use std::{fmt::Write, ops::RangeInclusive, sync::Arc};
 
 /// Length of `{"UnprocessedItems":{}}` plus a margin. A longer BatchWriteItem reply lists unprocessed items.

@@ -9,8 +9,9 @@ use super::{
     worker::now_ms,
     workload::Table,
 };
-use crate::{Address, Error};
+use crate::Error;
 use serde_json::{Value, json};
+use stator_client::Address;
 use std::time::{Duration, Instant};
 
 /// Time to wait for a table to be created or deleted.

@@ -1,7 +1,8 @@
 //! Measures the cost of parsing requests and rendering replies, in nanoseconds per operation.
 //!
-//! Run `cargo bench -p stator-dynamodb-api [-- NAME [ITERATIONS]]`. To measure independently of other load on the
-//! machine, run one benchmark under an instruction counter with two values of `ITERATIONS` and subtract the counts.
+//! Run `cargo bench -p stator-microbenchmarks --bench requests [-- NAME [ITERATIONS]]`.
+//! To measure independently of other load on the machine, run one benchmark under an instruction counter with two
+//! values of `ITERATIONS` and subtract the counts.
 
 use bytes::Bytes;
 use stator_aws::sigv4::{

@@ -1,10 +1,10 @@
 //! Measures the time and the bytes that one change of the catalog costs each node, in a cluster of 100 nodes.
 //!
-//! Run it with `cargo bench -p stator-catalog-sync`. Every change is sent in its own message, which is the worst case.
+//! Run it with `cargo bench -p stator-microbenchmarks --bench catalog_changes`.
+//! Every change is sent in its own message, which is the worst case.
 
 use stator_catalog::{
-    Catalog, Change, ChangeId, MembershipProposal, NodeInfo, Role, SCALE_OUT_FORMAT, Stamp, changed_partitions,
-    encode_change, testing,
+    Catalog, Change, ChangeId, MembershipProposal, Role, Stamp, changed_partitions, encode_change, testing,
 };
 use stator_catalog_sync::{ChangeRing, Changes, Snapshot, Version};
 use stator_format::{decode, encode};
@@ -27,9 +27,8 @@ fn main() {
 
 fn build(tables: u64, partitions_each: u64) -> Catalog {
     let mut catalog = testing::cluster(1);
-    let node = |number| NodeInfo { format: SCALE_OUT_FORMAT, ..testing::node(number, 2) };
+    let node = |number| testing::node(number, 2);
     let mut step = |change| catalog.step(change, &AT).expect("the change is valid");
-    step(Change::UpdateNode { id: NodeId(1), node: node(1) });
     for number in 2..=NODES {
         step(Change::AddNode { node: node(number), token: None });
     }

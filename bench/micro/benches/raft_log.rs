@@ -1,6 +1,6 @@
 //! Benchmarks the Raft log with 1, 16 and 256 concurrent appenders. Each waits until its entry is durable.
 //!
-//!     cargo run --release -p stator-storage --example log_bench -- DIRECTORY [SECONDS]
+//!     cargo bench -p stator-microbenchmarks --bench raft_log -- DIRECTORY [SECONDS]
 
 use bytes::Bytes;
 use stator_environment::RaftLog;
@@ -16,8 +16,8 @@ use std::{
 const ENTRY_BYTES: usize = 512;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let directory = PathBuf::from(arguments.next().ok_or("usage: log_bench DIRECTORY [SECONDS]")?);
+    let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
+    let directory = PathBuf::from(arguments.next().ok_or("usage: raft_log DIRECTORY [SECONDS]")?);
     let seconds = arguments.next().map_or(Ok(3), |seconds| seconds.parse())?;
     for appenders in [1, 16, 256] {
         let directory = directory.join(format!("log-{appenders}"));

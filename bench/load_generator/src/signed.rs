@@ -1,8 +1,8 @@
 //! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
 
 use super::request::Identity;
-use crate::Address;
 use stator_aws::sigv4::{SignedRequest, Signer};
+use stator_client::Address;
 use std::io::Write;
 
 const CONTENT: &str = "application/x-amz-json-1.0";

@@ -2,7 +2,7 @@
 
 use super::{
     args::BenchArgs,
-    calibration, cpu,
+    calibration,
     load::load,
     pace::{Pacer, Schedule},
     peer::Peer,
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::Error;
 use parking_lot::Mutex;
+use stator_environment::os;
 use std::{
     fs::File,
     io::{BufWriter, IsTerminal, Write, stderr, stdout},
@@ -199,8 +200,12 @@ fn append(path: &Path, each: &[(u64, u64)], work: &MeasurementContext) -> std::i
 }
 
 fn cpu_used(peer: &Peer) -> Result<CpuUsed, Error> {
-    let server_us = if peer.pids.is_empty() { None } else { Some(cpu::used_us(&peer.pids)?) };
-    Ok(CpuUsed { server_us, generator_us: cpu::own_us()?, stolen_us: cpu::stolen_us()? })
+    let of_process =
+        |pid: &u32| os::cpu_time_of(*pid).map_err(Error::io(format!("read the CPU time of process {pid}")));
+    let server: Duration = peer.pids.iter().map(of_process).sum::<Result<_, _>>()?;
+    let stolen = os::steal_time().map_err(Error::io("read the CPU steal time"))?;
+    let [server_us, generator_us, stolen_us] = [server, os::cpu_time(), stolen].map(|time| time.as_micros() as u64);
+    Ok(CpuUsed { server_us: (!peer.pids.is_empty()).then_some(server_us), generator_us, stolen_us })
 }
 
 /// Starts one load generator thread, with its own runtime and its share of the connections.

@@ -9,7 +9,7 @@ use super::{
     request::{Payloads, PreparedRequest},
     workload::{COLLECTION_ITEMS, Call, Presence, ReadConsistency, TRANSACTION_ITEMS},
 };
-use crate::{Address, Error};
+use crate::Error;
 use bytes::{BufMut, BytesMut};
 use fastrand::Rng;
 use http::{
@@ -17,6 +17,7 @@ use http::{
     header::{CONTENT_TYPE, TE},
 };
 use http_body_util::Full;
+use stator_client::Address;
 
 const PREFIX: &str = "stator-bench/";
 /// The first key that sorts after all keys starting with `PREFIX`.
@@ -120,13 +121,13 @@ fn grpc(method: &str, message: &[u8], address: &Address) -> Result<EncodedReques
         .header(TE, HeaderValue::from_static("trailers"))
         .body(Full::new(body.freeze()))
         .map(|request| EncodedRequest::Grpc(Box::new(request)))
-        .map_err(|_| Error::Address { text: address.to_string(), reason: "it is not valid in a URL" })
+        .map_err(|_| Error::Arguments(format!("the address {address} is not valid in a URL")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::workload::Table;
+    use crate::workload::Table;
     use http_body_util::BodyExt;
 
     async fn bytes(call: Call) -> (String, Vec<u8>) {

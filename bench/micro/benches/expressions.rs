@@ -1,6 +1,6 @@
 //! Measures the time in nanoseconds to parse and evaluate the condition and update expressions of an UpdateItem.
 //!
-//! Run with `cargo bench -p stator-expression`.
+//! Run with `cargo bench -p stator-microbenchmarks --bench expressions`.
 
 use stator_expression::{Condition, Kind, Placeholders, Update};
 use stator_item::{Item, Number, Value};
