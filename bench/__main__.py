@@ -1,4 +1,4 @@
-"""Runs the benchmarks for `make bench`, and writes the results to docs/performance/results.md and docs/performance/."""
+"""Runs the benchmarks for `make bench`, and writes the results to docs/performance/."""
 
 import argparse
 import os
@@ -9,13 +9,12 @@ import sys
 import traceback
 from pathlib import Path
 
-from measuring import log
-
 from . import report
+from .measuring import log
 from .run import ROOT, BenchError, Run
 from .sections import SECTIONS
 
-DOCS = ROOT / "docs"
+DOCS = ROOT / "docs/performance"
 
 
 def read_arguments():
@@ -24,7 +23,7 @@ def read_arguments():
     parser.add_argument("--baseline", type=Path, help="an earlier build to compare with")
     parser.add_argument("--only", nargs="+", choices=[*SECTIONS, "none"], default=[*SECTIONS], help="sections to run")
     parser.add_argument("--scale", type=float, default=1.0, help="factor for durations and table sizes, at most 1")
-    parser.add_argument("--out", type=Path, default=DOCS, help="folder for performance.md and performance/")
+    parser.add_argument("--out", type=Path, default=DOCS, help="folder for results.md, its samples and its plots")
     arguments = parser.parse_args()
     if not 0 < arguments.scale <= 1:
         parser.error("the scale must be above 0 and at most 1")

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 import oidc
 import web
 from iam import allow, create_user
-from measuring import TICKS
 
 from . import generator, proxies, servers, workers
+from .measuring import TICKS
 from .run import ITEM_BYTES, BenchError, alternate, data_folder
 from .signed import CONTENT_LENGTH
 

@@ -10,11 +10,10 @@ import statistics
 from contextlib import ExitStack
 from functools import partial
 
-import accelerated_hits as hits
-from measuring import cpu_seconds
-
 from . import servers
+from .measuring import cpu_seconds
 from .run import CONNECTIONS, BenchError, alternate
+from .scripts import accelerated_hits as hits
 
 ROUNDS = 5
 MISSES = 'stator_accelerator_misses_total{kind="item"}'

@@ -5,9 +5,8 @@ import time
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from measuring import log
-
 from . import generator, mongodb, servers
+from .measuring import log
 from .memory_limit import memory_limit
 from .run import ITEM_BYTES, BenchError, alternate, data_folder
 

@@ -5,9 +5,8 @@ import base64
 import os
 from functools import partial
 
-from measuring import log
-
 from . import generator, jetstream, rabbitmq, servers, workers
+from .measuring import log
 from .run import CONNECTIONS, ITEM_BYTES, BenchError, alternate
 from .signed import Connection, create_event_user, in_lanes
 from .small_tables import ITEMS, PARTITIONS

@@ -1,4 +1,4 @@
-"""Starts MongoDB and generates its load, with the keys, sizes and operation mixes of client/src/bench/workload.rs.
+"""Starts MongoDB and generates its load, with the keys, sizes and operation mixes of load_generator/src/workload.rs.
 
 Python cannot saturate MongoDB, so the report compares only its CPU time and written bytes, not its rate or latency.
 """

@@ -13,9 +13,9 @@ import sys
 from pathlib import Path
 
 from llvm import compiler_detail, llvm
-from measuring import log
 
 from . import training
+from .measuring import log
 from .run import ROOT, BenchError, data_folder
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()

@@ -8,7 +8,7 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
-from measuring import log
+from .measuring import log
 
 ROOT = Path(__file__).parents[1]
 CONNECTIONS = 64

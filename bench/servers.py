@@ -16,8 +16,8 @@ from pathlib import Path
 import cluster as clusters
 from botocore.exceptions import ClientError
 from iam import allow, create_user
-from measuring import cpu_seconds
 
+from .measuring import cpu_seconds
 from .run import BenchError, data_folder, output_of, version_of
 
 ACTIONS = ["CreateTable", "DescribeTable", "DeleteTable"]

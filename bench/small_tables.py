@@ -3,9 +3,8 @@
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from measuring import log
-
 from . import generator, mongodb, servers
+from .measuring import log
 from .run import BenchError, alternate
 
 # Not scaled, because transactions would conflict in a smaller table.
@@ -16,7 +15,7 @@ ROUNDS = 2
 TURN_SECONDS = 2
 PARTITIONS = 12
 STARTS_MAX = 8
-# Turns of one second for each build. Single turns differ by 30%, and the goals by only 5%.
+# Turns of one second for each build. Single turns differ by 30%, and builds by as little as 5%.
 SHORT_ROUNDS = 15
 YCSB = [f"ycsb-{letter}" for letter in "abcdef"]
 # The loads of the latency plot, as shares of Stator's highest rate.

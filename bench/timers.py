@@ -11,9 +11,9 @@ import statistics
 import time
 
 from iam import allow, create_role, trust_policy
-from measuring import log
 
 from . import servers, workers
+from .measuring import log
 from .messages import QUEUE_BATCH, batch_request, create_queue, delete
 from .run import CONNECTIONS, BenchError, alternate
 from .signed import create_event_user, in_lanes

@@ -3,9 +3,8 @@
 import socket
 from contextlib import contextmanager
 
-from measuring import log
-
 from . import cache, generator, servers
+from .measuring import log
 from .run import BenchError, Run
 
 ITEMS = 10_000

@@ -11,10 +11,10 @@ from functools import partial
 
 import web
 from iam import allow, create_role, create_user, trust_policy
-from measuring import log
 
 from . import servers, workers, workflow_peers
 from .apis import ProcessTree
+from .measuring import log
 from .run import CONNECTIONS, BenchError, alternate
 from .signed import in_lanes
 from .workflow_tables import TASKS

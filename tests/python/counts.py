@@ -30,7 +30,7 @@ FUNCTION = re.compile(
 
 def is_test(path):
     names = [*path.parts[:-1], path.stem]
-    return any(name in ("tests", "testing", "benches", "examples") or name.endswith("_tests") for name in names)
+    return any(name in ("tests", "testing") or name.endswith("_tests") for name in names)
 
 
 def sources():

@@ -16,9 +16,9 @@ import time
 from pathlib import Path
 
 import cluster as clusters
+from batches import write_batch
 from callgrind import SECONDS_MAX, Callgrind
 from iam import allow, create_user
-from measuring import write_batch
 
 RECORDED = Path(__file__).with_suffix(".json")
 TOLERANCE = 0.03

@@ -61,9 +61,9 @@ def dependencies(*kinds):
 
 
 def documented_dependencies():
-    """Parses the chains `a, b <- c` in docs/design/architecture.md. Maps each name to all names that it may depend on."""
+    """Parses the chains `a, b <- c` in architecture.md. Maps each name to all names that it may depend on."""
     may_use = {}
-    for line in (counts.ROOT / "docs" / "architecture.md").read_text().splitlines():
+    for line in (counts.ROOT / "docs/design/architecture.md").read_text().splitlines():
         if line.startswith("    ") and " <- " in line:
             below = set()
             for group in re.sub(r"^\s*(\w+/)?\s*", "", line).split(" <- "):
@@ -97,7 +97,7 @@ def test_dependencies_within_a_layer_match_the_architecture_page():
             continue
         if user.parts[0] == "services" and (used.name != "service" or user.parts[1] == used.parts[1]):
             continue
-        assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which docs/design/architecture.md does not show"
+        assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which architecture.md does not show"
 
 
 def test_pure_crates_of_services_depend_on_nothing_that_does_io():
@@ -107,3 +107,14 @@ def test_pure_crates_of_services_depend_on_nothing_that_does_io():
         return folder.parts[0] != "core" and (folder.parts[0] != "services" or folder.name in with_io)
 
     assert not [f"{user} uses {used}" for user, used in dependencies("dependencies") if does_io(used) > does_io(user)]
+
+
+def test_no_crate_of_the_node_has_benchmarks():
+    found = [folder for folder, _ in crates().values() if any((counts.ROOT / "node" / folder).glob("benches/*"))]
+    assert not found, "move these to bench/micro"
+
+
+def test_readme_of_the_benchmarks_lists_each_script_and_microbenchmark():
+    bench = counts.ROOT / "bench"
+    names = {path.stem for pattern in ("scripts/[a-z]*.py", "micro/benches/*.rs") for path in bench.glob(pattern)}
+    assert names == set(re.findall(r"^\| `(\w+)` \|", (bench / "README.md").read_text(), re.MULTILINE))

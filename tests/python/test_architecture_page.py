@@ -14,7 +14,7 @@ def test_list_of_crates_to_document_includes_the_partition_crate():
 
 @pytest.mark.parametrize("crate", CRATES, ids=str)
 def test_architecture_page_lists_the_crate(crate):
-    page = (ROOT / "docs" / "architecture.md").read_text()
+    page = (ROOT / "docs/design/architecture.md").read_text()
     if crate.parts[1] != "services":
         assert f"`{crate}/`" in page
         return

@@ -6,8 +6,8 @@ import subprocess
 
 import cluster as clusters
 import pytest
-from accelerated_hits import TABLE, dax_get, handshake, head, load, method, text
 from cluster import ROOT_KEY, ROOT_SECRET, wait_until
+from dax_wire import TABLE, create_table, dax_get, handshake, head, method, text
 from iam import allow, create_user, denied, iam_client
 from test_accelerator import accelerate, hits
 from test_audit import events
@@ -26,7 +26,7 @@ def cached(tmp_path_factory):
     options = ["--audit-reads", TABLE, "--partitions", "1"]
     nodes = clusters.started_nodes(tmp_path_factory.mktemp("cached-replies"), 1, *options)
     cluster = clusters.start(clusters.accelerated(nodes))
-    load(cluster.client(), TABLE, 0)
+    create_table(cluster.client(), TABLE)
     assert accelerate(cluster, TABLE).returncode == 0
     yield cluster
     cluster.kill()

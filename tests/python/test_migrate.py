@@ -15,11 +15,12 @@ import boto3
 import pytest
 
 import cluster as clusters
+from batches import write_batch
 from cluster import REGION, binary, wait_until
 from conftest import create_table
 from exports import export_files
 from host_faults import set_clock
-from measuring import write_batch
+from node_fixtures import on_one_node, on_three_nodes
 
 on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
 KEYS = {"aws_access_key_id": "source", "aws_secret_access_key": "secret"}

@@ -1,6 +1,6 @@
 """Compares the server's CPU time for a PartiQL SELECT of n keys with that for a BatchGetItem of the same keys.
 
-    STATOR_BINARY=~/.cache/stator-target/release/stator python tests/python/partiql_key_reads.py [--items 100000]
+    bench/scripts/run partiql_key_reads [--items 100000]
 
 The server and the client each have one core. The requests take turns, and their median CPU times are compared. Reads
 are strongly consistent, and items have 1 KB. The goal is a ratio of at most 1.3, whatever the size of the table.
@@ -10,8 +10,10 @@ import os
 import random
 import statistics
 
-from accelerated_hits import over_http
-from measuring import log, read_arguments, temporary_node, write_batch
+from batches import write_batch
+
+from ..measuring import log, read_arguments, temporary_node
+from .accelerated_hits import over_http
 
 TABLE = "key_reads"
 PARTITION_KEYS = 50

@@ -1,7 +1,6 @@
-"""Benchmark of how soon a killed node with many items serves again. Results are in docs/performance/results.md.
+"""Benchmark of how soon a killed node with many items serves again.
 
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/restart_items.py --items 5000000 --nodes 3
+    bench/scripts/run restart_items --items 5000000 --nodes 3
 
 `--data DIR` keeps the cluster and its logs there.
 """
@@ -13,7 +12,8 @@ import time
 from pathlib import Path
 
 import cluster as clusters
-from measuring import resident_mib, log
+
+from ..measuring import resident_mib, log
 
 TABLE = "restart-items"
 LOADERS = 32

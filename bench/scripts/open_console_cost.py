@@ -2,8 +2,7 @@
 
 Measures the node without a console, and then with each view open. The table `stator-bench-items` has a stream.
 
-export STATOR_BINARY=target/release/stator PYTHONPATH=tests/python
-$(setup/console)/bin/python tests/console/open_console_cost.py
+    bench/scripts/run open_console_cost
 """
 
 import shutil
@@ -17,8 +16,9 @@ from playwright.sync_api import sync_playwright
 
 import cluster as clusters
 from browser import Console
-from measuring import cpu_seconds, log, read_arguments, wait_idle
 from tables import create_table
+
+from ..measuring import cpu_seconds, log, read_arguments, wait_idle
 
 TABLE = "stator-bench-items"
 VIEWS = ["/cluster", "/tables", *(f"/tables/{TABLE}/{tab}" for tab in ("items", "stream", "backups", "load"))]

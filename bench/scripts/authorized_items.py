@@ -1,6 +1,6 @@
 """The CPU cost of IAM policies, and the delay of revocations. A benchmark, not a test.
 
-    STATOR_BINARY=PROGRAM python tests/python/authorized_items.py --baseline OLDER_BINARY --rounds 35
+    bench/scripts/run authorized_items --baseline OLDER_BINARY --rounds 35
 
 It compares the CPU time of GetItem and PutItem on one node: a role with three policies and a LeadingKeys condition,
 against the root key on the baseline. Then it revokes keys and policies on one of three nodes, and measures the time
@@ -20,7 +20,8 @@ from pathlib import Path
 import cluster as clusters
 from botocore.exceptions import ClientError
 from iam import allow, create_role, create_user, deny, iam_client, policy, trust_policy
-from measuring import log, read_arguments, wait_idle
+
+from ..measuring import log, read_arguments, wait_idle
 
 CPU_RATIO_MAX = 1.05
 REVOCATION_SECONDS_MAX = 1

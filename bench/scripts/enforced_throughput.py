@@ -1,6 +1,6 @@
 """Throughput of requests over twelve partitions with `--throttling enforce`. A benchmark, not a test.
 
-    STATOR_BINARY=PROGRAM python tests/python/enforced_throughput.py
+    bench/scripts/run enforced_throughput
 
 For each kind of request, on one node and on three, one client retries without backoff. The result is the
 ConsumedCapacity of its successful requests divided by the capacity. The exit status is 1 if a median is outside
@@ -16,7 +16,9 @@ from pathlib import Path
 
 import cluster as clusters
 from botocore.exceptions import ClientError
-from measuring import read_arguments, log, write_batch
+from batches import write_batch
+
+from ..measuring import read_arguments, log
 
 THROTTLED = {"ProvisionedThroughputExceededException", "ThrottlingException", "TransactionCanceledException"}
 # Time after throttling starts in which the remaining burst capacity is used up.

@@ -1,15 +1,14 @@
 """Benchmark of a table used as a queue: reading the first items must not slow down as more items are deleted.
 
-Results are in docs/performance/results.md.
-
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/queued_items.py
+    bench/scripts/run queued_items
 """
 
 import statistics
 import time
 
-from measuring import temporary_node, read_arguments, log, log_medians, write_batch
+from batches import write_batch
+
+from ..measuring import temporary_node, read_arguments, log, log_medians
 
 TABLE = "queue"
 QUEUE = {"queue": {"S": "jobs"}}

@@ -1,7 +1,6 @@
-"""Benchmark of the idle cost and restart time of three nodes with many tables. Results are in docs/performance/results.md.
+"""Benchmark of the idle cost and restart time of three nodes with many tables.
 
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/idle_tables.py --tables 1000
+    bench/scripts/run idle_tables --tables 1000
 
 `--data DIR` keeps the cluster and its logs there.
 """
@@ -15,7 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import cluster as clusters
-from measuring import cpu_seconds, resident_mib, log
+
+from ..measuring import cpu_seconds, resident_mib, log
 
 
 def pids(cluster):

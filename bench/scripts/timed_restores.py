@@ -2,7 +2,7 @@
 
 With --baseline, each round measures that binary and then STATOR_BINARY, and the last line compares their speeds.
 
-STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/timed_restores.py --baseline old/stator
+    bench/scripts/run timed_restores --baseline old/stator
 """
 
 import statistics
@@ -12,7 +12,8 @@ import time
 from pathlib import Path
 
 import cluster as clusters
-from measuring import cpu_seconds, log, log_medians, read_arguments, wait_idle
+
+from ..measuring import cpu_seconds, log, log_medians, read_arguments, wait_idle
 
 TABLE = "stator-bench-items"
 POLL_INTERVAL_SECONDS = 0.1

@@ -1,7 +1,6 @@
 """Benchmark of the throughput and latency of stream triggers. Results are in docs/performance/results.md.
 
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/triggered_records.py
+    bench/scripts/run triggered_records
 
 The function logs when each invocation started and ended, and the benchmark reads that log afterwards. To measure
 throughput, records are written while the mapping is disabled. To measure latency, items are written one at a time, each
@@ -17,8 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 import boto3
 
 from cluster import wait_until
-from measuring import cpu_seconds, temporary_node, read_arguments, log, log_medians, write_batch
+from batches import write_batch
 from test_functions import ROLE, lambda_client, zipped
+
+from ..measuring import cpu_seconds, temporary_node, read_arguments, log, log_medians
 
 TABLE = FUNCTION = "triggered"
 BATCH = 25

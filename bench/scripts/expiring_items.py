@@ -1,7 +1,6 @@
 """Benchmark of writes to one table with and without TTL expiry in another. Results are in docs/performance/results.md.
 
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/expiring_items.py
+    bench/scripts/run expiring_items
 
 All items are loaded in advance. Then `stator bench` puts items, at random intervals or as fast as it can. Items expire
 during the first `--seconds` of each round, and none expire during the next `--seconds`. The machine's speed drifts more
@@ -18,7 +17,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import cluster as clusters
-from measuring import temporary_node, read_arguments, log, write_batch
+from batches import write_batch
+
+from ..measuring import temporary_node, read_arguments, log
 
 BATCH = 25
 WRITERS = 4

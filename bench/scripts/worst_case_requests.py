@@ -3,7 +3,7 @@
 Each workload gets a new node. One more connection writes and reads a small item meanwhile. Linux only. Exits with 1 if
 a peak is above 512 MiB, a small request failed, or no large request succeeded.
 
-    STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/worst_case_requests.py --rounds 1
+    bench/scripts/run worst_case_requests --rounds 1
 """
 
 import http.client
@@ -21,7 +21,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 import cluster as clusters
-from measuring import peak_resident_mib, read_arguments, log
+
+from ..measuring import peak_resident_mib, read_arguments, log
 
 LIMIT_MIB = 512
 TABLE = "worst"

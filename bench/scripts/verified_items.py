@@ -1,6 +1,6 @@
 """The cost of one anti-entropy pass over two equal regions, under writes, compared with a full Scan.
 
-    STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/verified_items.py --items 1000000
+    bench/scripts/run verified_items --items 1000000
 
 Targets: the pass reports no difference, costs each region at most 1.5 times the CPU time of a full Scan, and sends at
 most 1 % of the table's bytes. The exit status is 1 if one is missed.
@@ -23,8 +23,10 @@ from pathlib import Path
 
 import cluster as clusters
 import two_regions
-from measuring import cpu_seconds, read_arguments, log, write_batch
+from batches import write_batch
 from two_regions import TABLE
+
+from ..measuring import cpu_seconds, read_arguments, log
 
 ITEM_BYTES = 1_000
 BATCH = 25

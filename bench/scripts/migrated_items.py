@@ -2,21 +2,22 @@
 
 Goal: at least 0.7 times as fast as a parallel Scan piped into BatchWriteItem by a Rust client, in at most 256 MB.
 
-    cargo build --release -p stator-migrate --example scan_to_batch_write
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/migrated_items.py
+    bench/scripts/run migrated_items
 
 Each round copies the table with both clients, each time into a new node, and alternates which goes first. Both times
 include the start of the process; that of the migration also includes its checks and checkpoints.
 """
 
+import json
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import REGION, binary
-from measuring import log, log_medians, peak_resident_mib, read_arguments, temporary_node, write_batch
+from batches import write_batch
+
+from ..measuring import log, log_medians, peak_resident_mib, read_arguments, temporary_node
 
 TABLE = "items"
 BATCH = 25
@@ -73,13 +74,21 @@ def copy(source, arguments, name):
     return arguments.items / seconds, peak_mib
 
 
+def build_baseline():
+    """Returns the path of the executable."""
+    command = ["cargo", "bench", "--bench=scan_to_batch_write", "--no-run", "--message-format=json-render-diagnostics"]
+    lines = subprocess.check_output(command, cwd=Path(__file__).parents[1] / "micro").splitlines()
+    return next(message["executable"] for message in map(json.loads, lines) if message.get("executable"))
+
+
 def main():
     arguments = read_arguments(
         __doc__,
         items=(300_000, "items to copy"),
         item_bytes=(1_000, "item size in bytes"),
-        baseline=(str(Path(binary()).parent / "examples/scan_to_batch_write"), "the baseline's executable"),
+        baseline=("", "the baseline's executable; by default, scan_to_batch_write of bench/micro is built"),
     )
+    arguments.baseline = arguments.baseline or build_baseline()
     rounds = []
     with temporary_node() as (cluster, _):
         load(cluster.client(attempts_max=10), arguments)

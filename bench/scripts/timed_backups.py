@@ -1,6 +1,6 @@
 """Benchmark of backup, restore, export and point-in-time recovery on one node, and of their effect on clients.
 
-STATOR_BINARY=target/debug/stator $(setup/python)/bin/python tests/python/timed_backups.py --items 1000000
+    bench/scripts/run timed_backups --items 1000000
 """
 
 import os
@@ -11,7 +11,8 @@ from pathlib import Path
 
 import cluster as clusters
 from exports import recoverable
-from measuring import cpu_seconds, read_arguments, resident_mib, log, log_medians
+
+from ..measuring import cpu_seconds, read_arguments, resident_mib, log, log_medians
 
 TABLE = "stator-bench-items"
 CLIENTS_TABLE = "clients-items"

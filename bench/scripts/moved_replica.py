@@ -2,7 +2,7 @@
 
 Goal: with 2 GB, the p99 during the move is at most 1.5 times the p99 before it.
 
-    STATOR_BINARY=target/release/stator $(setup/python)/bin/python tests/python/moved_replica.py --megabytes 2000
+    bench/scripts/run moved_replica --megabytes 2000
 
 Each round starts three nodes, fills a table of one partition with large items, and adds an empty fourth node. It then
 removes a follower with `stator nodes remove`, which moves the follower's replica to the fourth node. The measured
@@ -16,7 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import cluster as clusters
-from measuring import log, log_medians, read_arguments, wait_idle
+
+from ..measuring import log, log_medians, read_arguments, wait_idle
 
 TOP_RATE_SECONDS = 5
 WARMUP_SECONDS = 3

@@ -1,4 +1,4 @@
-"""Helpers shared by the benchmarks in this folder."""
+"""Helpers shared by the benchmarks."""
 
 import argparse
 import os
@@ -51,12 +51,6 @@ def read_arguments(description, **numbers):
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(default), default=default, help=text)
     parser.add_argument("--rounds", type=int, default=3)
     return parser.parse_args()
-
-
-def write_batch(client, table, requests):
-    """Calls BatchWriteItem until no unprocessed items remain."""
-    while requests:
-        requests = client.batch_write_item(RequestItems={table: requests})["UnprocessedItems"].get(table, [])
 
 
 @contextmanager

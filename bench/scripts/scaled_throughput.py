@@ -1,4 +1,4 @@
-"""Measures throughput against the number of nodes, and the delay that a split causes. See docs/performance/scale-out.md.
+"""Measures throughput against the number of nodes, and the delay of a split. See docs/performance/scale-out.md.
 
 Each node is held to the same CPU quota, so this needs root. Exits with status 1 if the run is not valid.
 """
@@ -15,8 +15,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import cluster as clusters
-from cpu_quota import CpuQuota
-from measuring import TICKS, cpu_seconds, log
+
+from ..cpu_quota import CpuQuota
+from ..measuring import TICKS, cpu_seconds, log
 
 TABLE = "stator-bench-items"
 WORKLOADS = {"put": "PutItem", "strong-get": "Strongly consistent GetItem"}

@@ -1,6 +1,6 @@
 """Benchmark of steady writes during a node fault: its disk stalls, or it is lost and replaced.
 
-    STATOR_BINARY=target/debug/stator $(setup/python)/bin/python tests/python/writes_under_faults.py \\
+    bench/scripts/run writes_under_faults \\
         --fault replace --rounds 1
 """
 
@@ -12,7 +12,8 @@ from pathlib import Path
 
 import cluster as clusters
 from host_faults import Disk
-from measuring import read_arguments, resident_mib, log
+
+from ..measuring import read_arguments, resident_mib, log
 
 QUIET_SECONDS = 30
 

@@ -1,6 +1,6 @@
 """Compares the server's CPU time for puts and gets with and without encryption at rest.
 
-    STATOR_BINARY=~/.cache/stator-target/release/stator python tests/python/encrypted_items.py [--items 1000000]
+    bench/scripts/run encrypted_items [--items 1000000]
 
 A plain and an encrypted node take turns, first with a table that fits into the cache and then with one that does not.
 The server and the client each have one core. Items have 1 KB. The goal is a ratio of at most 1.1 in every case.
@@ -14,7 +14,8 @@ import tempfile
 from pathlib import Path
 
 import cluster as clusters
-from measuring import log, read_arguments, wait_idle
+
+from ..measuring import log, read_arguments, wait_idle
 
 CACHED_ITEMS = 10_000
 WORKLOADS = ["strong-get", "put"]

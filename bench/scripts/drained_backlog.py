@@ -1,6 +1,6 @@
 """Benchmark of how fast a region catches up after a network partition, and of the effect on client latency.
 
-    STATOR_BINARY=PROGRAM python tests/python/drained_backlog.py
+    bench/scripts/run drained_backlog
 
 Uses two regions of one node each. `stator bench` puts items at a steady rate before the partition, during it, and while
 the backlog drains.
@@ -17,7 +17,8 @@ from pathlib import Path
 
 import two_regions as regions
 from cluster import binary, wait_until
-from measuring import read_arguments, log, log_medians
+
+from ..measuring import read_arguments, log, log_medians
 
 BASELINE_SECONDS = 15
 

@@ -2,8 +2,7 @@
 
 Goal: at most 5 times as long.
 
-    venv=$(setup/python)
-    STATOR_BINARY=target/release/stator $venv/bin/python tests/python/index_backfill.py
+    bench/scripts/run index_backfill
 
 Each round adds an index to the idle table, drops it, and adds it again while clients change the index's key of a few
 large items as fast as they can.
@@ -17,7 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from botocore.exceptions import ClientError
 
 from cluster import wait_until
-from measuring import temporary_node, read_arguments, log, log_medians, write_batch
+from batches import write_batch
+
+from ..measuring import temporary_node, read_arguments, log, log_medians
 
 TABLE, INDEX = "items", "by-g"
 BATCH = 25

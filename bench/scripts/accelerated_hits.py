@@ -1,6 +1,6 @@
 """Benchmark of the accelerator's hits, misses and writes, compared with Redis and with HTTP.
 
-    STATOR_BINARY=~/.cache/stator-target/release/stator python tests/python/accelerated_hits.py [--redis PROGRAM]
+    bench/scripts/run accelerated_hits [--redis PROGRAM]
 
 The server and the client each have one core. The same epoll loop drives every target, with 64 connections and one
 request at a time on each. The targets take turns, and their median CPU times per request are compared. Values are 1 KB.
@@ -8,9 +8,6 @@ request at a time on each. The targets take turns, and their median CPU times pe
 
 import argparse
 import contextlib
-import datetime
-import hashlib
-import hmac
 import json
 import os
 import random
@@ -26,52 +23,15 @@ import cluster as clusters
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from measuring import cpu_seconds, resident_mib, log, write_batch
+from dax_wire import TABLE, create_table, dax_get, handshake, head, method, text
+from batches import write_batch
+
+from ..measuring import cpu_seconds, resident_mib, log
 
 ITEMS = 10_000
 VALUE_BYTES = 1_024
-TABLE = "hits"
 # This table is never read through the cache, so its writes send no invalidations.
 PLAIN = "plain"
-
-
-def head(major, number):
-    """Encodes the head of a CBOR item."""
-    for extra, size in ((24, 1), (25, 2), (26, 4)):
-        if number < 24:
-            return bytes([major << 5 | number])
-        if number < 1 << 8 * size:
-            return bytes([major << 5 | extra]) + number.to_bytes(size, "big")
-    raise ValueError(number)
-
-
-def text(content):
-    return head(3, len(content)) + content.encode()
-
-
-def method(number):
-    return b"\x01" + (head(0, number) if number >= 0 else head(1, -1 - number))
-
-
-def handshake(access_key, secret):
-    """Returns the first bytes that a DAX client sends: the handshake and the authentication request."""
-    now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y%m%dT%H%M%SZ")
-    scope = f"{now[:8]}/{clusters.REGION}/dax/aws4_request"
-    empty = hashlib.sha256(b"").hexdigest()
-    canonical_request = f"POST\n/\n\nhost:dax.amazonaws.com\nx-amz-date:{now}\n\nhost;x-amz-date\n{empty}"
-    signed = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical_request.encode()).hexdigest()}".encode()
-    key = b"AWS4" + secret.encode()
-    for part in scope.split("/"):
-        key = hmac.new(key, part.encode(), hashlib.sha256).digest()
-    signature = hmac.new(key, signed, hashlib.sha256).hexdigest()
-    hello = text("J7yne5G") + b"\x00" + b"\x50" + bytes(16) + b"\xa1" + text("UserAgent") + text("measuring") + b"\x00"
-    identity = text(access_key) + text(signature) + head(2, len(signed)) + signed + b"\xf6\xf6"
-    return hello + method(1489122155) + identity
-
-
-def dax_get(key):
-    key = key.encode()
-    return method(263244906) + head(2, len(TABLE)) + TABLE.encode() + head(2, len(key)) + key + b"\xf6"
 
 
 def dax_put(key, list_id):
@@ -160,13 +120,7 @@ def item(number):
 
 
 def load(client, table, items):
-    client.create_table(
-        TableName=table,
-        KeySchema=[{"AttributeName": "k", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "k", "AttributeType": "S"}],
-        BillingMode="PAY_PER_REQUEST",
-    )
-    client.get_waiter("table_exists").wait(TableName=table, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
+    create_table(client, table)
     for first in range(0, items, 25):
         write_batch(client, table, [{"PutRequest": {"Item": item(number)}} for number in range(first, first + 25)])
 
@@ -287,7 +241,7 @@ def memory(_options):
 
 def main():
     parts = {part.__name__: part for part in (hits, misses, writes, memory)}
-    options = argparse.ArgumentParser()
+    options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--only", choices=parts, nargs="+", default=parts)
     options.add_argument("--redis", help="path of the Redis server binary")
     options.add_argument("--rounds", type=int, default=5)
