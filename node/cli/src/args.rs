@@ -31,10 +31,6 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("STATOR_BUIL
 #[derive(Parser, Debug)]
 #[command(name = "stator", version = VERSION, max_term_width = 80)]
 #[command(arg_required_else_help = true, subcommand_required = true)]
-#[command(
-    after_help = "Start with `stator dev`, which prints how to connect DynamoDB clients.\n`stator demo` shows how a \
-         cluster handles a node failure."
-)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,

@@ -27,27 +27,27 @@ use values::{account_id, address, host_and_port, origin, region};
 #[derive(Args, Debug)]
 pub struct DevSettings {
     /// Data directory [default: ~/.local/share/stator, or $XDG_DATA_HOME/stator]
-    #[arg(long, env = "STATOR_DATA", value_name = "DIR")]
+    #[arg(long, env = "STATOR_DATA", value_name = "DIR", help_heading = "Data")]
     pub data: Option<PathBuf>,
     /// Use a temporary data directory and delete it on exit
-    #[arg(long, env = "STATOR_EPHEMERAL")]
+    #[arg(long, env = "STATOR_EPHEMERAL", help_heading = "Data")]
     pub ephemeral: bool,
     /// Address to serve clients on; loopback only
     #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT")]
-    #[arg(value_parser = address)]
+    #[arg(help_heading = "Clients", value_parser = address)]
     pub listen: SocketAddr,
     /// Require access keys and enforce IAM policies
-    #[arg(long, env = "STATOR_ENFORCE_POLICIES")]
+    #[arg(long, env = "STATOR_ENFORCE_POLICIES", help_heading = "Clients")]
     pub enforce_policies: bool,
     /// Additional host name that clients may use for this node; unlisted names are rejected, to keep web pages out
-    #[arg(long, env = "STATOR_ALLOW_HOST", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, env = "STATOR_ALLOW_HOST", value_name = "NAME", value_delimiter = ',', help_heading = "Clients")]
     pub allow_host: Vec<String>,
     #[command(flatten)]
     pub browsers: CorsSettings,
     #[command(flatten)]
     pub accelerator: AcceleratorSettings,
     /// Memory limit for the node, excluding functions; allocated only as needed
-    #[arg(long, env = "STATOR_MEMORY", default_value = "512MiB", value_name = "SIZE")]
+    #[arg(long, env = "STATOR_MEMORY", default_value = "512MiB", value_name = "SIZE", help_heading = "Data")]
     #[arg(value_parser = values::size)]
     pub memory: Size,
     #[command(flatten)]
@@ -165,20 +165,20 @@ pub struct ClientArgs {
     #[arg(long, env = "STATOR_ADVERTISE", value_name = "HOST:PORT", help_heading = "Clients")]
     pub advertise: Option<String>,
     /// Serve HTTPS with this certificate chain (PEM); requires --tls-key
-    #[arg(long, env = "STATOR_TLS_CERT", value_name = "FILE", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_TLS_CERT", value_name = "FILE", help_heading = "HTTPS and credentials")]
     pub tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert (PEM)
-    #[arg(long, env = "STATOR_TLS_KEY", value_name = "FILE", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_TLS_KEY", value_name = "FILE", help_heading = "HTTPS and credentials")]
     pub tls_key: Option<PathBuf>,
     /// Allow plain HTTP on non-loopback addresses, for private networks or behind a proxy that terminates TLS
-    #[arg(long, env = "STATOR_INSECURE_HTTP", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_INSECURE_HTTP", help_heading = "HTTPS and credentials")]
     pub insecure_http: bool,
     /// ID of the cluster's root access key [default: generated and shown on first start]
     #[arg(long, env = "STATOR_ROOT_ACCESS_KEY", value_name = "ID")]
-    #[arg(help_heading = "Clients", value_parser = secret::access_key_id)]
+    #[arg(help_heading = "HTTPS and credentials", value_parser = secret::access_key_id)]
     pub root_access_key: Option<String>,
     /// File containing the secret of the root access key
-    #[arg(long, env = "STATOR_ROOT_SECRET_KEY_FILE", value_name = "FILE", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_ROOT_SECRET_KEY_FILE", value_name = "FILE", help_heading = "HTTPS and credentials")]
     pub root_secret_key_file: Option<PathBuf>,
     /// Reject all requests after this long without contact to a majority of the cluster, because keys may have been
     /// revoked; at least 5s, or off
@@ -196,7 +196,7 @@ pub struct ClientArgs {
     #[arg(long, env = "STATOR_NO_CONSOLE", help_heading = "Clients")]
     pub no_console: bool,
     /// Also trust these CAs (PEM) for OpenID Connect issuers and --web-upstream-hosts
-    #[arg(long, env = "STATOR_OIDC_CA_FILE", value_name = "FILE", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_OIDC_CA_FILE", value_name = "FILE", help_heading = "HTTPS and credentials")]
     pub oidc_ca_file: Option<PathBuf>,
     #[command(flatten)]
     pub web: web::WebSettings,
@@ -313,7 +313,7 @@ pub struct Logs {
 pub struct ConfigFileArgs {
     /// TOML settings file with keys named after flags, such as `listen = "127.0.0.1:8001"`. Flags and environment
     /// variables take precedence
-    #[arg(long, env = "STATOR_CONFIG", value_name = "FILE")]
+    #[arg(long, env = "STATOR_CONFIG", value_name = "FILE", help_heading = "Settings file")]
     pub config: Option<PathBuf>,
 }
 

@@ -1,20 +1,40 @@
-//! Help texts (`-h` and `--help`) for the commands that run a node. Every line fits in 80 columns.
+//! Help texts (`-h` and `--help`) for `stator` and the commands that run a node. Every line fits in 80 columns.
 
 use super::Cli;
-use clap::{Arg, Command, CommandFactory};
+use clap::{Command, CommandFactory};
+
+/// The headings of `stator --help` with their commands. clap can only print commands as one list.
+pub(super) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+    ("Run Stator", &["dev", "demo", "start", "accelerator"]),
+    ("Tables and data", &["import", "export", "migrate", "tail", "tables"]),
+    ("Applications", &["logs", "apis", "workflows", "buckets"]),
+    ("Monitoring", &["status", "insights", "usage", "bench"]),
+    ("Cluster", &["nodes", "join-secret", "regions"]),
+    ("Backups and recovery", &["backup", "restore", "archive", "check", "recover", "clone"]),
+    ("Security", &["keys", "iam", "audit", "encryption", "ca"]),
+];
+
+/// The commands that `stator -h` shows.
+const COMMON_COMMANDS: [&str; 8] = ["dev", "demo", "start", "status", "import", "migrate", "backup", "keys"];
+
+/// The lists of commands take the place of `{before-help}`, which has a short and a long form.
+const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}{options}{after-help}";
+
+const SHORT_FOOTER: &str = "\
+Start with `stator dev`, which prints how to connect DynamoDB clients.
+`stator --help` lists all commands.";
+
+const LONG_FOOTER: &str = "`stator COMMAND --help` describes a command and all its flags.";
+
+/// The widths of the two columns in a list of commands.
+const NAME_WIDTH: usize = 12;
+const SUMMARY_WIDTH: usize = 65;
 
 /// The flags that `-h` shows; `--help` shows all.
 const SHORT_HELP_FLAGS: [(&str, &[&str]); 3] = [
-    ("dev", &["data", "ephemeral", "listen", "enforce_policies", "region", "account_id"]),
+    ("dev", &["data", "ephemeral", "listen", "region"]),
     ("start", &["data", "listen", "peer_listen", "join"]),
     ("accelerator", &["data", "join", "join_secret_file", "peer_listen", "accelerator"]),
-];
-
-/// The new and old names of renamed environment variables. The old names still work, so that a node keeps its settings
-/// after an upgrade.
-const RENAMED_VARIABLES: [(&str, &str); 2] = [
-    ("STATOR_VERIFY_INTERVAL", "STATOR_VERIFY_EVERY"),
-    ("STATOR_FUNCTIONS_RETRY_DELAY", "STATOR_FUNCTIONS_RETRY_WAIT"),
 ];
 
 pub const DEV_EXAMPLES: &str = "\
@@ -51,23 +71,35 @@ The log of a node itself is the standard error output of `stator start` or
 
 /// Returns the clap definition of the command line.
 pub fn definition() -> Command {
-    SHORT_HELP_FLAGS.iter().fold(Cli::command(), |command, (name, first)| {
+    let root = Cli::command();
+    let common = command_list(&root, "Common commands", &COMMON_COMMANDS);
+    let all = COMMAND_GROUPS.map(|(heading, names)| command_list(&root, heading, names)).join("\n\n");
+    let root = root.help_template(TEMPLATE).before_help(common).before_long_help(all);
+    let root = root.after_help(SHORT_FOOTER).after_long_help(LONG_FOOTER);
+    SHORT_HELP_FLAGS.iter().fold(root, |command, (name, first)| {
         command.mut_subcommand(name, |command| {
             command.mut_args(|argument| {
                 let is_first = first.contains(&argument.get_id().as_str());
-                with_old_variable(argument).hide_short_help(!is_first).hide_env(true)
+                argument.hide_short_help(!is_first).hide_env(true)
             })
         })
     })
 }
 
-/// Makes `argument` read the old name of its environment variable if only that name is set.
-fn with_old_variable(argument: Arg) -> Arg {
-    let is_set = |name: &str| std::env::var_os(name).is_some();
-    for (new, old) in RENAMED_VARIABLES {
-        if argument.get_env().is_some_and(|name| name == new) && !is_set(new) && is_set(old) {
-            return argument.env(old);
+/// Formats a heading, and below it the named subcommands of `root` with their summaries.
+fn command_list(root: &Command, heading: &str, names: &[&str]) -> String {
+    let mut lines = vec![format!("{heading}:")];
+    for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let (mut name, mut summary) = (command.get_name(), String::new());
+        for word in about.split_whitespace() {
+            if summary.len() + word.len() >= SUMMARY_WIDTH {
+                lines.push(format!("  {name:NAME_WIDTH$}{summary}"));
+                (name, summary) = ("", String::new());
+            }
+            summary.extend([" ", word]);
         }
+        lines.push(format!("  {name:NAME_WIDTH$}{summary}"));
     }
-    argument
+    lines.join("\n")
 }

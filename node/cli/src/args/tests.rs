@@ -51,6 +51,37 @@ fn help_fits_80_columns_and_short_help_fits_24_lines() {
 }
 
 #[test]
+fn every_command_is_in_exactly_one_group() {
+    let definition = help::definition();
+    let mut defined: Vec<&str> = definition.get_subcommands().map(clap::Command::get_name).collect();
+    let mut grouped = help::COMMAND_GROUPS.map(|(_, names)| names).concat();
+    defined.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(defined, grouped, "update COMMAND_GROUPS");
+}
+
+#[test]
+fn short_help_lists_common_commands_and_long_help_lists_all_groups() {
+    let mut definition = help::definition();
+    let (short, long) = (definition.render_help().to_string(), definition.render_long_help().to_string());
+    assert!(short.lines().count() <= 24 && short.contains("\n  dev ") && !short.contains("\n  recover "), "{short}");
+    for (heading, names) in help::COMMAND_GROUPS {
+        let group = long.split("\n\n").find(|group| group.starts_with(&format!("{heading}:"))).expect(heading);
+        assert!(names.iter().all(|name| group.contains(&format!("\n  {name} "))), "{group}");
+    }
+}
+
+#[test]
+fn every_node_flag_has_a_heading() {
+    let definition = help::definition();
+    for command in ["dev", "start"].map(|name| definition.find_subcommand(name).expect("the subcommand exists")) {
+        for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+            assert!(argument.get_help_heading().is_some(), "give {} a help_heading", argument.get_id());
+        }
+    }
+}
+
+#[test]
 fn every_positional_argument_has_help() {
     let mut commands = vec![help::definition()];
     while let Some(command) = commands.pop() {

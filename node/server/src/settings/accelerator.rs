@@ -13,14 +13,14 @@ use std::{net::SocketAddr, sync::Arc};
 pub struct AcceleratorSettings {
     /// Also serve DynamoDB Accelerator (DAX) clients at this address [default: 127.0.0.1:8111 for `stator
     /// accelerator`, otherwise disabled]
-    #[arg(long, env = "STATOR_ACCELERATOR", value_name = "HOST:PORT", help_heading = "Clients", value_parser = address)]
+    #[arg(long, env = "STATOR_ACCELERATOR", value_name = "HOST:PORT", help_heading = "DAX", value_parser = address)]
     pub accelerator: Option<SocketAddr>,
     /// Address advertised to DAX clients [default: --accelerator, with the IP of --advertise in place of 0.0.0.0]
-    #[arg(long, env = "STATOR_ACCELERATOR_ADVERTISE", value_name = "IP:PORT", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_ACCELERATOR_ADVERTISE", value_name = "IP:PORT", help_heading = "DAX")]
     pub accelerator_advertise: Option<SocketAddr>,
     /// Share of --memory for cached items and pages [default: one sixteenth; for `stator accelerator`, all remaining
     /// memory]
-    #[arg(long, env = "STATOR_ACCELERATOR_MEMORY", value_name = "SIZE", help_heading = "Clients")]
+    #[arg(long, env = "STATOR_ACCELERATOR_MEMORY", value_name = "SIZE", help_heading = "DAX")]
     #[arg(value_parser = values::size)]
     pub accelerator_memory: Option<Size>,
 }
