@@ -71,7 +71,7 @@ pub fn lambda(input: &[u8]) {
 
 /// Fuzzes the validation of a function's zip package.
 pub fn package(input: &[u8]) {
-    let _ = black_box(stator_lambda_api::package::check(input, true));
+    let _ = black_box(stator_lambda_api::package::check(input));
 }
 
 /// Parses the input as each of the six kinds of expression, and evaluates those that parse.
@@ -210,7 +210,7 @@ pub fn policy(input: &[u8]) {
     };
     for kind in [PolicyKind::Identity, PolicyKind::Resource, PolicyKind::Trust] {
         let Ok(policy) = Policy::parse(text, kind) else { continue };
-        black_box((policy.warnings(), policy.principal_arns(), policy.needs_iam_format()));
+        black_box((policy.warnings(), policy.principal_arns()));
         let explanation = if kind == PolicyKind::Identity {
             let identity = vec![NamedPolicy { name: "input".into(), policy: policy.clone().into() }];
             explain(&request, &Permissions { identity, ..Permissions::default() }, None)

@@ -3,7 +3,7 @@
 use prost::Message;
 use stator_catalog::{
     Change, LinkOrigin, LinkedRegion, RegionChange,
-    testing::{cluster, done, set_format, step_at},
+    testing::{cluster, done, step_at},
 };
 use stator_catalog_sync::{Changes, Download, Piece};
 use stator_format::{decode, encode};
@@ -36,7 +36,6 @@ fn iam_page(input: &[u8]) {
     assert_eq!(decode(&encode(&theirs, 0)).as_ref(), Ok(&theirs));
     stator_iam::register();
     let (mut catalog, peer) = (cluster(1), 2_u128 << 96);
-    set_format(&mut catalog, stator_iam::FORMAT);
     let adoption = stator_iam::adoption(&catalog, Vec::new, 1).expect("this is the first adoption");
     done(&mut catalog, adoption.into());
     let (id, name, ca_pem) = (RegionId::of_cluster(peer), "peer".to_owned(), String::new());

@@ -125,11 +125,6 @@ def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_c
     assert items(home) == items(away) == {"same": "old", "updated": "new", "keep": "new", "bulk": "new"}
 
 
-def test_verify_with_a_region_on_the_old_format_fails_and_names_it(start):
-    home, away = start("--format", "4")
-    problem = "region eu-west-1 cannot answer: some of the region's nodes run an older release"
-    wait_until(lambda: problem in stator(home, "status").stdout, description="the problem in the status")
-    done = stator(home, "regions", "verify", TABLE, "--timeout", "1s")
-    assert done.returncode == 1 and "the pass is making no progress" in done.stderr
-    assert "upgrade them first" in away.run("verify", TABLE)
+def test_verify_of_a_missing_table_fails_and_names_it(start):
+    home, _ = start()
     assert "table missing does not exist" in home.run("verify", "missing")

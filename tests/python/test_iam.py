@@ -406,11 +406,3 @@ def test_audit_event_has_the_parameters_but_not_the_new_secret(three_nodes):
     event = last(three_nodes.nodes[0], "CreateAccessKey", requestParameters={"userName": user.name})
     assert event["responseElements"] == {"accessKey": {"accessKeyId": user.access_key, "userName": user.name}}
     assert event["eventSource"] == "iam.amazonaws.com" and user.secret_key not in json.dumps(event)
-
-
-def test_iam_is_refused_while_a_node_runs_an_older_release(tmp_path):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--format", "8"))
-    try:
-        assert "older release" in refused(iam_client(cluster).list_users)[2]
-    finally:
-        cluster.kill()

@@ -150,12 +150,6 @@ def test_access_keys_are_copied_only_if_both_regions_use_the_with_keys_flag(regi
         client.delete_table(TableName="meant-for-the-other")
 
 
-def test_region_cannot_be_linked_until_its_cluster_format_is_upgraded(region):
-    old, us = region("eu-west-1", "--format", "1"), region("us-east-1")
-    assert "upgrade them first" in old.run("secret")
-    assert "upgrade them first" in old.run("add", us.address, secret=us.secret())
-
-
 def test_dev_node_cannot_be_linked(tmp_path):
     cluster = clusters.one_node(tmp_path)
     data = tmp_path / "data"

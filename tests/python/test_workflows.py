@@ -592,16 +592,6 @@ def test_shutdown_ends_polls_and_executions_continue_after_the_restart(tmp_path)
 
 
 @pytest.mark.slow
-def test_state_machine_is_refused_until_the_cluster_has_format_12(tmp_path):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--format", "11"))
-    try:
-        with refused("ValidationException", "older release"):
-            create(connect(cluster))
-    finally:
-        cluster.kill()
-
-
-@pytest.mark.slow
 def test_clone_has_the_state_machines_without_their_executions(tmp_path):
     with contextlib.ExitStack() as cleanup:
         cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
@@ -649,7 +639,7 @@ def test_approval_waits_while_each_node_is_killed_in_turn_and_is_approved_throug
             survivor.send_task_heartbeat(taskToken=token)
             assert Execution(survivor, execution.arn).describe()["status"] == "RUNNING"
             node.start().wait_ready()
-            wait_until(lambda: clusters.knows_all_nodes(cluster), description="all nodes")
+            wait_until(lambda: clusters.is_formed(cluster), description="all nodes")
         assert "Messages" not in approvals.sqs.receive_message(QueueUrl=approvals.url)
         cluster.nodes[0].kill()
         clients[2].send_task_success(taskToken=token, output='"approved"')

@@ -10,7 +10,6 @@ use tonic::Status;
 /// Starts a CA rotation. Each node then performs its own part of the rotation without further admin calls.
 pub(super) async fn start_rotation(administration: &Administration) -> Result<(), Status> {
     let catalog = administration.node.catalog();
-    CaChange::check_format(&catalog).map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
     let cluster = catalog.identity().ok_or_else(|| Status::unavailable("the cluster is not bootstrapped yet"))?;
     let next = new_authority(cluster.cluster_id).map_err(internal)?;
     administration.change(Change::Authority(CaChange::Rotate { next })).await

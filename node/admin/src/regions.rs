@@ -55,8 +55,6 @@ impl Administration {
         self.change(Change::Region(Box::new(link))).await?;
         let different_keys = if !with_keys {
             Vec::new()
-        } else if self.node.catalog().format() < stator_iam::FORMAT {
-            self.links.copy_keys(id).await.map_err(not_copied)?
         } else {
             regions::adopt(&self.node).await.map_err(|error| not_copied(error.to_string()))?;
             self.links.replicate_iam(id).await.map_err(not_copied)?

@@ -13,7 +13,7 @@ use futures::{
     channel::mpsc,
     stream::{self, BoxStream},
 };
-use selection::{Goal, Subject, check_format, move_towards};
+use selection::{Goal, Subject, move_towards};
 use stator_admin_common::{CATALOG_TIMEOUT, change_error_status, newest_catalog, text, unavailable};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, PartitionDescription,
@@ -52,7 +52,6 @@ pub(super) async fn merge(admin: &Administration, request: MergeTableRequest) ->
 }
 
 fn start(admin: &Administration, catalog: &Catalog, subject: Subject, goal: Goal) -> Result<Replies, Status> {
-    check_format(catalog)?;
     let (progress, messages) = mpsc::channel(0);
     let mut call = ResizeCall { node: admin.node.clone(), subject, progress };
     // Check the first step before the stream starts, because the audit log records only the status of the call's start.

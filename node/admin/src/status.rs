@@ -277,7 +277,7 @@ impl ClusterSnapshot {
                 applied_index: report.map(|report| report.applied_index),
                 last_log_index: report.map(|report| report.last_index),
                 lag,
-                catching_up: lag > Some(0) && report.is_some_and(ReplicaReport::is_catching_up),
+                catching_up: lag > Some(0) && report.is_some_and(|report| report.is_catching_up),
             }
         });
         replicas.collect()

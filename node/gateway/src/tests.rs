@@ -164,7 +164,7 @@ impl Fixture {
             (head.uri.path() == "/file").then(|| Response::new(Bytes::from_static(&FILE)))
         });
         stator_iam::register();
-        let cluster = FakeCluster::with_partitions(Arc::<MemoryPartitions>::default(), stator_iam::FORMAT);
+        let cluster = FakeCluster::with_partitions(Arc::<MemoryPartitions>::default());
         let (id, secret) = (ACCESS_KEY.into(), Secret(SECRET.into()));
         cluster.step_at(Change::CreateAccessKey { id, secret, description: String::new(), is_root: true }, 0).unwrap();
         let deps = GatewayDeps {

@@ -17,15 +17,13 @@ const FOLDER: &str = "tls";
 const CA_CERT_FILE: &str = "ca.pem";
 /// Holds the node's certificate followed by its private key, so that both are replaced atomically.
 const NODE_CERT_FILE: &str = "node.pem";
-/// The separate file in which the previous release stored the node's private key.
-const LEGACY_KEY_FILE: &str = "node-key.pem";
 /// Holds the CA's private key during bootstrap, until the catalog has stored it.
 const CA_KEY_FILE: &str = "ca-key.pem";
 const KEY_PEM_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
 
 /// Returns the paths of the files that a member of a cluster may have in the data directory `data`.
-pub(crate) fn paths(data: &Path) -> [PathBuf; 3] {
-    [CA_CERT_FILE, NODE_CERT_FILE, LEGACY_KEY_FILE].map(|name| data.join(FOLDER).join(name))
+pub(crate) fn paths(data: &Path) -> [PathBuf; 2] {
+    [CA_CERT_FILE, NODE_CERT_FILE].map(|name| data.join(FOLDER).join(name))
 }
 
 /// The certificate and key files of one data directory.
@@ -60,7 +58,7 @@ impl CredentialFiles {
                 self.write(name, text)?;
             }
         }
-        self.remove(LEGACY_KEY_FILE)
+        Ok(())
     }
 
     /// Returns the CA certificate and private key in the form that the catalog stores. Fails after
@@ -79,7 +77,7 @@ impl CredentialFiles {
         let (ca_pem, mut certificate_pem) = (self.text(CA_CERT_FILE)?, self.text(NODE_CERT_FILE)?);
         let key_pem = match certificate_pem.find(KEY_PEM_HEADER) {
             Some(key) => certificate_pem.split_off(key),
-            None => self.text(LEGACY_KEY_FILE)?,
+            None => return Err(self.io_error("read", NODE_CERT_FILE)(io::Error::other("it has no private key"))),
         };
         Ok(Credentials { ca_pem, certificate_pem, key_pem })
     }
@@ -146,18 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn legacy_key_file_is_read_and_saving_moves_the_key_into_the_certificate_file() {
+    fn reading_a_certificate_file_without_its_key_fails() {
         let data = tempfile::tempdir().expect("create a temporary directory");
         let files = CredentialFiles::of(data.path(), &Encryption::default());
         files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");
         let original = files.read().expect("the read succeeds");
         assert!(original.key_pem.starts_with(KEY_PEM_HEADER) && !original.certificate_pem.contains(KEY_PEM_HEADER));
         files.write(NODE_CERT_FILE, &original.certificate_pem).expect("write the file");
-        files.write(LEGACY_KEY_FILE, &original.key_pem).expect("write the file");
-        let read = files.read().expect("the read succeeds");
-        assert_eq!((&read.certificate_pem, &read.key_pem), (&original.certificate_pem, &original.key_pem));
-        files.save(&read).expect("write the file");
-        assert!(!data.path().join("tls").join(LEGACY_KEY_FILE).exists());
-        assert_eq!(files.read().expect("the read succeeds").key_pem, original.key_pem);
+        assert!(files.read().is_err_and(|error| error.to_string().contains(NODE_CERT_FILE)));
     }
 }

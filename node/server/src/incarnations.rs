@@ -2,8 +2,7 @@
 //! check.
 //!
 //! The `incarnations` file records the processes that have run on this directory, the latest process seen for each
-//! other node, and whether the cluster has rejected this directory. It is separate from the `identity` file so that the
-//! previous release can still read that file.
+//! other node, and whether the cluster has rejected this directory.
 
 use crate::{error::ServerError, identity::IdentityFile};
 use parking_lot::Mutex;

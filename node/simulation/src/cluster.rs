@@ -31,7 +31,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -82,8 +82,6 @@ pub struct Cluster {
     pub site: Site,
     pub stores: Arc<Stores>,
     settings: AllSettings,
-    /// The newest cluster format version that starting nodes report as supported.
-    format: AtomicU32,
     /// Maximum time that rows stay in memory before they are flushed.
     flush_max: Duration,
     /// Whether the removal of any node has been requested.
@@ -128,14 +126,7 @@ impl Cluster {
         let (removes, is_admitting, machines) = Default::default();
         let stores = Stores::new(world.clone());
         let settings = crate::regions::anti_entropy::with_frequent_passes(settings);
-        let format = AtomicU32::new(CLUSTER_FORMAT);
-        Arc::new(Cluster { world, network, site, stores, settings, format, flush_max, removes, is_admitting, machines })
-    }
-
-    /// Makes nodes that start from now on report `format` as their newest supported format version, to simulate an
-    /// older release.
-    pub fn set_format(&self, format: u32) {
-        self.format.store(format, Ordering::Relaxed);
+        Arc::new(Cluster { world, network, site, stores, settings, flush_max, removes, is_admitting, machines })
     }
 
     /// Adds a machine whose clock runs at `rate`, and starts a node on it. The first node bootstraps the cluster, and
@@ -166,7 +157,7 @@ impl Cluster {
         if self.is_admitting.swap(true, Ordering::Relaxed) {
             return Err("an earlier node's join was interrupted".to_owned());
         }
-        let start = node_start(directory, 0, self.format.load(Ordering::Relaxed));
+        let start = node_start(directory, 0);
         let change = Change::AddNode { node: start, token: None };
         match node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())? {
             Outcome::Node(id) => {
@@ -234,7 +225,7 @@ impl Cluster {
         self.stop_on_failure(id, life.clone(), failure.subscribe());
         let deps = NodeDeps {
             node: id,
-            start: node_start(machine.directory, machine.starts, self.format.load(Ordering::Relaxed)),
+            start: node_start(machine.directory, machine.starts),
             bootstrap_identity: bootstrap_identity.filter(|_| machine.starts == 1),
             contacts: others,
             environment: environment.clone(),
@@ -491,6 +482,6 @@ fn identity(site: &Site) -> ClusterIdentity {
     }
 }
 
-fn node_start(directory: u128, start_counter: u64, format: u32) -> NodeInfo {
-    NodeInfo { directory, start_counter, format, ..NodeInfo::default() }
+fn node_start(directory: u128, start_counter: u64) -> NodeInfo {
+    NodeInfo { directory, start_counter, format: CLUSTER_FORMAT, ..NodeInfo::default() }
 }

@@ -178,11 +178,9 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::SkipPredecessorCheck => scenarios::LOST_PREDECESSOR,
         Mutant::ConstantMissingVersion => scenarios::TRANSACT_GET_RACE,
         Mutant::ReadOldWithoutRecheck => scenarios::FORGOTTEN_COMMIT,
-        Mutant::MergeByArrival
-        | Mutant::TimestampOnArrival
-        | Mutant::SkipTombstones
-        | Mutant::DropTombstonesEarly
-        | Mutant::CountUnsentAsSent => scenarios::REGIONS,
+        Mutant::MergeByArrival | Mutant::TimestampOnArrival | Mutant::SkipTombstones | Mutant::CountUnsentAsSent => {
+            scenarios::REGIONS
+        }
         Mutant::TimestampFromOwnClock => scenarios::REGION_CLOCK_AHEAD,
         Mutant::WatermarkSkipsPredecessor => scenarios::REGION_SPLIT,
         Mutant::TriggerSkipsPredecessor => scenarios::TRIGGER_SPLIT,

@@ -52,12 +52,8 @@ impl Regions {
         for region in 0..NAMES.len() {
             let world = World::new(seed + ((region as u64 + 1) << 32), false);
             let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
-            let mut settings = settings.clone();
-            // Make the nodes check often for obsolete tombstones, so that tombstones are dropped while faults are still
-            // being injected.
-            settings.global_tables.tombstones_poll_interval = Duration::from_secs(1);
             let cluster =
-                Cluster::at_site(region_site(region, &links), world, network, settings, Duration::from_secs(5));
+                Cluster::at_site(region_site(region, &links), world, network, settings.clone(), Duration::from_secs(5));
             for _ in 0..if clusters.is_empty() { 3 } else { 1 } {
                 cluster.add(1.0).await?;
             }

@@ -2,12 +2,12 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_catalog::{
-    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, SCALE_OUT_FORMAT, SystemTable,
-    TABLE_PARTITIONS_MAX, TokenRange, cluster::format_nodes, partitions_needed, placement::requested_throughput,
+    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, SystemTable, TABLE_PARTITIONS_MAX,
+    TokenRange, partitions_needed, placement::requested_throughput,
 };
-use stator_item::{KeyPart, KeyType, NodeId, Number, PartitionId, TableId, Token};
+use stator_item::{KeyPart, KeyType, Number, PartitionId, TableId, Token};
 use stator_proto::admin::{merge_table_request as merge, split_table_request as split};
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{cmp::Reverse, sync::Arc};
 use tonic::Status;
 
 /// The table or index whose partitions are split or merged.
@@ -159,20 +159,6 @@ fn checked_count(count: u64) -> Result<usize, Status> {
     usize::try_from(count).ok().filter(|_| (1..=TABLE_PARTITIONS_MAX).contains(&count)).ok_or_else(|| {
         Status::invalid_argument(format!("the number of partitions must be from 1 to {TABLE_PARTITIONS_MAX}"))
     })
-}
-
-/// Fails until all nodes run a release that can split and merge.
-pub(super) fn check_format(catalog: &Catalog) -> Result<(), Status> {
-    if catalog.format() >= SCALE_OUT_FORMAT {
-        return Ok(());
-    }
-    let old = catalog.joined_nodes().filter(|node| node.info.format < SCALE_OUT_FORMAT).map(|node| node.id);
-    let old: BTreeSet<NodeId> = old.collect();
-    let advice = if old.is_empty() { "try again".to_owned() } else { format!("upgrade {}", format_nodes(&old)) };
-    Err(Status::failed_precondition(format!(
-        "splits and merges need cluster format {SCALE_OUT_FORMAT}, but the cluster has format {}: {advice}",
-        catalog.format()
-    )))
 }
 
 /// Returns the first token of the upper half of a range.

@@ -1,7 +1,7 @@
-use super::selection::{Goal, Subject, check_format, middle, move_towards};
+use super::selection::{Goal, Subject, middle, move_towards};
 use stator_catalog::{
-    Catalog, Change, Member, PartitionDescription, Role, SCALE_OUT_FORMAT, TokenRange,
-    testing::{cluster, done, set_format, spec},
+    Catalog, Change, Member, PartitionDescription, Role, TokenRange,
+    testing::{cluster, done, spec},
 };
 use stator_item::{KeyPart, NodeId, PartitionId, ReplicaId, TableId, Token};
 use stator_proto::admin::{PartitionKey, split_table_request::Selection};
@@ -40,14 +40,6 @@ fn split_by_key_uses_the_token_of_the_key_and_rejects_invalid_values() {
     };
     assert_eq!(goal(&["a"]), Some(Goal::SplitOwnerOf(Token::of(&KeyPart::String("a".into())))));
     assert_eq!([goal(&[]), goal(&[""]), goal(&["a", "b"])], [None; 3]);
-}
-
-#[test]
-fn resize_below_the_scale_out_format_is_refused_with_the_nodes_to_upgrade() {
-    let mut catalog = cluster(2);
-    assert!(check_format(&catalog).is_err_and(|status| status.message().ends_with("upgrade nodes 1 and 2")));
-    set_format(&mut catalog, SCALE_OUT_FORMAT);
-    assert!(check_format(&catalog).is_ok());
 }
 
 #[test]

@@ -15,7 +15,7 @@ use stator_proto::admin::{
     MergeTableRequest, PartitionKey, ResizeProgress, SplitTableRequest, merge_table_request, split_table_request,
 };
 use stator_server::error::ServerError;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
@@ -59,14 +59,8 @@ fn merge_request(MergeArgs { table, partition, count }: MergeArgs) -> MergeTable
 
 /// Prints the progress of splits or merges until the call ends.
 async fn print_progress(reply: Result<Response<Streaming<ResizeProgress>>, Status>) -> Result<(), ServerError> {
-    let failed = |status: Status| match status.code() {
-        Code::Unimplemented => ServerError::Administration(
-            "the node runs an earlier release, which cannot split or merge: upgrade all nodes".to_owned(),
-        ),
-        _ => change_failed(status),
-    };
-    let mut replies = reply.map_err(failed)?.into_inner();
-    while let Some(progress) = replies.message().await.map_err(failed)? {
+    let mut replies = reply.map_err(change_failed)?.into_inner();
+    while let Some(progress) = replies.message().await.map_err(change_failed)? {
         output::line(&progress.message);
     }
     Ok(())

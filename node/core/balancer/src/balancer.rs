@@ -11,7 +11,7 @@ use crate::{
     status::{BalancerStatus, Drains},
     view::{ClusterView, PartitionStats},
 };
-use stator_catalog::{Catalog, SCALE_OUT_FORMAT, hold::held_until, placement::target, resize::Resizes};
+use stator_catalog::{Catalog, hold::held_until, placement::target, resize::Resizes};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -114,8 +114,7 @@ impl Balancer {
         }
         // Between measurements, balance only when the catalog has changed, which it does when a plan ends.
         let is_due = is_measurement || self.view.is_converging && is_new_catalog;
-        let may_balance = catalog.format() >= SCALE_OUT_FORMAT && self.hold_until_ms.is_none();
-        let mode = if is_due && may_balance { self.settings.mode } else { Mode::Off };
+        let mode = if is_due && self.hold_until_ms.is_none() { self.settings.mode } else { Mode::Off };
         let round = Round::new(catalog, &self.view, &self.settings);
         let reclassified = if is_measurement { reclassified(&round) } else { Vec::new() };
         let moves = moves(round, mode);
@@ -157,8 +156,7 @@ impl Balancer {
             }
         }
         let hold_until_ms = held_until(catalog, wall_ms);
-        let may_replace = hold_until_ms.is_none() && catalog.format() >= SCALE_OUT_FORMAT;
-        let delay = self.settings.replace_after.filter(|_| may_replace);
+        let delay = self.settings.replace_after.filter(|_| hold_until_ms.is_none());
         let presumed_lost = self.lost_nodes.update(catalog, &alive, now, delay);
         let view = &mut self.view;
         has_changed |= (&alive, &impaired, &presumed_lost, hold_until_ms)

@@ -90,9 +90,3 @@ fn add_table(catalog: &mut Catalog, table: TableSpec, count: u64) -> TableId {
     apply(catalog, Change::TableReady { id: table.id, version: table.version });
     table.id
 }
-
-/// Returns a copy of the catalog in the first format that has splits. The copy cannot take further nodes.
-fn upgraded(mut catalog: Catalog) -> Catalog {
-    testing::set_format(&mut catalog, SCALE_OUT_FORMAT);
-    catalog
-}

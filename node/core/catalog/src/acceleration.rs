@@ -3,9 +3,7 @@
 
 use crate::{
     Catalog, CatalogRefusal, JoinTokenHash, NodeDescription, NodeInfo, Outcome, Stamp, SystemTable, TableDescription,
-    TableStatus,
-    section::{CHANGE, Payload, number::DAX},
-    step::begin_deletion,
+    TableStatus, step::begin_deletion,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
@@ -50,8 +48,6 @@ pub enum AcceleratorChange {
         /// The hash of the join token. `None` skips the token check.
         token: Option<JoinTokenHash>,
     },
-    /// A change requested through the DAX management API.
-    Dax(#[serde(deserialize_with = "Payload::inline::<DAX, CHANGE, _>")] Payload),
     /// Deletes the system table that stores the attribute name lists of DAX clients, but only if it has this id, so
     /// that a retry cannot delete a newer table. The table is created again when a client next defines a list.
     ClearAttributeLists(TableId),
@@ -97,7 +93,6 @@ impl AcceleratorChange {
                 }
                 Ok(added)
             }
-            AcceleratorChange::Dax(change) => (change.section.apply)(&change, catalog, at),
             AcceleratorChange::ClearAttributeLists(id) => Ok(clear_attribute_lists(catalog, id)),
         }
     }
@@ -116,7 +111,7 @@ fn accelerate(catalog: &mut Catalog, table: &str, settings: Acceleration) -> Res
     if AcceleratorView(catalog).table(table_id) == settings {
         return Ok(Outcome::Unchanged);
     }
-    // Do not store default settings, so that older nodes can read the catalog until the read cache is configured.
+    // Do not store default settings, so that equal catalogs have equal encodings.
     if settings == Acceleration::default() {
         catalog.per_table.accelerations.remove(&table_id);
     } else {

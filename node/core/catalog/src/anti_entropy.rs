@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 use stator_item::{Key, KeyPart, RegionId, TableId, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format version that supports anti-entropy.
-pub const ANTI_ENTROPY_FORMAT: u32 = 5;
 /// Maximum total size in bytes of the undecided items (differences between regions that the operator must resolve) that
 /// one anti-entropy pass lists. Further items are only counted.
 pub const LISTED_BYTES_MAX: usize = 64 << 10;
@@ -336,8 +334,7 @@ pub fn is_replicated(catalog: &Catalog, table: TableId) -> bool {
 
 /// Refuses to remove the replica in region `leaving` while some items differ between regions and the operator has not
 /// yet decided whether to keep them. After a removal, the remaining regions copy all their items to each other, so all
-/// those items would be kept without a decision. Never refuses in cluster formats before [`ANTI_ENTROPY_FORMAT`], which
-/// have no anti-entropy passes.
+/// those items would be kept without a decision.
 pub(crate) fn check_replica_removal(
     catalog: &Catalog,
     table: TableId,

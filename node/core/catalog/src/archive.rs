@@ -39,12 +39,6 @@ pub const DAY_MS: u64 = 86_400_000;
 /// The longest point-in-time recovery period in days, which is also the retention of a deleted table's backup. Source:
 /// AWS API reference.
 pub const RECOVERY_DAYS_MAX: u8 = 35;
-/// The first cluster format version that supports the lease for writing to the backup archive, protection of backups
-/// against wrong clocks, and resource policies that outlive their tables.
-pub const SAFEGUARDS_FORMAT: u32 = 5;
-/// The first cluster format in which a longer retention (`retention_ms`) applies to existing backups, and in which the
-/// final backup of a deleted table is retried without limit.
-const KEEP_BACKUPS_FORMAT: u32 = 6;
 
 /// The range of times to which point-in-time recovery can restore a table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

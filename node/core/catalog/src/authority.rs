@@ -99,9 +99,6 @@ pub enum CaChange {
 /// The reason why a CA rotation cannot start.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum CaRefusal {
-    /// Some nodes run a release that does not support CA rotation.
-    #[error("some nodes run an older release that cannot rotate the certificate authority: upgrade them first")]
-    OldNodes,
     /// Another rotation is in progress.
     #[error("a CA rotation is already in progress: run `stator ca` to see the progress")]
     InProgress,

@@ -138,8 +138,7 @@ pub(crate) struct Replication {
     pub global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
     /// For each global table, the versions of the settings that it has adopted from other regions.
     pub adopted_settings: BTreeMap<TableId, SettingVersions>,
-    /// For each global table, the region-specific setting overrides that were last applied in this region. Stored since
-    /// cluster format 6.
+    /// For each global table, the region-specific setting overrides that were last applied in this region.
     pub applied_overrides: BTreeMap<TableId, ReplicaSettings>,
     /// Global tables whose replica in this region may be disassociated, which turns it into a standalone table.
     pub disassociable: BTreeSet<TableId>,

@@ -19,11 +19,7 @@ use crate::{
     resource_policy::ResourcePolicyChange,
     scaling::ScalingChange,
     secret::Secret,
-    section::{
-        CHANGE, OUTCOME, Payload,
-        number::{BULK, EXPORTS, FUNCTIONS, IMPORTS, MAPPINGS},
-        section_change,
-    },
+    section::{CHANGE, OUTCOME, Payload},
     system_table::SystemTable,
     table::{InsightsMode, TableDescription},
 };
@@ -68,8 +64,7 @@ pub enum Change {
         /// The node's current information about itself.
         node: NodeInfo,
     },
-    /// Removes a node immediately, regardless of the effect on its Raft groups. Used while the cluster format version
-    /// is too old for `Decommission`.
+    /// Removes a node immediately, regardless of the effect on its Raft groups. `stator clone` uses this.
     RemoveNode {
         /// The node to remove.
         id: NodeId,
@@ -165,14 +160,6 @@ pub enum Change {
     },
     /// Plans a membership change of a partition's Raft group.
     PlanMembers(MembershipProposal),
-    /// Cancels a partition's pending membership change. Only releases before cluster format 4 propose this, because it
-    /// can race with the Raft group's own membership changes.
-    DropPlan {
-        /// The partition whose pending membership change is cancelled.
-        partition: PartitionId,
-        /// The epoch of the pending membership change.
-        epoch: u64,
-    },
     /// Records that the partition's Raft group has completed its pending membership change. A stale report is ignored.
     MembersChanged {
         /// The partition whose membership changed.
@@ -249,10 +236,6 @@ pub enum Change {
         /// Unresponsive nodes to avoid when placing replicas.
         avoid: Vec<NodeId>,
     },
-    /// A change to a Lambda function.
-    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, CHANGE, _>")] Payload),
-    /// A change to an event source mapping.
-    Mapping(#[serde(deserialize_with = "Payload::inline::<MAPPINGS, CHANGE, _>")] Payload),
     /// Sets or deletes a resource policy (PutResourcePolicy, DeleteResourcePolicy).
     ResourcePolicy(Box<ResourcePolicyChange>),
     /// A change to a global table's replicas or replication state.
@@ -269,12 +252,6 @@ pub enum Change {
     Recover(Box<crate::Recover>),
     /// A change to backups, point-in-time recovery or restores.
     Archive(Box<ArchiveChange>),
-    /// Starts or advances a table export.
-    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, CHANGE, _>")] Payload),
-    /// Starts or advances a table import.
-    Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, CHANGE, _>")] Payload),
-    /// Starts or advances a bulk operation.
-    Bulk(#[serde(deserialize_with = "Payload::inline::<BULK, CHANGE, _>")] Payload),
     /// Rolls back a pending membership change, so that the Raft group returns to the partition's current members.
     /// Applying this a second time resumes the original change.
     ReversePlan {
@@ -285,9 +262,10 @@ pub enum Change {
     },
     /// Gives a copied cluster a new identity, which makes it an independent clone. See [`crate::clone`].
     ResetIdentity(crate::clone::NewIdentity),
-    /// A change to a service's own catalog state (section), for services without a variant above. See [`Change::of`].
+    /// A change to a service's own catalog state (section). See [`Change::of`].
     Section(
-        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<CHANGE, _>")] Payload,
+        #[serde(serialize_with = "Payload::encode::<CHANGE, _>", deserialize_with = "Payload::decode::<CHANGE, _>")]
+        Payload,
     ),
     /// A step in splitting or merging partitions.
     Resize(crate::ResizeChange),
@@ -305,26 +283,6 @@ impl From<ArchiveChange> for Change {
 }
 
 impl Change {
-    /// Returns the lowest cluster format in which all nodes can decode this change from their Raft log.
-    pub fn format(&self) -> u32 {
-        match self {
-            section_change!(change) => (change.section.format)(change),
-            Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
-            Change::GlobalTable(change) if matches!(**change, crate::GlobalTableChange::AntiEntropy { .. }) => 5,
-            Change::Hold { .. } => crate::SCALE_OUT_FORMAT,
-            Change::Accelerator(_) => 2,
-            Change::Archive(change) if matches!(**change, ArchiveChange::Restore(RestoreChange::Build { .. })) => {
-                crate::SCALE_OUT_FORMAT
-            }
-            Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
-            Change::Archive(_) | Change::ReversePlan { .. } => 4,
-            Change::ResetIdentity(_) => 5,
-            Change::Resize(_) => crate::SCALE_OUT_FORMAT,
-            Change::CreateSystemTable { table: table @ SystemTable::Declared(_), .. } => table.format(),
-            _ => 0,
-        }
-    }
-
     /// Returns the table that this change creates for a restore or an import, if any.
     pub fn new_table(&mut self) -> Option<&mut NewTable> {
         match self {
@@ -332,7 +290,7 @@ impl Change {
                 ArchiveChange::Restore(RestoreChange::Start { table, .. }) => Some(table),
                 _ => None,
             },
-            section_change!(change) => (change.section.new_table)(change),
+            Change::Section(change) => (change.section.new_table)(change),
             _ => None,
         }
     }
@@ -341,7 +299,7 @@ impl Change {
     pub fn once(self, id: ChangeId) -> Change {
         match self {
             Change::Archive(ref change) if !change.needs_once() => self,
-            section_change!(ref change) if !(change.section.needs_once)(change) => self,
+            Change::Section(ref change) if !(change.section.needs_once)(change) => self,
             Change::Archive(_)
             | Change::CreateTable { .. }
             | Change::UpdateTable { .. }
@@ -352,7 +310,7 @@ impl Change {
             | Change::DeleteAccessKey { .. }
             | Change::Recover(_)
             | Change::ResourcePolicy(_)
-            | section_change!(_)
+            | Change::Section(_)
             | Change::GlobalTable(_) => Change::Once { id, change: Box::new(self) },
             Change::InitCluster { .. }
             | Change::AddNode { .. }
@@ -367,7 +325,6 @@ impl Change {
             | Change::ChangeTags { .. }
             | Change::ChangeInsights { .. }
             | Change::TimeToLiveReady { .. }
-            | Change::DropPlan { .. }
             | Change::ReversePlan { .. }
             | Change::MembersChanged { .. }
             | Change::ReplicaLost { .. }
@@ -381,8 +338,7 @@ impl Change {
             | Change::Region(_)
             | Change::Authority(_)
             | Change::ResetIdentity(_)
-            | Change::Accelerator(AcceleratorChange::Accelerate { .. } | AcceleratorChange::AddNode { .. })
-            | Change::Accelerator(AcceleratorChange::ClearAttributeLists(_))
+            | Change::Accelerator(_)
             | Change::Once { .. } => self,
         }
     }
@@ -401,10 +357,6 @@ pub enum Outcome {
     Table(Arc<TableDescription>),
     /// The pending Raft membership change that was created.
     Planned(MembershipPlan),
-    /// The Lambda function after the change.
-    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, OUTCOME, _>")] Payload),
-    /// The event source mapping after the change.
-    Mapping(#[serde(deserialize_with = "Payload::inline::<MAPPINGS, OUTCOME, _>")] Payload),
     /// A resource policy was set or deleted.
     ResourcePolicy {
         /// The revision of the new or the deleted policy.
@@ -412,11 +364,9 @@ pub enum Outcome {
     },
     /// The id of the backup, export, import or bulk operation that was started.
     Job(crate::JobId),
-    /// The export that this request, or an earlier request with the same client token, started.
-    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, OUTCOME, _>")] Payload),
-    /// The result of a change to a service's own catalog state (section), for services without a variant above. See
-    /// [`Outcome::of`] and [`Outcome::get`].
+    /// The result of a change to a service's own catalog state (section). See [`Outcome::of`] and [`Outcome::get`].
     Section(
-        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<OUTCOME, _>")] Payload,
+        #[serde(serialize_with = "Payload::encode::<OUTCOME, _>", deserialize_with = "Payload::decode::<OUTCOME, _>")]
+        Payload,
     ),
 }

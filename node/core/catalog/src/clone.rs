@@ -34,8 +34,7 @@ impl NewIdentity {
         forget_archive(catalog);
         unlink_regions(catalog, RegionId::of_cluster(original.cluster_id), RegionId::of_cluster(self.cluster_id));
         // The original cluster delivers the waiting messages and events. The clone creates empty tables on demand.
-        let pending =
-            [SystemTable::FunctionEvents, SystemTable::MESSAGES, SystemTable::API_CONNECTIONS, SystemTable::EXECUTIONS];
+        let pending = [SystemTable::MESSAGES, SystemTable::API_CONNECTIONS, SystemTable::EXECUTIONS];
         for table in pending {
             if let Some(table) = catalog.system_table(table).cloned() {
                 begin_deletion(catalog, TableDescription::clone(&table));

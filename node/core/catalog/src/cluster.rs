@@ -93,12 +93,6 @@ impl AccessKeys {
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &AccessKey> {
         self.0.values()
     }
-
-    /// Returns the ids of those `keys` that already exist in this cluster with a different secret.
-    pub fn conflicting_ids(&self, keys: &[AccessKey]) -> Vec<String> {
-        let differs = |key: &&AccessKey| self.get(&key.id).is_some_and(|known| known.secret != key.secret);
-        keys.iter().filter(differs).map(|key| key.id.clone()).collect()
-    }
 }
 
 /// The SHA-256 hash of a join token. The token itself is not stored.

@@ -1,7 +1,7 @@
 //! The binary encoding of catalog changes for the Raft log, and of the catalog's state for snapshots.
 //!
-//! A snapshot is a list of separately versioned parts (sections). Empty sections are omitted, so a node of an older
-//! release can read the catalog until a newer feature is first used.
+//! A snapshot is a list of separately versioned parts (sections). Empty sections are omitted, so a release can add one
+//! without changing the snapshots of clusters that do not use it.
 
 use crate::{
     CaRotation, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable, GlobalTable, JoinToken,
@@ -11,7 +11,7 @@ use crate::{
     catalog::LastIds,
     global_table::settings::{ReplicaSettings, SettingVersions},
     region::UnlinkedRegion,
-    section::{self, Payload, number::DAX},
+    section::Payload,
 };
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, first_version};
@@ -39,7 +39,7 @@ pub fn encode_change(change: &Change, at: &Stamp) -> Vec<u8> {
 /// Decodes an entry of the catalog's Raft log. Fails if the entry is damaged, has an unknown version, or belongs to a
 /// service that has not registered its catalog state in this process.
 pub fn decode_change(bytes: &[u8]) -> Result<(Change, Stamp), FormatError> {
-    stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at)).map_err(section::explain)
+    stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at))
 }
 
 /// Defines the snapshot records for the catalog's built-in state, as opposed to state that services own. Each record
@@ -74,8 +74,8 @@ macro_rules! records {
     };
 }
 
-// A new snapshot record must stay empty until the cluster format supports it. Record numbers missing from this list
-// belong to services (see `section::number`).
+// A new snapshot record must stay empty until the cluster format supports it. Record numbers from
+// `section::NUMBER_MIN` on belong to services.
 records! {
     1 Cluster "catalog's cluster" { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
     2 Nodes "catalog's nodes" {
@@ -113,6 +113,10 @@ records! {
         ca.rotation: Option<CaRotation>,
         ca.previous: Option<PreviousCa>,
     },
+    15 Accelerator "catalog's accelerator" {
+        per_table.accelerations: BTreeMap<TableId, crate::Acceleration>,
+        membership.accelerators: BTreeSet<NodeId>,
+    },
     16 Leaving "catalog's leaving nodes" { membership.leaving: BTreeSet<NodeId> },
     17 Recoveries "catalog's recoveries" { membership.recoveries: Vec<crate::Recovery> },
     18 Archive "catalog's archive" { archive: Arc<crate::archive::Inventory>, per_table.loading: BTreeSet<TableId> },
@@ -129,37 +133,11 @@ records! {
     33 Builds "catalog's partition builds" { per_table.builds: BTreeMap<TableId, Arc<crate::loading::Builds>> },
 }
 
-/// The snapshot encoding of the DAX service's empty state: version 1 and four empty collections.
-const EMPTY_DAX: [u8; 5] = [1, 0, 0, 0, 0];
-
-/// Inserts the read cache settings into the snapshot record of the DAX service, after the record's version byte.
-fn encode_accelerator(catalog: &Catalog, records: &mut BTreeMap<u8, Vec<u8>>) {
-    let settings = (&catalog.per_table.accelerations, &catalog.membership.accelerators);
-    if records.contains_key(&DAX) || !settings.0.is_empty() || !settings.1.is_empty() {
-        let record = records.entry(DAX).or_insert_with(|| EMPTY_DAX.to_vec());
-        *record = [&stator_format::encode_as(record[0], &settings, 64)[..], &record[1..]].concat();
-    }
-}
-
-/// Decodes the record that [`encode_accelerator`] has written.
-fn decode_accelerator(catalog: &mut Catalog, bytes: &[u8]) -> Result<(), FormatError> {
-    let damaged = |error: postcard::Error| FormatError::Damaged {
-        record_name: "catalog's accelerator",
-        reason: error.to_string(),
-    };
-    let (version, body) = bytes.split_at(bytes.len().min(1));
-    let (settings, rest) = postcard::take_from_bytes(body).map_err(damaged)?;
-    (catalog.per_table.accelerations, catalog.membership.accelerators) = settings;
-    let dax = [version, rest].concat();
-    if dax == EMPTY_DAX { Ok(()) } else { decode_record(catalog, DAX, &dax) }
-}
-
 impl Catalog {
     /// Encodes the whole catalog, for snapshots and for nodes that watch the catalog. The result contains secrets.
     pub fn encode(&self) -> Vec<u8> {
         let mut records = encode_records(self);
         records.extend(self.sections.iter().map(|(number, state)| (*number, (state.section.encode_state)(state))));
-        encode_accelerator(self, &mut records);
         let bytes = records.values().map(|record| record.len() + 8).sum();
         stator_format::encode(&Sections(records.into_iter().collect()), bytes)
     }
@@ -170,10 +148,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         let Sections(records) = stator_format::decode(bytes)?;
         for (number, record) in records {
-            match number {
-                DAX => decode_accelerator(&mut catalog, &record)?,
-                _ => decode_record(&mut catalog, number, &record).map_err(section::explain)?,
-            }
+            decode_record(&mut catalog, number, &record)?;
         }
         catalog.remove_empty_sections();
         catalog.derive();

@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 use stator_item::NodeId;
 use std::collections::BTreeMap;
 
-/// The cluster format in which nodes report their encryption.
-pub const ENCRYPTION_FORMAT: u32 = 9;
-
 /// The progress of encryption on a node or in a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum EncryptionStatus {
@@ -79,9 +76,7 @@ impl Section for EncryptedNodes {
         Ok(done_if(has_changed))
     }
 
-    fn format(_report: &EncryptionReport) -> u32 {
-        ENCRYPTION_FORMAT
-    }
+    crate::section_vtable!();
 
     fn needs_once(_report: &EncryptionReport) -> bool {
         false

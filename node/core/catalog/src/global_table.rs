@@ -12,10 +12,6 @@ use settings::{ReplicaSettings, SettingName, SettingValue, SharedSettings};
 use stator_item::{NodeId, RegionId, TableId};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// From this cluster format on, the partitions of a replica that is being deleted refuse writes, and a replica that is
-/// deleted before it became ACTIVE never serves requests.
-pub const REPLICA_DELETION_FORMAT: u32 = 5;
-
 /// A change to the catalog's metadata of a global table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum GlobalTableChange {
@@ -64,7 +60,7 @@ pub enum GlobalTableChange {
         /// The new `DisassociationProtectionEnabled`.
         enabled: bool,
     },
-    /// Updates the table's anti-entropy passes. Requires cluster format 5.
+    /// Updates the table's anti-entropy passes.
     AntiEntropy {
         /// The local table's id.
         table: TableId,

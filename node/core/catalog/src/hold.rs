@@ -15,12 +15,11 @@ pub(crate) fn set(catalog: &mut Catalog, until_ms: Option<u64>) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Change, SCALE_OUT_FORMAT, testing::*};
+    use crate::{Change, testing::*};
 
     #[test]
     fn hold_lasts_until_its_end_or_its_release() {
         let (mut catalog, hold) = (cluster(3), |until_ms| Change::Hold { until_ms });
-        assert_eq!(hold(None).format(), SCALE_OUT_FORMAT);
         assert_eq!(done(&mut catalog, hold(Some(5_000))), Outcome::Done);
         assert_eq!(done(&mut catalog, hold(Some(5_000))), Outcome::Unchanged);
         let stored = Catalog::decode(&catalog.encode()).expect("the catalog decodes");

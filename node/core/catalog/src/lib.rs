@@ -70,7 +70,7 @@ pub use scaling::{
 };
 pub use secret::Secret;
 pub use stator_descriptions::job::{JobId, JobIdError};
-pub use stator_descriptions::{ON_DEMAND_WARM, STABLE_WARM_FORMAT, mapping, partition, scaling, secret, table};
+pub use stator_descriptions::{ON_DEMAND_WARM, mapping, partition, scaling, secret, table};
 pub use system_table::SystemTable;
 pub use table::{
     Billing, CapacityKind, ContributorInsights, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus,
@@ -101,14 +101,6 @@ pub const TABLE_PARTITIONS_MAX: u64 = 1_024;
 /// Maximum read units, and maximum write units, per second of one table (DynamoDB's default quota, see
 /// `DescribeLimits`).
 pub const TABLE_UNITS_MAX: u64 = 40_000;
-/// First cluster format in which partitions split, merge and move, and nodes receive the catalog as changes.
-pub const SCALE_OUT_FORMAT: u32 = 8;
-/// The first cluster format in which all nodes store durable messages, and know the services that are built on them.
-pub const MESSAGES_FORMAT: u32 = 10;
-/// The first cluster format in which all nodes know API Gateway, function URLs and certificates.
-pub const APIS_FORMAT: u32 = 11;
-/// The first cluster format in which all nodes know Step Functions.
-pub const WORKFLOWS_FORMAT: u32 = 12;
 /// Maximum number of global secondary indexes per table (DynamoDB's default quota).
 pub const GLOBAL_INDEXES_MAX: usize = 20;
 /// Maximum number of vector indexes per table (DynamoDB's default quota).

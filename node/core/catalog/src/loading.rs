@@ -6,7 +6,7 @@ pub(crate) use builds::end_all_builds;
 pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, start_builds, unfinished_partitions};
 
 use crate::{
-    AcceleratorView, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,
+    AcceleratorView, BillingSpec, Catalog, CatalogRefusal, Outcome, Stamp, TableDescription, TableSpec,
     placement::partitions_of_new_table, step,
 };
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,7 @@ impl NewTable {
     /// up on a single-node cluster gets more partitions when it is restored into a larger cluster.
     pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
         let warm = match self.spec.billing {
-            BillingSpec::OnDemand { .. } if catalog.format() >= crate::SCALE_OUT_FORMAT => self.spec.warm_throughput,
-            BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
+            BillingSpec::OnDemand { .. } => self.spec.warm_throughput,
             BillingSpec::Provisioned { throughput } => throughput,
         };
         let usual = partitions_of_new_table(warm, AcceleratorView(catalog).storage_nodes().count(), setting);

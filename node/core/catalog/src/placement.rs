@@ -5,8 +5,8 @@
 mod tests;
 
 use crate::{
-    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, SCALE_OUT_FORMAT,
-    TABLE_PARTITIONS_MAX, Throughput, TokenRange,
+    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, TABLE_PARTITIONS_MAX,
+    Throughput, TokenRange,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{
@@ -18,11 +18,6 @@ use std::{
 pub const REPLICAS_MAX: usize = 3;
 /// The number of replicas of the catalog's Raft group, if the cluster has at least this many nodes.
 pub const CATALOG_REPLICAS_MAX: usize = 5;
-
-/// The first cluster format version in which a node keeps voting in its Raft groups while it is being decommissioned.
-const LEAVING_FORMAT: u32 = 3;
-/// The first cluster format version in which new partitions start without Raft learners.
-const ONLY_VOTERS_FORMAT: u32 = 4;
 
 /// The read units per second that one DynamoDB partition can serve.
 pub const PARTITION_READ_UNITS: u64 = 3_000;
@@ -39,11 +34,6 @@ pub fn partitions_needed(peak: Throughput) -> u64 {
 /// every on-demand table reports does not count, because one partition can serve it and splits when it must.
 pub fn requested_throughput(billing: &Billing, warm: Throughput) -> Throughput {
     billing.peak(if warm == ON_DEMAND_WARM { Throughput::default() } else { warm })
-}
-
-/// Returns the throughput for which a new table or index gets partitions in the cluster format `format`.
-pub(crate) fn initial_throughput(billing: &Billing, warm: Throughput, format: u32) -> Throughput {
-    if format >= SCALE_OUT_FORMAT { requested_throughput(billing, warm) } else { billing.peak(warm) }
 }
 
 /// Returns the number of partitions for a new table or index. Unless `setting` overrides it, this is the number that
@@ -127,7 +117,7 @@ impl ReplicaPlacer {
         // In a two-node cluster, a partition has only one voter, so place it on a responsive node. Even the node that
         // hosts the catalog's first voter may be dead: a third node that is being decommissioned may be keeping the
         // catalog available.
-        let is_responsive = |node: &NodeId| !avoid.contains(node) || catalog.format() < LEAVING_FORMAT;
+        let is_responsive = |node: &NodeId| !avoid.contains(node);
         let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(is_responsive);
         ReplicaPlacer { nodes, voter_of_two }
     }
@@ -142,9 +132,8 @@ impl ReplicaPlacer {
         let mut members = Vec::new();
         // Leave out learners: a new Raft group is bootstrapped from its voters only, so it would never know about them.
         // A later membership change adds them.
-        let is_initial_member = |role| role == Role::Voter || catalog.format < ONLY_VOTERS_FORMAT;
         let mut placed = self.place_partition(number);
-        placed.retain(|(_, role)| is_initial_member(*role));
+        placed.retain(|(_, role)| *role == Role::Voter);
         for (node, role) in placed {
             catalog.last_ids.replica.0 += 1;
             members.push(Member { replica: catalog.last_ids.replica, node, role });

@@ -76,7 +76,8 @@ pub fn recoveries(catalog: &Catalog) -> &[Recovery] {
     &catalog.membership.recoveries
 }
 
-/// Returns a hash of the times of all changes since the cluster has had [`SCALE_OUT_FORMAT`](crate::SCALE_OUT_FORMAT).
+/// Returns a hash of the times of all changes.
+///
 /// A recovery may discard changes that some nodes have applied. The hash distinguishes their catalogs from the
 /// recovered catalog at the same revision, because the changes that replace the discarded ones are made later.
 pub fn history_hash(catalog: &Catalog) -> u64 {
@@ -85,10 +86,8 @@ pub fn history_hash(catalog: &Catalog) -> u64 {
 
 /// Adds a change to the [`history_hash`], with the multiplier of Fibonacci hashing. Runs after every catalog change.
 pub(crate) fn extend_history(catalog: &mut Catalog, at: &Stamp) {
-    if catalog.format >= crate::SCALE_OUT_FORMAT {
-        let hash = &mut catalog.membership.history_hash;
-        *hash = (hash.rotate_left(32) ^ at.now_ms).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    }
+    let hash = &mut catalog.membership.history_hash;
+    *hash = (hash.rotate_left(32) ^ at.now_ms).wrapping_mul(0x9e37_79b9_7f4a_7c15);
 }
 
 impl Recover {
@@ -146,10 +145,8 @@ impl Recover {
         catalog.notify(crate::section::Event::Recovered);
         // A recovered partition may have lost rows that a restore considers delivered, and no check would notice that
         // in a global index.
-        if catalog.format >= crate::SCALE_OUT_FORMAT {
-            for table in damaged {
-                crate::archive::fail_restore(catalog, table, RESTORE_FAILED.to_owned(), at);
-            }
+        for table in damaged {
+            crate::archive::fail_restore(catalog, table, RESTORE_FAILED.to_owned(), at);
         }
         Ok(Outcome::Done)
     }

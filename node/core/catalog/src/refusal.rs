@@ -3,10 +3,7 @@
 use crate::{
     CaRefusal, MappingId, RegionRefusal, ScalingResource, TableStatus,
     cluster::format_nodes,
-    section::{
-        Payload, REFUSAL,
-        number::{DAX, EXPORTS, FUNCTIONS, IMPORTS},
-    },
+    section::{Payload, REFUSAL},
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId};
@@ -182,9 +179,6 @@ pub enum CatalogRefusal {
         /// The limit.
         max: usize,
     },
-    /// A change to a Lambda function was refused.
-    #[error("{0}")]
-    Function(#[serde(deserialize_with = "Payload::inline::<FUNCTIONS, REFUSAL, _>")] Payload),
     /// A replica of the global table is being created or deleted.
     #[error("a replica in another region is being created or deleted")]
     ReplicasBusy,
@@ -194,9 +188,6 @@ pub enum CatalogRefusal {
     /// A rotation of the certificate authority was refused.
     #[error(transparent)]
     Authority(#[from] CaRefusal),
-    /// A change to a DAX resource was refused.
-    #[error("{0}")]
-    Dax(#[serde(deserialize_with = "Payload::inline::<DAX, REFUSAL, _>")] Payload),
     #[error(
         "without node {node}, {} would have no majority of live voters: no answer from {}. Start the nodes that \
          are down, or remove permanently lost nodes before any running node. If that is also refused, see \
@@ -216,17 +207,12 @@ pub enum CatalogRefusal {
     /// A backup or restore request was refused.
     #[error(transparent)]
     Archive(#[from] crate::archive::ArchiveRefusal),
-    /// An export request was refused.
-    #[error("{0}")]
-    Export(#[serde(deserialize_with = "Payload::inline::<EXPORTS, REFUSAL, _>")] Payload),
-    /// A request about an import or a bulk operation was refused.
-    #[error("{0}")]
-    Import(#[serde(deserialize_with = "Payload::inline::<IMPORTS, REFUSAL, _>")] Payload),
-    /// A change to a service's own catalog state (section) was refused, for services without a variant above. See
+    /// A change to a service's own catalog state (section) was refused. See
     /// [`CatalogRefusal::of`] and [`CatalogRefusal::get`].
     #[error("{0}")]
     Section(
-        #[serde(serialize_with = "Payload::to_numbered", deserialize_with = "Payload::numbered::<REFUSAL, _>")] Payload,
+        #[serde(serialize_with = "Payload::encode::<REFUSAL, _>", deserialize_with = "Payload::decode::<REFUSAL, _>")]
+        Payload,
     ),
     /// The partition cannot be split or merged now.
     #[error("partition {partition} cannot be split or merged: {reason}")]

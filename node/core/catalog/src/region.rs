@@ -164,9 +164,6 @@ pub enum RegionChange {
 /// The reason why a cluster cannot be linked or unlinked. Each message tells the operator how to proceed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum RegionRefusal {
-    /// Some nodes run a release that does not support regions.
-    #[error("some nodes run an older release that does not support regions: upgrade them first")]
-    OldNodes,
     #[error(
         "the region secret is unknown, was used by another cluster, or has expired: create a new one with `stator \
          regions secret`"

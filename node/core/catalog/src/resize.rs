@@ -11,8 +11,8 @@ pub use change::ResizeChange;
 pub(crate) use change::{forget_lost, recover_successor, remove_table};
 
 use crate::{
-    Catalog, GlobalIndex, NodeState, PartitionDescription, SCALE_OUT_FORMAT, SystemTable, TableDescription,
-    TableStatus, TimeToLive, decommission, loading::is_loading,
+    Catalog, GlobalIndex, NodeState, PartitionDescription, SystemTable, TableDescription, TableStatus, TimeToLive,
+    decommission, loading::is_loading,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{PartitionId, TableId};
@@ -148,9 +148,6 @@ impl<'a> Resizes<'a> {
 
     fn check_source(self, id: PartitionId) -> Result<(&'a PartitionDescription, &'a TableDescription), String> {
         let catalog = self.0;
-        if catalog.format() < SCALE_OUT_FORMAT {
-            return Err("some nodes run a release that cannot split or merge; upgrade all nodes first".to_owned());
-        }
         let partition = catalog.partition(id).ok_or("it does not exist")?;
         let table = catalog.owning_table(partition.table).ok_or("it belongs to no table")?;
         let is_index_deleted = table.global_index_by_id(partition.table).is_some_and(|index| !index.is_maintained());

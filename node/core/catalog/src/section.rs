@@ -4,10 +4,7 @@
 //! not depend on any service. Each payload carries its section's functions. Only decoding looks up a section by number,
 //! and it fails unless the process has [registered](register) that section.
 
-use crate::{
-    AcceleratorChange, Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId,
-    loading::NewTable,
-};
+use crate::{Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId, loading::NewTable};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{DeserializeOwned, Error as _},
@@ -22,30 +19,8 @@ use std::{
 };
 
 /// The lowest id number for a new section (a service's state in the catalog). Lower numbers are reserved for the
-/// catalog's built-in state and for the older sections in [`number`].
+/// catalog's built-in state.
 pub const NUMBER_MIN: u8 = 100;
-
-/// The id numbers of the sections (services' states in the catalog) that predate [`Change::Section`]. These services
-/// keep their own variants of `Change`, `Outcome` and `CatalogRefusal`, because Raft logs and snapshots contain the
-/// variant indexes.
-pub mod number {
-    /// Lambda functions.
-    pub const FUNCTIONS: u8 = 10;
-    /// Lambda's event source mappings.
-    pub const MAPPINGS: u8 = 11;
-    /// DAX resources. In a catalog snapshot, they share a record with the tables' read cache settings.
-    pub const DAX: u8 = 15;
-    /// Table exports.
-    pub const EXPORTS: u8 = 19;
-    /// Table imports.
-    pub const IMPORTS: u8 = 20;
-    /// Bulk operations.
-    pub const BULK: u8 = 21;
-    /// The descriptions of unpublished Lambda function versions.
-    pub const DESCRIPTIONS: u8 = 26;
-
-    pub(super) const ALL: [u8; 7] = [FUNCTIONS, MAPPINGS, DAX, EXPORTS, IMPORTS, BULK, DESCRIPTIONS];
-}
 
 /// The requirements for a type that the catalog stores or replicates.
 pub trait Data: Clone + PartialEq + Debug + Serialize + DeserializeOwned + Send + Sync + 'static {}
@@ -68,8 +43,8 @@ pub trait Section: Data + Default + Record {
     /// Applies a change. The catalog must stay unmodified if the result is an error or [`Outcome::Unchanged`].
     fn apply(change: Self::Change, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal>;
 
-    /// Returns the lowest cluster format in which all nodes can decode the change.
-    fn format(change: &Self::Change) -> u32;
+    /// Returns the section's type-erased functions. Implement it with [`section_vtable`](crate::section_vtable).
+    fn vtable() -> &'static Vtable;
 
     /// Returns whether a retry of the change would be refused or take effect a second time. See [`Change::Once`].
     fn needs_once(_change: &Self::Change) -> bool {
@@ -130,7 +105,7 @@ pub enum Event<'a> {
 }
 
 /// The object-safe part of [`Data`].
-trait Value: Any + Debug + Send + Sync + erased_serde::Serialize {
+trait Value: Any + Debug + Send + Sync {
     fn equals(&self, other: &dyn Any) -> bool;
 }
 
@@ -140,23 +115,39 @@ impl<T: Data> Value for T {
     }
 }
 
-type Decoder = fn(&mut dyn erased_serde::Deserializer<'_>) -> Result<Payload, erased_serde::Error>;
+/// Converts one kind of a section's values to and from postcard.
+struct Codec {
+    encode: fn(&Payload) -> postcard::Result<Vec<u8>>,
+    decode: fn(&[u8]) -> postcard::Result<Payload>,
+}
 
-// The position in `Vtable::decoders` of the decoder for each kind of value.
+impl Codec {
+    const fn of<S: Section, T: Data>() -> Codec {
+        Codec {
+            // `to_extend` shares its generated code with `stator_format::encode`.
+            encode: |payload| postcard::to_extend(payload.typed::<T>(), Vec::new()),
+            decode: |bytes| match postcard::take_from_bytes::<T>(bytes)? {
+                (value, []) => Ok(Payload::new::<S, T>(value)),
+                _ => Err(postcard::Error::DeserializeBadEncoding),
+            },
+        }
+    }
+}
+
+// The position in `Vtable::codecs` of each kind of value.
 pub(crate) const CHANGE: usize = 0;
 pub(crate) const OUTCOME: usize = 1;
 pub(crate) const REFUSAL: usize = 2;
 
 /// The functions of a [`Section`], wrapped to take type-erased values.
-pub(crate) struct Vtable {
+pub struct Vtable {
     number: u8,
-    decoders: [Decoder; 3],
-    pub encode_state: fn(&Payload) -> Vec<u8>,
+    codecs: [Codec; 3],
+    pub(crate) encode_state: fn(&Payload) -> Vec<u8>,
     decode_state: fn(&[u8]) -> Result<Payload, FormatError>,
-    pub apply: fn(&Payload, &mut Catalog, &Stamp) -> Result<Outcome, CatalogRefusal>,
-    pub format: fn(&Payload) -> u32,
-    pub needs_once: fn(&Payload) -> bool,
-    pub new_table: fn(&mut Payload) -> Option<&mut NewTable>,
+    pub(crate) apply: fn(&Payload, &mut Catalog, &Stamp) -> Result<Outcome, CatalogRefusal>,
+    pub(crate) needs_once: fn(&Payload) -> bool,
+    pub(crate) new_table: fn(&mut Payload) -> Option<&mut NewTable>,
     on_event: fn(&mut Catalog, Event<'_>),
     chains_in_use: fn(&Payload) -> Vec<(ChainId, u64)>,
     streams_in_use: fn(&Payload) -> Vec<TableId>,
@@ -164,19 +155,27 @@ pub(crate) struct Vtable {
     refusal_text: fn(&Payload) -> Option<String>,
 }
 
-fn vtable<S: Section>() -> &'static Vtable {
-    &const {
+/// Implements [`Section::vtable`]. The function is neither generic nor inlined, so the section's serde code is compiled
+/// only in the crate that defines the section.
+#[macro_export]
+macro_rules! section_vtable {
+    () => {
+        #[inline(never)]
+        fn vtable() -> &'static $crate::section::Vtable {
+            &const { $crate::section::Vtable::of::<Self>() }
+        }
+    };
+}
+
+impl Vtable {
+    /// Only [`section_vtable`](crate::section_vtable) should call this.
+    pub const fn of<S: Section>() -> Vtable {
         Vtable {
             number: S::NUMBER,
-            decoders: [
-                |input| erased_serde::deserialize::<S::Change>(input).map(Payload::new::<S, _>),
-                |input| erased_serde::deserialize::<S::Outcome>(input).map(Payload::new::<S, _>),
-                |input| erased_serde::deserialize::<S::Refusal>(input).map(Payload::new::<S, _>),
-            ],
+            codecs: [Codec::of::<S, S::Change>(), Codec::of::<S, S::Outcome>(), Codec::of::<S, S::Refusal>()],
             encode_state: |state| stator_format::encode(state.typed::<S>(), 256),
             decode_state: |bytes| stator_format::decode::<S>(bytes).map(Payload::new::<S, _>),
             apply: |change, catalog, at| S::apply(change.typed::<S::Change>().clone(), catalog, at),
-            format: |change| S::format(change.typed()),
             needs_once: |change| S::needs_once(change.typed()),
             new_table: |change| S::new_table(change.typed_mut()),
             on_event: S::on_event,
@@ -202,8 +201,8 @@ pub fn register<S: Section>() {
 
 fn empty<S: Section>() -> &'static Payload {
     REGISTRY[usize::from(S::NUMBER)].get_or_init(|| {
-        assert!(S::NUMBER >= NUMBER_MIN || number::ALL.contains(&S::NUMBER), "{} has a reserved number", S::NAME);
-        Payload { section: vtable::<S>(), value: Arc::new(S::default()) }
+        assert!(S::NUMBER >= NUMBER_MIN, "{} has a reserved number", S::NAME);
+        Payload { section: S::vtable(), value: Arc::new(S::default()) }
     })
 }
 
@@ -212,16 +211,6 @@ fn registered(number: u8) -> Result<&'static Vtable, FormatError> {
     empty
         .map(|empty| empty.section)
         .ok_or(FormatError::UnknownVersion { record_name: "catalog section", version: number })
-}
-
-/// Extends a decoding error with the numbers of the services (sections) that are not registered, which may be the
-/// cause. This is needed because postcard discards custom error messages.
-pub(crate) fn explain(mut error: FormatError) -> FormatError {
-    let missing: Vec<u8> = number::ALL.into_iter().filter(|number| registered(*number).is_err()).collect();
-    if let (FormatError::Damaged { reason, .. }, false) = (&mut error, missing.is_empty()) {
-        *reason = format!("{reason}, or it needs one of the catalog sections {missing:?}, which are not registered");
-    }
-    error
 }
 
 /// A type-erased value that a service stores in or passes through the catalog: its state, a change, a result or an
@@ -235,7 +224,7 @@ pub struct Payload {
 impl Payload {
     fn new<S: Section, T: Data>(value: T) -> Payload {
         register::<S>();
-        Payload { section: vtable::<S>(), value: Arc::new(value) }
+        Payload { section: S::vtable(), value: Arc::new(value) }
     }
 
     fn get<T: Data>(&self) -> Option<&T> {
@@ -256,39 +245,20 @@ impl Payload {
         value.downcast_mut().expect("each section number belongs to one section type")
     }
 
-    /// Decodes a value that belongs to the service with section number `NUMBER`. The input is the bare value, without a
-    /// section number or length prefix.
-    pub(crate) fn inline<'de, const NUMBER: u8, const KIND: usize, D: Deserializer<'de>>(
-        input: D,
-    ) -> Result<Payload, D::Error> {
-        let decode = registered(NUMBER).map_err(D::Error::custom)?.decoders[KIND];
-        decode(&mut <dyn erased_serde::Deserializer>::erase(input)).map_err(D::Error::custom)
-    }
-
     /// Encodes the section number of the service that owns the value, followed by the length-prefixed value.
-    pub(crate) fn to_numbered<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        (self.section.number, postcard::to_stdvec(self).map_err(S::Error::custom)?).serialize(output)
+    pub(crate) fn encode<const KIND: usize, S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        (self.section.number, (self.section.codecs[KIND].encode)(self).map_err(S::Error::custom)?).serialize(output)
     }
 
-    /// Decodes the output of [`Payload::to_numbered`].
-    pub(crate) fn numbered<'de, const KIND: usize, D: Deserializer<'de>>(input: D) -> Result<Payload, D::Error> {
+    /// Decodes the output of [`Payload::encode`].
+    pub(crate) fn decode<'de, const KIND: usize, D: Deserializer<'de>>(input: D) -> Result<Payload, D::Error> {
         let (number, bytes) = <(u8, Vec<u8>)>::deserialize(input)?;
-        let decode = registered(number).map_err(D::Error::custom)?.decoders[KIND];
-        let mut input = postcard::Deserializer::from_bytes(&bytes);
-        let payload = decode(&mut <dyn erased_serde::Deserializer>::erase(&mut input)).map_err(D::Error::custom)?;
-        let is_complete = input.finalize().is_ok_and(|rest| rest.is_empty());
-        if is_complete { Ok(payload) } else { Err(D::Error::custom("the payload has trailing bytes")) }
+        (registered(number).map_err(D::Error::custom)?.codecs[KIND].decode)(&bytes).map_err(D::Error::custom)
     }
 
     /// Decodes a service's state from its record in a catalog snapshot.
     pub(crate) fn state(number: u8, record: &[u8]) -> Result<Payload, FormatError> {
         (registered(number)?.decode_state)(record)
-    }
-}
-
-impl Serialize for Payload {
-    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        erased_serde::serialize(&*self.value, output)
     }
 }
 
@@ -325,7 +295,6 @@ impl Catalog {
     }
 
     /// Returns the last assigned Lambda function id, which snapshots store with the catalog's built-in id counters.
-    /// Newer services keep their counters in their own state.
     pub fn last_function_id(&mut self) -> &mut u64 {
         &mut self.last_ids.function
     }
@@ -364,20 +333,6 @@ pub fn take_access_key(catalog: &mut Catalog, id: &str) -> Option<crate::AccessK
     Arc::make_mut(&mut catalog.access_keys.0).remove(id)
 }
 
-/// A pattern that matches every `Change` variant that belongs to a service, and binds the type-erased change in it.
-macro_rules! section_change {
-    ($payload:pat) => {
-        Change::Function($payload)
-            | Change::Mapping($payload)
-            | Change::Accelerator($crate::AcceleratorChange::Dax($payload))
-            | Change::Export($payload)
-            | Change::Import($payload)
-            | Change::Bulk($payload)
-            | Change::Section($payload)
-    };
-}
-pub(crate) use section_change;
-
 /// Implements the conversion of a section's change to [`Change`], or of its refusal to [`CatalogRefusal`].
 #[macro_export]
 macro_rules! section_from {
@@ -393,21 +348,12 @@ macro_rules! section_from {
 impl Change {
     /// Wraps a change of the service `S` in a catalog change.
     pub fn of<S: Section>(change: S::Change) -> Change {
-        let payload = Payload::new::<S, _>(change);
-        match S::NUMBER {
-            number::FUNCTIONS => Change::Function(payload),
-            number::MAPPINGS => Change::Mapping(payload),
-            number::DAX => Change::Accelerator(AcceleratorChange::Dax(payload)),
-            number::EXPORTS => Change::Export(payload),
-            number::IMPORTS => Change::Import(payload),
-            number::BULK => Change::Bulk(payload),
-            _ => Change::Section(payload),
-        }
+        Change::Section(Payload::new::<S, _>(change))
     }
 
     /// Returns the wrapped change if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Change> {
-        let section_change!(payload) = self else { return None };
+        let Change::Section(payload) = self else { return None };
         payload.get().filter(|_| payload.section.number == S::NUMBER)
     }
 }
@@ -415,19 +361,12 @@ impl Change {
 impl Outcome {
     /// Wraps a result of the service `S` in a catalog outcome.
     pub fn of<S: Section>(outcome: S::Outcome) -> Outcome {
-        let payload = Payload::new::<S, _>(outcome);
-        match S::NUMBER {
-            number::FUNCTIONS => Outcome::Function(payload),
-            number::MAPPINGS => Outcome::Mapping(payload),
-            number::EXPORTS => Outcome::Export(payload),
-            _ => Outcome::Section(payload),
-        }
+        Outcome::Section(Payload::new::<S, _>(outcome))
     }
 
     /// Returns the wrapped result if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Outcome> {
-        use Outcome::{Export, Function, Mapping, Section};
-        let (Function(payload) | Mapping(payload) | Export(payload) | Section(payload)) = self else { return None };
+        let Outcome::Section(payload) = self else { return None };
         payload.get().filter(|_| payload.section.number == S::NUMBER)
     }
 }
@@ -435,22 +374,12 @@ impl Outcome {
 impl CatalogRefusal {
     /// Wraps an error of the service `S` in a catalog error.
     pub fn of<S: Section>(refusal: S::Refusal) -> CatalogRefusal {
-        let payload = Payload::new::<S, _>(refusal);
-        match S::NUMBER {
-            number::FUNCTIONS => CatalogRefusal::Function(payload),
-            number::DAX => CatalogRefusal::Dax(payload),
-            number::EXPORTS => CatalogRefusal::Export(payload),
-            number::IMPORTS => CatalogRefusal::Import(payload),
-            _ => CatalogRefusal::Section(payload),
-        }
+        CatalogRefusal::Section(Payload::new::<S, _>(refusal))
     }
 
     /// Returns the wrapped error if it belongs to the service `S`.
     pub fn get<S: Section>(&self) -> Option<&S::Refusal> {
-        use CatalogRefusal::{Dax, Export, Function, Import, Section};
-        let (Function(payload) | Dax(payload) | Export(payload) | Import(payload) | Section(payload)) = self else {
-            return None;
-        };
+        let CatalogRefusal::Section(payload) = self else { return None };
         payload.get().filter(|_| payload.section.number == S::NUMBER)
     }
 }

@@ -19,10 +19,7 @@ pub(crate) mod tests;
 mod time_to_live;
 mod vector_indexes;
 
-use crate::{
-    AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp,
-    section::{has_access_key, section_change},
-};
+use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, section::has_access_key};
 pub(crate) use tables::begin_deletion;
 
 /// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog
@@ -70,7 +67,6 @@ impl Catalog {
             }
             Change::TimeToLiveReady { table, changed_ms } => Ok(time_to_live::ready(self, table, changed_ms)),
             Change::PlanMembers(plan) => partitions::plan_members(self, &plan),
-            Change::DropPlan { partition, epoch } => Ok(partitions::drop_plan(self, partition, epoch)),
             Change::ReversePlan { partition, epoch } => Ok(partitions::reverse_plan(self, partition, epoch)),
             Change::MembersChanged { partition, epoch, members } => {
                 partitions::members_changed(self, partition, epoch, members)
@@ -89,7 +85,7 @@ impl Catalog {
             Change::Authority(change) => change.apply(self).map_err(CatalogRefusal::from),
             Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
-            section_change!(change) => (change.section.apply)(&change, self, at),
+            Change::Section(change) => (change.section.apply)(&change, self, at),
             Change::IndexDeleted { table, index } => Ok(global_indexes::deleted(self, table, index)),
             Change::ForgetStreams { table, now_ms } => Ok(self.forget_streams(table, now_ms)),
             Change::Accelerator(change) => change.apply(self, at),

@@ -1,6 +1,6 @@
 //! System tables: tables in which the cluster itself stores data. Clients cannot access them.
 
-use crate::{APIS_FORMAT, BillingSpec, KeyAttribute, MESSAGES_FORMAT, TableSpec, WORKFLOWS_FORMAT};
+use crate::{BillingSpec, KeyAttribute, TableSpec};
 use serde::{Deserialize, Serialize};
 use stator_item::KeyType;
 
@@ -10,8 +10,6 @@ use stator_item::KeyType;
 pub enum SystemTable {
     /// Lambda function code, keyed by its SHA-256 hash and split into chunks.
     FunctionCode,
-    /// The pending asynchronous Lambda invocations from before [`MESSAGES_FORMAT`].
-    FunctionEvents,
     /// Transactions, keyed by their `ClientRequestToken`. This table has no range key.
     RequestTokens,
     /// Lambda function logs: log groups, log streams and batches of log events.
@@ -29,7 +27,6 @@ pub struct DeclaredTable {
     name_length: u8,
     has_range: bool,
     expires: bool,
-    format: u32,
 }
 
 impl SystemTable {
@@ -40,20 +37,19 @@ impl SystemTable {
     /// Name of the time to live attribute, for system tables whose items expire.
     pub const EXPIRES: &str = "e";
     /// The table of durable messages and timers. Its rows are not items: see `docs/design/messages.md`.
-    pub const MESSAGES: SystemTable = SystemTable::declare("stator:messages", false, false, MESSAGES_FORMAT);
+    pub const MESSAGES: SystemTable = SystemTable::declare("stator:messages", false, false);
     /// The table of open WebSocket connections, each with its `$disconnect` event.
-    pub const API_CONNECTIONS: SystemTable = SystemTable::declare("stator:api-connections", true, false, APIS_FORMAT);
+    pub const API_CONNECTIONS: SystemTable = SystemTable::declare("stator:api-connections", true, false);
     /// The table that lists the executions of each state machine. Their state is in [`SystemTable::MESSAGES`].
-    pub const EXECUTIONS: SystemTable = SystemTable::declare("stator:executions", true, true, WORKFLOWS_FORMAT);
+    pub const EXECUTIONS: SystemTable = SystemTable::declare("stator:executions", true, true);
     /// Prefix of every system table name. It cannot clash with client tables, whose names cannot contain a colon.
     const PREFIX: &str = "stator:";
 
-    /// Declares a service's system table. `name` must start with `stator:` and have at most 32 bytes. `format` is the
-    /// first cluster format in which all nodes run the service, and must be at least 7.
-    pub const fn declare(name: &str, has_range: bool, expires: bool, format: u32) -> SystemTable {
+    /// Declares a service's system table. `name` must start with `stator:` and have at most 32 bytes.
+    pub const fn declare(name: &str, has_range: bool, expires: bool) -> SystemTable {
         let mut bytes = [0; 32];
         bytes.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
-        SystemTable::Declared(DeclaredTable { name: bytes, name_length: name.len() as u8, has_range, expires, format })
+        SystemTable::Declared(DeclaredTable { name: bytes, name_length: name.len() as u8, has_range, expires })
     }
 
     /// Returns the system table's name. [`Catalog::table`](crate::Catalog::table) does not find system tables by this
@@ -61,7 +57,6 @@ impl SystemTable {
     pub fn name(&self) -> &str {
         match self {
             SystemTable::FunctionCode => "stator:function-code",
-            SystemTable::FunctionEvents => "stator:function-events",
             SystemTable::RequestTokens => "stator:request-tokens",
             SystemTable::FunctionLogs => "stator:function-logs",
             SystemTable::AttributeLists => "stator:attribute-lists",
@@ -87,25 +82,16 @@ impl SystemTable {
 
     fn has_range(self) -> bool {
         match self {
-            SystemTable::FunctionCode | SystemTable::FunctionEvents | SystemTable::FunctionLogs => true,
+            SystemTable::FunctionCode | SystemTable::FunctionLogs => true,
             SystemTable::RequestTokens | SystemTable::AttributeLists => false,
             SystemTable::Declared(table) => table.has_range,
-        }
-    }
-
-    /// Returns the first cluster format that supports this system table.
-    pub(crate) fn format(self) -> u32 {
-        match self {
-            SystemTable::Declared(table) => table.format,
-            SystemTable::AttributeLists => 2,
-            _ => 1,
         }
     }
 
     /// Returns whether items of this table expire, using [`SystemTable::EXPIRES`] as the time to live attribute.
     pub(crate) fn expires(self) -> bool {
         match self {
-            SystemTable::FunctionCode | SystemTable::FunctionEvents | SystemTable::AttributeLists => false,
+            SystemTable::FunctionCode | SystemTable::AttributeLists => false,
             SystemTable::RequestTokens | SystemTable::FunctionLogs => true,
             SystemTable::Declared(table) => table.expires,
         }

@@ -26,7 +26,7 @@ pub fn node(number: u64, starts: u64) -> NodeInfo {
         client_address: format!("127.0.0.1:{}", 8000 + number),
         zone: format!("zone-{number}"),
         version: "0.1.0".into(),
-        format: 1,
+        format: stator_format::CLUSTER_FORMAT,
     }
 }
 
@@ -191,9 +191,7 @@ impl Section for Bookmarks {
         Ok(Outcome::of::<Bookmarks>(ids.len()))
     }
 
-    fn format(_change: &TableId) -> u32 {
-        7
-    }
+    crate::section_vtable!();
 
     fn streams_in_use(&self) -> Vec<TableId> {
         self.0.iter().copied().collect()
@@ -209,11 +207,6 @@ impl Section for Bookmarks {
 /// Returns the change that adds an id to [`Bookmarks`].
 pub fn bookmark(id: u64) -> Change {
     Change::of::<Bookmarks>(TableId(id))
-}
-
-/// Sets the cluster format without upgrading the nodes.
-pub fn set_format(catalog: &mut Catalog, format: u32) {
-    catalog.format = format;
 }
 
 /// Gives a partition new replicas without a membership change. Each is given as its node, its role, and whether it is
@@ -244,10 +237,10 @@ pub fn check_encoding<T: Data>(value: T, bytes: &[u8]) {
     assert_eq!(postcard::from_bytes::<T>(bytes), Ok(value));
 }
 
-/// Asserts a change's encoding, whether its retries are deduplicated, and the cluster format that it needs.
-pub fn check_change(change: Change, bytes: &[u8], once_and_format: (bool, u32)) {
+/// Asserts a change's encoding, and whether its retries are deduplicated.
+pub fn check_change(change: Change, bytes: &[u8], needs_once: bool) {
     let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
-    assert_eq!((is_once, change.format()), once_and_format, "{change:?}");
+    assert_eq!(is_once, needs_once, "{change:?}");
     check_encoding(change, bytes);
 }
 

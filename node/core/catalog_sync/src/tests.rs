@@ -4,15 +4,7 @@ use crate::{
     snapshot::PIECE_BYTES_MAX,
 };
 use bytes::Bytes;
-use stator_catalog::{Change, NodeInfo, Recover, SCALE_OUT_FORMAT, Secret, Stamp, encode_change, testing};
-use stator_item::NodeId;
-
-fn cluster() -> Catalog {
-    let mut catalog = testing::cluster(1);
-    let node = NodeInfo { format: SCALE_OUT_FORMAT, ..testing::node(1, 2) };
-    testing::done(&mut catalog, Change::UpdateNode { id: NodeId(1), node });
-    catalog
-}
+use stator_catalog::{Change, Recover, Secret, Stamp, encode_change, testing};
 
 /// Returns a change that adds about `bytes` to the catalog.
 fn create_key(number: usize, bytes: usize) -> Change {
@@ -46,7 +38,7 @@ impl Sender {
 
 #[test]
 fn changes_since_any_earlier_version_lead_to_the_senders_catalog() {
-    let mut sender = Sender::new(&cluster());
+    let mut sender = Sender::new(&testing::cluster(1));
     let mut earlier = Vec::new();
     for number in 0..5 {
         earlier.push(sender.catalog.clone());
@@ -68,7 +60,7 @@ fn changes_since_any_earlier_version_lead_to_the_senders_catalog() {
 #[test]
 fn ring_drops_its_oldest_changes_beyond_its_count_or_its_bytes() {
     for (bytes, kept) in [(1, RING_CHANGES_MAX), (RING_BYTES_MAX / 4, 3), (RING_BYTES_MAX, 0)] {
-        let mut sender = Sender::new(&cluster());
+        let mut sender = Sender::new(&testing::cluster(1));
         let versions: Vec<_> = (0..kept + 2).map(|number| sender.step(create_key(number, bytes), 1)).collect();
         assert_eq!(sender.ring.since(versions[1]), None);
         assert_eq!(versions.get(2).map_or(0, |version| sender.ring.since(*version).unwrap().len()), kept);
@@ -78,7 +70,7 @@ fn ring_drops_its_oldest_changes_beyond_its_count_or_its_bytes() {
 #[test]
 fn appending_to_a_ring_skips_known_changes_and_drops_all_changes_before_a_gap() {
     let ring_of = |numbers: std::ops::Range<usize>| {
-        let mut sender = Sender::new(&cluster());
+        let mut sender = Sender::new(&testing::cluster(1));
         (0..numbers.start).for_each(|number| _ = sender.step(create_key(number, 1), 1));
         sender.ring = ChangeRing::default();
         numbers.for_each(|number| _ = sender.step(create_key(number, 1), 1));
@@ -87,13 +79,13 @@ fn appending_to_a_ring_skips_known_changes_and_drops_all_changes_before_a_gap() 
     for (newer, expected) in [(3..6, Some(6)), (1..6, Some(6)), (4..6, None), (6..6, None)] {
         let (mut ring, end) = ring_of(0..3);
         ring.append(end, ring_of(newer).0);
-        assert_eq!(ring.since(Version::of(&cluster())).map(|changes| changes.len()), expected);
+        assert_eq!(ring.since(Version::of(&testing::cluster(1))).map(|changes| changes.len()), expected);
     }
 }
 
 #[test]
 fn receiver_with_changes_that_a_recovery_discarded_gets_no_changes() {
-    let common = cluster();
+    let common = testing::cluster(1);
     let (mut lost, mut survivor) = (Sender::new(&common), Sender::new(&common));
     lost.step(create_key(1, 1), 10);
     survivor.step(create_key(2, 1), 20);
@@ -115,17 +107,17 @@ fn receiver_with_changes_that_a_recovery_discarded_gets_no_changes() {
 
 #[test]
 fn applying_incomplete_or_damaged_changes_fails() {
-    let mut sender = Sender::new(&cluster());
+    let mut sender = Sender::new(&testing::cluster(1));
     (0..2).for_each(|number| _ = sender.step(create_key(number, 1), 1));
-    let mut changes = sender.changes_for(&cluster()).unwrap();
+    let mut changes = sender.changes_for(&testing::cluster(1)).unwrap();
     changes.entries.pop();
-    assert_eq!(changes.apply(&cluster()).err(), Some(SyncError::Diverged));
+    assert_eq!(changes.apply(&testing::cluster(1)).err(), Some(SyncError::Diverged));
     changes.entries.push(Bytes::from_static(&[255]));
-    assert!(matches!(changes.apply(&cluster()), Err(SyncError::Format(_))));
+    assert!(matches!(changes.apply(&testing::cluster(1)), Err(SyncError::Format(_))));
 }
 
 fn with_bytes(bytes: usize) -> (Catalog, Snapshot) {
-    let mut sender = Sender::new(&cluster());
+    let mut sender = Sender::new(&testing::cluster(1));
     sender.step(create_key(0, bytes), 1);
     let snapshot = Snapshot::of(&sender.catalog);
     (sender.catalog, snapshot)

@@ -12,7 +12,7 @@ use crate::{
 use bytes::Bytes;
 use stator_item::Timestamp;
 
-/// The format version of the change records that this release writes. Earlier versions were never released.
+/// The format version of the change records that this release writes.
 pub const RECORD_VERSION: u8 = 4;
 
 /// Size of the fields before the creation time. `HEADER_BYTES` adds the creation time and the image flags.

@@ -7,9 +7,6 @@
 use crate::{command::Command, items::Page, transactions::TransactGet};
 use serde::{Deserialize, Serialize};
 
-/// The first cluster format in which all nodes support [`CheckCapacity`] and [`AdmittedRead`].
-pub const ADMISSION_FORMAT: u32 = 6;
-
 /// Checks whether a read would be throttled, without reading anything or consuming capacity. Replies `Reply::Done`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CheckCapacity;

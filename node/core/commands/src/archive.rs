@@ -34,7 +34,7 @@ pub struct Fill {
 pub struct Seal;
 
 /// Makes the rows visible that a restore has ingested into the partition's only replica. The global indexes then
-/// backfill them. A repetition has no effect. Needs `SCALE_OUT_FORMAT`.
+/// backfill them. A repetition has no effect.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FinishBuild {
     /// The partition's first table description.
@@ -142,8 +142,7 @@ pub struct ArchiveStatus {
     pub are_indexes_caught_up: bool,
 }
 
-/// Reads the partition's [`ArchiveLog`]. Unlike [`DescribeArchive`], a retired partition answers it too. Requires the
-/// cluster format of splits and merges.
+/// Reads the partition's [`ArchiveLog`]. Unlike [`DescribeArchive`], a retired partition answers it too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DescribeArchiveLog;
 

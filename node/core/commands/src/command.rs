@@ -17,8 +17,8 @@ use crate::{
         WaitForMessage, WriteEntity,
     },
     regions::{
-        DescribeRegionFeeds, DropTombstones, FenceWrites, Merge, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed,
-        ReleaseLog, Replicate, Watermark,
+        DescribeRegionFeeds, DropTombstones, FenceWrites, Merge, MoveRegionFeed, ReadRegionFeed, ReleaseLog, Replicate,
+        Watermark,
         anti_entropy::{AdvanceVersionFloor, DropVerifiedTombstones, ReadDigest, ReadVersions, Repair},
     },
     reply::{Refusal, Reply},
@@ -206,8 +206,6 @@ macro_rules! with_commands {
             read DescribeRegionFeeds(DescribeRegionFeeds as DescribeRegionFeeds),
             /// Records the time up to which all writes of another region have arrived.
             write Watermark(Watermark as Watermark),
-            /// Lists tombstones that are no longer needed.
-            read ReadOldTombstones(ReadOldTombstones as ReadOldTombstones),
             /// Deletes tombstones that are no longer needed.
             write DropTombstones(DropTombstones as DropTombstones),
             /// Reads an item or a page for a cache.

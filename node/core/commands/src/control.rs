@@ -5,9 +5,6 @@ use crate::command::impl_ask;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 
-/// The first cluster format in which all nodes support [`TrimGaps`].
-pub const TRIM_GAPS_FORMAT: u32 = 6;
-
 /// Deletes the change log records that belong to no DynamoDB stream, and that all other readers of the log have
 /// processed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -30,7 +27,7 @@ pub struct AdvanceLowWaterMark {
 
 /// Returns a start timestamp that a new write can use without being rejected as too old. It is the later of two values:
 /// the newest start timestamp among the commands kept for deduplication, and the oldest one still accepted (the
-/// low-water mark). Requires cluster format 3.
+/// low-water mark).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GetLatestStartTs;
 

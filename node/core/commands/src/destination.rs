@@ -1,5 +1,5 @@
 //! Commands for a table's *streaming destination*: a consumer outside the table's partitions that receives each change
-//! with both images. They require cluster format 10.
+//! with both images.
 
 use crate::command::impl_ask;
 use serde::{Deserialize, Serialize};

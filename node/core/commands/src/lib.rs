@@ -28,5 +28,5 @@ pub mod triggers;
 pub mod vectors;
 
 pub use command::{Ask, Command, CommandId, EntryNumber};
-pub use control::{AdvanceLowWaterMark, Close, GetLatestStartTs, TRIM_GAPS_FORMAT, TrimGaps};
+pub use control::{AdvanceLowWaterMark, Close, GetLatestStartTs, TrimGaps};
 pub use reply::{Refusal, RefusalKind, Reply};

@@ -93,7 +93,7 @@ impl_ask!(MoveRegionFeed, Done);
 impl_ask!(ReleaseLog, Done);
 impl_ask!(DescribeRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
 
-/// Makes the partition refuse client writes. Requires cluster format 5.
+/// Makes the partition refuse client writes.
 ///
 /// Returns whether the partition is drained: no transaction has pending writes (intents) in it, so every acknowledged
 /// write is in its change log.
@@ -152,31 +152,14 @@ pub struct Watermark {
     pub up_to_ms: u64,
 }
 
-/// Lists tombstones that are no longer needed, one page at a time.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadOldTombstones {
-    /// The row key after which to resume. Empty starts at the first tombstone.
-    pub after: Bytes,
-}
-
-/// One page of tombstones that are no longer needed.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct OldTombstones {
-    /// The row keys of the tombstones.
-    pub row_keys: Vec<Bytes>,
-    /// The row key after which the next read resumes. `None` if this is the last page.
-    pub next: Option<Bytes>,
-}
-
 /// Drops the given tombstones after checking again that each one is no longer needed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropTombstones {
-    /// The row keys of the tombstones, as returned by [`ReadOldTombstones`].
+    /// The row keys of the tombstones.
     pub row_keys: Vec<Bytes>,
 }
 
 impl_ask!(Watermark, Done);
-impl_ask!(ReadOldTombstones, OldTombstones(OldTombstones));
 impl_ask!(DropTombstones, Done);
 
 /// One version of an item, as it is replicated between regions.

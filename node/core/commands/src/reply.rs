@@ -10,7 +10,7 @@ use crate::{
     items::{GetReply, IndexCount, PageReply, WriteReply},
     messages::{EntityPage, EntityState, Inspection, Received},
     regions::{
-        MergeReply, OldTombstones, RegionFeed, RegionFeedStatus,
+        MergeReply, RegionFeed, RegionFeedStatus,
         anti_entropy::{Digest, RepairReply, StoredVersion},
     },
     resize::{Phase, ResizeStatus},
@@ -84,8 +84,6 @@ pub enum Reply {
     RegionFeed(Box<RegionFeed>),
     /// The progress of replication to each other region.
     RegionFeeds(Vec<RegionFeedStatus>),
-    /// A page of tombstones that are no longer needed.
-    OldTombstones(OldTombstones),
     /// The result of a read on behalf of a cache, with the last Raft entry that was applied before the read.
     Loaded(Box<LoadReply>),
     /// A start timestamp for commands that is recent enough for the partition to accept, in milliseconds since 1970.

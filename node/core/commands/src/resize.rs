@@ -1,4 +1,4 @@
-//! Commands that split and merge partitions. They require cluster format 8.
+//! Commands that split and merge partitions.
 
 use crate::{Command, command::impl_ask, items::IndexCount};
 use serde::{Deserialize, Serialize};

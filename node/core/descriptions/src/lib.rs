@@ -16,8 +16,6 @@ use table::Throughput;
 
 /// The initial warm throughput of an on-demand table or index.
 pub const ON_DEMAND_WARM: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
-/// First cluster format in which provisioned capacity raises warm throughput only up to [`ON_DEMAND_WARM`].
-pub const STABLE_WARM_FORMAT: u32 = 7;
 
 /// The read or the write limit of DynamoDB's `OnDemandThroughput`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

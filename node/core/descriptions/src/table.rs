@@ -4,7 +4,7 @@ mod stream;
 
 pub use stream::{STREAM_RETENTION_MS, StreamDescription, StreamLabel, StreamStatus, StreamView};
 
-use crate::{ON_DEMAND_WARM, OnDemandLimit, STABLE_WARM_FORMAT};
+use crate::{ON_DEMAND_WARM, OnDemandLimit};
 use serde::{Deserialize, Serialize};
 use stator_format::first_version;
 use stator_item::{IndexNumber, KeyType, TableId};
@@ -187,15 +187,14 @@ pub struct Throughput {
 }
 
 impl Throughput {
-    /// Returns the lowest warm throughput of a table or index with this provisioned capacity, in cluster `format`.
+    /// Returns the lowest warm throughput of a table or index with this provisioned capacity.
     ///
     /// At AWS this is the capacity itself. Stator caps it at the lowest value that Terraform can configure, because
     /// Terraform replaces a table or index whose warm throughput exceeds the configured value.
-    pub fn warm_min(self, format: u32) -> Throughput {
-        let cap = if format >= STABLE_WARM_FORMAT { ON_DEMAND_WARM } else { self };
+    pub fn warm_min(self) -> Throughput {
         Throughput {
-            read_units: self.read_units.min(cap.read_units),
-            write_units: self.write_units.min(cap.write_units),
+            read_units: self.read_units.min(ON_DEMAND_WARM.read_units),
+            write_units: self.write_units.min(ON_DEMAND_WARM.write_units),
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Adoption turns the access keys and function roles that predate IAM into users and roles with the same permissions.
+//! Adoption turns the access keys and function roles from before a cluster's first use of IAM into users and roles with
+//! the same permissions.
 
 use crate::{
-    Document, Entity, EntityKind, FORMAT, Iam, IamChange, Metadata, Policies, Role, User, UserKey,
-    managed::UNRESTRICTED_ARN, unique_id,
+    Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role, User, UserKey, managed::UNRESTRICTED_ARN,
+    unique_id,
 };
 use stator_catalog::{AccessKey, Catalog, Outcome, Stamp, section::take_access_key};
 use std::{
@@ -25,10 +26,10 @@ pub(crate) const LAMBDA_TRUST: &str = concat!(
 /// Returns the change that moves every non-root key of the catalog to a new user that is named after the key. The first
 /// adoption also creates a role for each ARN in `function_roles`. The users and roles get `StatorUnrestrictedAccess`.
 ///
-/// Returns `None` if there is nothing to do, or the cluster's format is below [`FORMAT`].
+/// Returns `None` if there is nothing to do.
 pub fn adoption(catalog: &Catalog, function_roles: impl FnOnce() -> Vec<String>, random: u128) -> Option<IamChange> {
     let is_first = !catalog.section::<Iam>().has_adopted_roles;
-    if catalog.format() < FORMAT || !is_first && catalog.access_keys().iter().all(|key| key.is_root) {
+    if !is_first && catalog.access_keys().iter().all(|key| key.is_root) {
         return None;
     }
     let function_roles: BTreeSet<String> = if is_first { function_roles() } else { Vec::new() }.into_iter().collect();

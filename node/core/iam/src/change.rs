@@ -1,7 +1,7 @@
 //! The changes of the IAM section, and the rules that keep its entities consistent.
 
 use crate::{
-    Entity, EntityKind, FORMAT, Iam, IamRefusal, Relation, Update, adoption, managed, quotas,
+    Entity, EntityKind, Iam, IamRefusal, Relation, Update, adoption, managed, quotas,
     replication::{TOMBSTONE_BYTES_MAX, check_tombstones},
     state::references,
 };
@@ -63,9 +63,7 @@ impl Section for Iam {
         Ok(outcome)
     }
 
-    fn format(_change: &IamChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn has_access_key(&self, id: &str) -> bool {
         self.user_with_key(id).is_some()

@@ -32,9 +32,6 @@ pub use refusal::IamRefusal;
 pub use state::{Iam, Relation};
 pub use update::Update;
 
-/// The first cluster format in which the catalog has the IAM section.
-pub const FORMAT: u32 = 9;
-
 /// Enables this process to decode the IAM sections. Idempotent.
 pub fn register() {
     stator_catalog::section::register::<Iam>();

@@ -15,12 +15,12 @@ mod tombstones;
 mod view;
 
 pub use difference::differences;
-pub use local::{ORIGIN_MARKER, conflicting_key_ids, warnings};
+pub use local::{conflicting_key_ids, warnings};
 pub use register::{Register, Subject, VersionVector};
 pub use tombstones::{OPERATOR_TOMBSTONE_BYTES_MAX, TOMBSTONE_BYTES_MAX, check_tombstones, tombstone_warning};
 pub use view::CONFLICT_POLICY;
 
-use crate::{FORMAT, Iam, adoption};
+use crate::{Iam, adoption};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, LinkedRegion, Outcome, Stamp,
@@ -229,9 +229,7 @@ impl Section for Replication {
         Ok(Outcome::Done)
     }
 
-    fn format(_change: &ReplicationChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         // Otherwise the clone would take its deletions to the original's peers if it were ever linked with one.

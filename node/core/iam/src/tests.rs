@@ -3,7 +3,7 @@
 use crate::{managed::UNRESTRICTED_ARN, *};
 use stator_catalog::{
     AccessKey, Catalog, CatalogRefusal, Change, Outcome, RegionChange, Secret, Stamp,
-    testing::{check_change, cluster, done, refused, set_format, step},
+    testing::{check_change, cluster, done, refused, step},
 };
 use stator_policy::{Action, Keys, Kind, Policy};
 use std::{collections::BTreeSet, sync::Arc};
@@ -12,9 +12,7 @@ const ACCOUNT: &str = "000000000000";
 const ALLOW_READS: &str = r#"{"Statement":{"Effect":"Allow","Action":"dynamodb:GetItem","Resource":"*"}}"#;
 
 fn catalog() -> Catalog {
-    let mut catalog = cluster(1);
-    set_format(&mut catalog, FORMAT);
-    catalog
+    cluster(1)
 }
 
 fn meta(kind: EntityKind, name: &str) -> Metadata {
@@ -310,14 +308,6 @@ fn key_that_predates_iam_may_pass_only_adopted_roles() {
 }
 
 #[test]
-fn nothing_is_adopted_while_older_nodes_run() {
-    let mut catalog = catalog();
-    done(&mut catalog, catalog_key("OLD", false));
-    set_format(&mut catalog, FORMAT - 1);
-    assert_eq!(adoption(&catalog, Vec::new, 7), None);
-}
-
-#[test]
 fn every_aws_managed_policy_parses() {
     assert_eq!(managed::all().count(), 44);
     for policy in managed::all().filter_map(Entity::as_policy) {
@@ -332,7 +322,7 @@ fn encoding_is_stable() {
     let bytes = postcard::to_stdvec(&change).unwrap();
     // The section's number and the length are followed by the two variants with their fields.
     assert_eq!(bytes[1..], [104, 5, 1, 1, b'i', 17, 3]);
-    check_change(change, &bytes, (true, FORMAT));
+    check_change(change, &bytes, true);
 
     let meta = Metadata { id: "i".into(), arn: "a".into(), ..meta(EntityKind::Group, "n") };
     let policies = Policies { inline: [("p".into(), Document::new("d"))].into(), ..Policies::default() };

@@ -181,8 +181,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Starts the id of a short-lived sender. Unlike a field, a prefix keeps the commands readable for older nodes,
-    /// which just remember the sender for longer.
+    /// Starts the id of a short-lived sender.
     const SHORT_LIVED_PREFIX: &[u8] = b"short-lived:";
 
     /// Marks a sender that repeats no message after ten minutes. Receivers forget it within half an hour instead of 15

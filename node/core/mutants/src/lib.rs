@@ -189,8 +189,6 @@ mutants! {
     TimestampFromOwnClock = "timestamp-from-own-clock",
     /// Injected bug: deleting an item from a global table leaves no tombstone.
     SkipTombstones = "skip-tombstones",
-    /// Injected bug: a global table drops tombstones while other regions may still send older writes.
-    DropTombstonesEarly = "drop-tombstones-early",
     /// Injected bug: writes that another region did not accept count as replicated.
     CountUnsentAsSent = "count-unsent-as-sent",
     /// Injected bug: a node is removed immediately, without first moving its replicas to other nodes.

@@ -61,8 +61,6 @@ pub struct Base<'a> {
     pub stream_quota_bytes: u64,
     /// Maximum row size in bytes. Evaluation fails with [`ReadError::AboveLimit`] before it decodes a larger row.
     pub row_bytes_max: usize,
-    /// The cluster's format as far as this node knows it. Effects use no encoding of a later format.
-    pub cluster_format: u32,
 }
 
 /// The clock readings and the node id from which a command's timestamp is built.

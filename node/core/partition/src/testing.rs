@@ -212,7 +212,6 @@ impl Leader {
             rows,
             stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
             row_bytes_max: usize::MAX,
-            cluster_format: stator_catalog::SCALE_OUT_FORMAT,
         };
         let regions_ms = self.replica.state.regions().next().and(self.ahead_ms).map(|ms| self.now_ms - ms);
         let now = Now { wall_ms: self.now_ms, regions_ms, node: 1 };

@@ -136,20 +136,14 @@ pub enum TransactionChange {
         token: String,
         /// The record to keep for the token.
         request: RememberedRequest,
+        /// The partition key hash of the transaction's first item. After a split, only its owner keeps the record. If
+        /// it is `None`, both successors do.
+        home: Option<Token>,
     },
     /// Drops the request tokens of old transactions.
     ForgetRequests {
         /// Tokens of transactions decided before this time (milliseconds since 1970) are dropped.
         before_ms: u64,
-    },
-    /// Like `Remember`, for clusters that can split partitions.
-    RememberWithHome {
-        /// The `ClientRequestToken`.
-        token: String,
-        /// The record to keep for the token.
-        request: RememberedRequest,
-        /// The partition key hash of the transaction's first item. After a split, only its owner keeps the record.
-        home: Token,
     },
 }
 
@@ -162,9 +156,7 @@ impl TransactionChange {
             TransactionChange::Decide { decision: Decision::Committed(committed), .. } => {
                 committed.participants.len() * size_of::<ItemLocation>()
             }
-            TransactionChange::Remember { token, .. } | TransactionChange::RememberWithHome { token, .. } => {
-                token.len() + 64
-            }
+            TransactionChange::Remember { token, .. } => token.len() + 64,
             TransactionChange::Decide { .. }
             | TransactionChange::Forget { .. }
             | TransactionChange::ForgetRequests { .. } => 64,
@@ -172,4 +164,4 @@ impl TransactionChange {
     }
 }
 
-first_version!(1, TransactionChange => "transaction state change", RememberedRequest => "request token");
+first_version!(1, TransactionChange => "transaction state change");

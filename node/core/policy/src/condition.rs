@@ -81,8 +81,6 @@ pub(crate) struct Condition {
     is_negated: bool,
     /// The result for a request that lacks the key.
     pub(crate) holds_if_absent: bool,
-    /// Whether releases without IAM reject this test in a `Deny` statement.
-    pub(crate) needs_iam_format: bool,
 }
 
 impl Condition {
@@ -108,8 +106,7 @@ impl Condition {
                 // An absent key matches no value, so negated operators such as `StringNotEquals` are true.
                 (None, _) => is_negated,
             };
-        let needs_iam_format = set_operator.is_some() || !is_supported_without_iam(entry, comparison, &key);
-        Ok(Condition { key, set_operator, values, is_negated, holds_if_absent, needs_iam_format })
+        Ok(Condition { key, set_operator, values, is_negated, holds_if_absent })
     }
 
     pub(crate) fn holds(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
@@ -144,28 +141,6 @@ impl Condition {
     /// Returns the tested condition key, and the keys of the variables.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         iter::once(&self.key).chain(self.values.templates().iter().flat_map(Template::keys))
-    }
-}
-
-/// Returns whether releases without IAM accept a valid test that has no set operator in a `Deny` statement.
-fn is_supported_without_iam(entry: &Entry<'_>, comparison: Comparison, key: &Key) -> bool {
-    use Global::{
-        CurrentTime, EpochTime, PrincipalAccount, PrincipalArn, PrincipalType, SecureTransport, SourceIp, UserName,
-    };
-    let Some(global) = key.global.filter(|_| !entry.has_variable()) else { return false };
-    let is_text = matches!(global, PrincipalAccount | PrincipalArn | PrincipalType | UserName);
-    match comparison {
-        Comparison::Text(Matching::Arn) => global == PrincipalArn,
-        Comparison::Text(_) => is_text,
-        Comparison::Number(_) => global == EpochTime,
-        Comparison::Date(_) => matches!(global, CurrentTime | EpochTime),
-        Comparison::Flag => global == SecureTransport,
-        Comparison::Network => global == SourceIp,
-        Comparison::Binary => false,
-        Comparison::Null => {
-            (is_text || matches!(global, CurrentTime | EpochTime | SecureTransport | SourceIp))
-                && matches!(&entry.values[..], [value] if value == "true" || value == "false")
-        }
     }
 }
 

@@ -94,9 +94,9 @@ struct Grammar {
 impl Policy {
     /// Parses and validates the JSON text of a policy. Checks no quota except [`POLICY_BYTES_MAX`].
     ///
-    /// A resource-based policy also parses if an `Allow` statement has an invalid condition or variable, because
-    /// releases without IAM stored such policies. That statement allows nothing. Call [`Policy::validate`] to reject it
-    /// in a new policy.
+    /// A resource-based policy also parses if an `Allow` statement has an invalid condition or variable, so that its
+    /// `Deny` statements still apply. That statement allows nothing. Call [`Policy::validate`] to reject it in a new
+    /// policy.
     pub fn parse(text: &str, kind: Kind) -> Result<Policy, PolicyError> {
         if text.len() > POLICY_BYTES_MAX {
             return Err(PolicyError::TooLong(text.len()));
@@ -135,12 +135,6 @@ impl Policy {
     pub fn principal_arns(&self) -> Vec<&str> {
         let principals = self.statements.iter().filter_map(|statement| statement.principals.as_ref());
         principals.flat_map(|principals| principals.users_and_roles()).collect::<BTreeSet<_>>().into_iter().collect()
-    }
-
-    /// Returns whether a release without IAM cannot parse this policy. A node of that release rejects every request
-    /// that such a policy covers, so the policy must not be stored until the cluster has IAM's format.
-    pub fn needs_iam_format(&self) -> bool {
-        self.kind != Kind::Resource || self.statements.iter().any(Statement::needs_iam_format)
     }
 }
 

@@ -47,7 +47,7 @@ impl Resources {
             }
             templates.push(Template::read(text, grammar.has_variables, true)?);
             // The missing parts of an ARN match anything. In a resource-based policy, this applies only to ARNs without
-            // wildcards, so that a stored policy means the same as in releases without IAM.
+            // wildcards.
             let is_extended = match grammar.kind {
                 Kind::Resource => is_partial_arn(text),
                 Kind::Identity | Kind::Trust => !is_complete_arn(text) && !text.ends_with('*'),
@@ -105,6 +105,6 @@ fn escape_colons_in_path(resource: &str) -> Option<String> {
 }
 
 /// Returns whether `text` has neither all parts of an ARN nor a wildcard.
-pub(crate) fn is_partial_arn(text: &str) -> bool {
+fn is_partial_arn(text: &str) -> bool {
     !is_complete_arn(text) && !text.contains(['*', '?'])
 }

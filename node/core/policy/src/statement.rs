@@ -8,7 +8,7 @@ use crate::{
     members::{Members, malformed, syntax, texts},
     principals::{Grantee, Principals},
     request::Evaluation,
-    resources::{Resources, is_partial_arn},
+    resources::Resources,
     template::OPENING,
 };
 use stator_item::json::Json;
@@ -43,8 +43,6 @@ pub(crate) struct Statement {
     pub(crate) error: Option<PolicyError>,
     /// Whether a resource or a condition value contains `${` in a policy whose version has no variables.
     pub(crate) has_literal_variable: bool,
-    /// Whether releases without IAM reject one of the resources.
-    has_iam_resource: bool,
 }
 
 impl Statement {
@@ -58,7 +56,6 @@ impl Statement {
             conditions: Vec::new(),
             error: None,
             has_literal_variable: false,
-            has_iam_resource: false,
         }
     }
 
@@ -111,7 +108,6 @@ impl Statement {
             conditions,
             error,
             has_literal_variable: has_variable && !grammar.has_variables,
-            has_iam_resource: arns.iter().copied().any(is_partial_arn) || has_variable_in_arn && !is_allow,
         })
     }
 
@@ -137,10 +133,6 @@ impl Statement {
     /// Returns the condition keys of the conditions and the variables.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.resources.keys().chain(self.conditions.iter().flat_map(Condition::keys))
-    }
-
-    pub(crate) fn needs_iam_format(&self) -> bool {
-        self.has_iam_resource || !self.is_allow && self.conditions.iter().any(|condition| condition.needs_iam_format)
     }
 }
 

@@ -126,7 +126,12 @@ impl Node {
                 if let Some(new) = other.new_table() {
                     new.partitions = new.partitions_in(&self.catalog(), partitions_of_new);
                     new.tables_max = self.host.settings.tables_max;
-                    new.avoid = avoid_dead(Vec::new());
+                    new.avoid = if self.host.settings.loads_through_log {
+                        // The catalog starts no builds if it must avoid every node.
+                        self.catalog().joined_nodes().map(|node| node.id).collect()
+                    } else {
+                        avoid_dead(Vec::new())
+                    };
                 }
                 other
             }

@@ -17,8 +17,7 @@ use crate::{
     peer_requests::{RESPONSE_TIMEOUT, ask_all},
 };
 use parking_lot::Mutex;
-use stator_balancer::report::{LoadReport, LoadRequest, PartitionLoad};
-use stator_catalog::SCALE_OUT_FORMAT;
+use stator_balancer::report::{LoadReport, LoadRequest};
 use stator_item::{NodeId, PartitionId};
 use std::sync::{Arc, OnceLock};
 
@@ -39,20 +38,13 @@ pub fn set_probe(node: &Node, probe: ResourceProbe) {
     node.host.balance.probe.get_or_init(|| probe);
 }
 
-/// Fetches the load report of the node `of`. Returns `None` if it does not respond. While the cluster format is below
-/// 8, the report only lists the partitions that the node leads.
+/// Fetches the load report of the node `of`. Returns `None` if it does not respond.
 pub async fn load_report(node: &Node, of: NodeId, request: LoadRequest) -> Option<LoadReport> {
-    let has_reports = node.catalog().format() >= SCALE_OUT_FORMAT;
-    let message = if has_reports { Message::Load(request) } else { Message::LedPartitions };
-    if has_reports && of == node.id() {
+    if of == node.id() {
         return report(&node.host, request).await;
     }
-    match node.ask(of, &message, RESPONSE_TIMEOUT).await? {
+    match node.ask(of, &Message::Load(request), RESPONSE_TIMEOUT).await? {
         Answer::Load(report) => report,
-        Answer::LedPartitions(led) => {
-            let led = led.into_iter().map(|partition| (partition, PartitionLoad::default())).collect();
-            Some(LoadReport { led, ..LoadReport::default() })
-        }
         _ => None,
     }
 }
@@ -68,18 +60,18 @@ pub fn local_status(node: &Node) -> Option<Arc<BalancerStatus>> {
 }
 
 pub(crate) fn published(host: &Host) -> Option<Arc<BalancerStatus>> {
-    let is_current = host.client.leads() && host.client.copy.catalog().format() >= SCALE_OUT_FORMAT;
+    let is_current = host.client.leads();
     host.balance.status.lock().clone().filter(|_| is_current)
 }
 
-/// Fetches the balancer's status from the catalog's leader. Returns `None` if the cluster format is below 8, no leader
-/// responds, or the leader is so new that it has no status yet.
+/// Fetches the balancer's status from the catalog's leader. Returns `None` if no leader responds, or the leader is so
+/// new that it has no status yet.
 pub async fn status(node: &Node) -> Option<BalancerStatus> {
     if let Some(status) = local_status(node) {
         return Some(BalancerStatus::clone(&status));
     }
     let (catalog, alive) = (node.catalog(), node.alive());
-    let group = catalog.partition(PartitionId::CATALOG).filter(|_| catalog.format() >= SCALE_OUT_FORMAT)?;
+    let group = catalog.partition(PartitionId::CATALOG)?;
     let members = group.members.iter().map(|member| member.node);
     let others = members.filter(|other| *other != node.id() && alive.contains(other)).collect();
     ask_all(node, others, &Message::BalancerStatus).await.into_values().find_map(|answer| match answer {

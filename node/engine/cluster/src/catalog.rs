@@ -11,7 +11,7 @@ mod watcher;
 
 pub(crate) use client::{CatalogClient, wake};
 pub use copy::CatalogCopy;
-pub(crate) use messages::{ACCELERATOR_FORMAT, Answer, CATCHING_UP, Message, OPERATIONS_FORMAT, decode, encode};
+pub(crate) use messages::{Answer, Message, decode, encode};
 pub use messages::{ReplicaReport, Report};
 pub(crate) use state_machine::removed_key;
 pub use state_machine::stored_catalog;

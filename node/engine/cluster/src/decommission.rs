@@ -2,11 +2,7 @@
 //! is complete.
 
 use crate::{
-    catalog::{Message, OPERATIONS_FORMAT},
-    error::ChangeError,
-    impairments::Impairment,
-    node::Node,
-    partition_client::Deadline,
+    catalog::Message, error::ChangeError, impairments::Impairment, node::Node, partition_client::Deadline,
     peer_requests::ask_all,
 };
 use stator_catalog::{AcceleratorView, Catalog, CatalogRefusal, Change, Decommission, placement::REPLICAS_MAX};
@@ -18,12 +14,7 @@ pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result
     let catalog = node.newest_catalog(deadline).await;
     // Send fresh heartbeats, because a node that has just died would still count as alive.
     let answers = ask_all(node, catalog.joined_nodes().map(|other| other.id).collect(), &Message::Heartbeat).await;
-    let mut decommission = Decommission { node: id, alive: answers.into_keys().collect() };
-    let is_old = catalog.format() < OPERATIONS_FORMAT;
-    if is_old {
-        // Do not count the node being removed towards a majority, because older releases stop it immediately.
-        decommission.alive.remove(&id);
-    }
+    let decommission = Decommission { node: id, alive: answers.into_keys().collect() };
     let skips_checks = stator_mutants::is(Mutant::RemoveWithoutDraining);
     // Check locally that the node may be removed, because a catalog Raft group without a majority could not respond
     // with the reason for a rejection.
@@ -33,7 +24,7 @@ pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result
             check_disk_space(node, &catalog, id)?;
         }
     }
-    let change = if is_old || skips_checks { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
+    let change = if skips_checks { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
     node.change(change, deadline).await.map(drop)
 }
 

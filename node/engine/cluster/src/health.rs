@@ -15,8 +15,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// The health report warns when a partition's stream records reach this percentage of the quota.
 pub const STREAM_QUOTA_WARN_PERCENT: u64 = 80;
-/// The first cluster format in which all nodes understand [`Message::Health`].
-const HEALTH_FORMAT: u32 = 5;
 /// Timeout of a health report request. It is longer than the time that the responding node may spend testing access to
 /// the backup archive.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,8 +30,6 @@ pub fn serve(node: &Node, check: HealthCheck) {
 
 /// Collects the health reports of all live nodes, including this one. A node's entry is `None` if the node is starting
 /// or did not respond in time.
-///
-/// While the cluster format is below 5, only this node's report is collected.
 pub async fn gather(node: &Node, probe: bool) -> BTreeMap<NodeId, Option<Bytes>> {
     let ask = |other: NodeId| async move {
         if other == node.id() {
@@ -47,8 +43,7 @@ pub async fn gather(node: &Node, probe: bool) -> BTreeMap<NodeId, Option<Bytes>>
         };
         (other, if let Some(Answer::Health(report)) = answer { report } else { None })
     };
-    let targets = if node.catalog().format() >= HEALTH_FORMAT { node.alive() } else { [node.id()].into() };
-    join_all(targets.into_iter().map(ask)).await.into_iter().collect()
+    join_all(node.alive().into_iter().map(ask)).await.into_iter().collect()
 }
 
 /// Returns the size of a partition's stream records, in bytes, at which leaders on this node throttle writes.

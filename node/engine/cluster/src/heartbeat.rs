@@ -2,7 +2,7 @@
 //! others, with one message per node rather than per Raft group.
 
 use crate::{
-    catalog::{ACCELERATOR_FORMAT, Answer, CatalogClient, Message, OPERATIONS_FORMAT, decode, encode},
+    catalog::{Answer, CatalogClient, Message, decode, encode},
     clock::Reading,
     host::Host,
     metrics::Metrics,
@@ -56,22 +56,12 @@ impl ClockSample {
     }
 }
 
-/// Builds this node's heartbeat response, in the newest form that the cluster format allows.
+/// Builds this node's heartbeat response.
 pub(crate) fn answer(host: &Host) -> Answer {
     let (catalog, accelerator) = (host.client.copy.catalog(), host.accelerators.own());
     let (revision, Reading { machine_ms: wall_ms, cluster_ms }) =
         (catalog.revision(), host.clock.read_for_comparison());
-    match (catalog.format(), accelerator) {
-        (OPERATIONS_FORMAT.., _) => Answer::Heartbeat {
-            revision,
-            wall_ms,
-            cluster_ms,
-            accelerator,
-            impairments: host.impairments.of(host.node),
-        },
-        (ACCELERATOR_FORMAT.., Some(address)) => Answer::AliveWithAccelerator { revision, wall_ms, address },
-        _ => Answer::Alive { revision, wall_ms },
-    }
+    Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments: host.impairments.of(host.node) }
 }
 
 /// Sends heartbeats to all other nodes and records when each one last responded.
@@ -188,17 +178,10 @@ impl Heartbeats {
         let (client, sent_at) = (&self.client, self.client.environment.clock.elapsed());
         let reply =
             client.network.call(node, Service::Catalog, encode(&Message::Heartbeat), self.settings.dead_after).await;
-        let (revision, wall_ms, cluster_ms, accelerator, impairments) =
-            match reply.ok().and_then(|bytes| decode(&bytes)) {
-                Some(Answer::Alive { revision, wall_ms }) => (revision, wall_ms, None, None, BTreeSet::new()),
-                Some(Answer::AliveWithAccelerator { revision, wall_ms, address }) => {
-                    (revision, wall_ms, None, Some(address), BTreeSet::new())
-                }
-                Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments }) => {
-                    (revision, wall_ms, cluster_ms, accelerator, impairments)
-                }
-                _ => return,
-            };
+        let answer = reply.ok().and_then(|bytes| decode(&bytes));
+        let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments }) = answer else {
+            return;
+        };
         let at = client.environment.clock.elapsed();
         let clock = Some(ClockSample {
             reading: Reading { machine_ms: wall_ms, cluster_ms },

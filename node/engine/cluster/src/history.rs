@@ -11,7 +11,6 @@ use crate::{
     peer_requests::RESPONSE_TIMEOUT,
 };
 use bytes::Bytes;
-use stator_catalog::SCALE_OUT_FORMAT;
 use stator_item::NodeId;
 
 /// A callback that answers a request for this node's samples from memory. Returns `None` if the request is malformed.
@@ -23,13 +22,10 @@ pub fn serve(node: &Node, reader: HistoryReader) {
 }
 
 /// Fetches samples from the node `of`. Returns `None` if that node is dead or starting, does not know the request, or
-/// does not respond in time. While the cluster format is below 8, other nodes are not asked.
+/// does not respond in time.
 pub async fn fetch(node: &Node, of: NodeId, request: Bytes) -> Option<Bytes> {
     if of == node.id() {
         return read_own(&node.host, &request);
-    }
-    if node.catalog().format() < SCALE_OUT_FORMAT {
-        return None;
     }
     let message = Message::History(request);
     let answer = tokio::select! {

@@ -6,7 +6,7 @@ use crate::{
     partition_client::Deadline,
     peer_requests::RESPONSE_TIMEOUT,
 };
-use stator_catalog::{Member, SCALE_OUT_FORMAT, learners, placement::target, voters};
+use stator_catalog::{Member, learners, placement::target, voters};
 use stator_consensus::{ConsensusError, Group};
 use stator_environment::{BoxFuture, Service};
 use stator_item::{NodeId, PartitionId};
@@ -68,13 +68,10 @@ pub(crate) fn applied_index(host: &Host, partition: PartitionId) -> Option<u64> 
     Some(host.group(partition)?.status().ok()?.applied.map_or(0, |applied| applied.index))
 }
 
-/// Asks another node for its [`applied_index`]. The result is `None` while the cluster format is below 8.
+/// Asks another node for its [`applied_index`].
 fn fetch_applied_index(host: &Host, partition: PartitionId, node: NodeId) -> BoxFuture<'static, Option<u64>> {
     let client = host.client.clone();
     Box::pin(async move {
-        if client.copy.catalog().format() < SCALE_OUT_FORMAT {
-            return None;
-        }
         let request = encode(&Message::AppliedIndex { partition });
         match decode(&client.network.call(node, Service::Catalog, request, RESPONSE_TIMEOUT).await.ok()?)? {
             Answer::AppliedIndex(index) => index,

@@ -123,7 +123,6 @@ impl Node {
             rounds: Arc::default(),
             compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
-            cluster_format: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: DiskReads::default(),
             claims: Arc::default(),

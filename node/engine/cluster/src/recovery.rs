@@ -5,7 +5,7 @@
 //! so an interrupted recovery can be run again.
 
 use crate::{
-    catalog::{Answer, Message, OPERATIONS_FORMAT, updates},
+    catalog::{Answer, Message, updates},
     error::ChangeError,
     host::Host,
     node::Node,
@@ -13,7 +13,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery, Resizes, SCALE_OUT_FORMAT,
+    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery, Resizes,
     cluster::format_nodes,
     placement::{configurations, has_majority},
     recovery::Survivor,
@@ -44,8 +44,6 @@ pub enum RecoveryError {
     #[error("there is no answer from {}: list exactly the nodes that are lost, and start all other \
         nodes", format_nodes(.0))]
     LostNodesMismatch(BTreeSet<NodeId>),
-    #[error("node {0} runs an older release: start this release on all surviving nodes")]
-    OldRelease(NodeId),
     #[error(
         "every surviving replica of the catalog has missed a split or merge of table {table} that node {node} has \
          received, so a recovery would lose the items of partition {partition}. Nothing was changed. Start another \
@@ -69,7 +67,7 @@ pub(crate) struct Inventory {
     replicas: BTreeMap<ReplicaId, SurvivingState>,
 }
 
-/// The replicas that one node stores, as reported for a recovery during a split or merge. Since cluster format 8.
+/// The replicas that one node stores, as reported for a recovery during a split or merge.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredReplicas {
     /// Each partition that owns item rows, with its table or global index.
@@ -101,7 +99,7 @@ pub(crate) fn answer_with_inventory(host: &Host) -> Result<Answer, DiskError> {
     let Some(own) = host.client.replica() else { return Ok(Answer::Inventory(inventory)) };
     let (replica, catalog) = (own.group.replica(), own.state_machine.with_whole_log(&own.group)?);
     let snapshot = Snapshot::of(&catalog);
-    Ok(match snapshot.piece(0).filter(|_| snapshot.has_several_pieces() && catalog.format() >= SCALE_OUT_FORMAT) {
+    Ok(match snapshot.piece(0).filter(|_| snapshot.has_several_pieces()) {
         Some(first) => {
             updates::offer_for_recovery(&host.client, snapshot);
             Answer::InventoryWithPiece(Inventory { catalog: Some((replica, Vec::new())), ..inventory }, first)
@@ -149,7 +147,7 @@ impl Plan {
         let inventories = inventories(node, &catalog).await?;
         let catalog = newest_catalog(&inventories)?;
         let alive: BTreeSet<NodeId> = inventories.keys().copied().collect();
-        let stored = ask_for_stored_replicas(node, &catalog, &alive).await?;
+        let stored = ask_for_stored_replicas(node, &alive).await?;
         check_knows_successors(&catalog, &stored)?;
         check_plans_are_pending(&catalog, &inventories)?;
         let is_stuck = |partition: &PartitionDescription| {
@@ -236,7 +234,6 @@ async fn inventories(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, 
                 let catalog = inventory.catalog.map(|(replica, _)| (replica, bytes));
                 inventories.insert(other, Inventory { catalog, ..inventory })
             }
-            None if catalog.format() < OPERATIONS_FORMAT => return Err(RecoveryError::OldRelease(other)),
             answer => return Err(failed(other, answer)),
         };
     }
@@ -277,14 +274,13 @@ pub(crate) fn stored_replicas(host: &Host) -> Result<StoredReplicas, DiskError> 
     Ok(stored)
 }
 
-/// Asks the live nodes for their stored replicas. Asks none in a cluster format without splits and merges.
+/// Asks the live nodes for their stored replicas.
 async fn ask_for_stored_replicas(
     node: &Node,
-    catalog: &Catalog,
     alive: &BTreeSet<NodeId>,
 ) -> Result<BTreeMap<NodeId, StoredReplicas>, RecoveryError> {
     let mut stored = BTreeMap::new();
-    for &other in alive.iter().filter(|_| catalog.format() >= SCALE_OUT_FORMAT) {
+    for &other in alive {
         match node.ask(other, &Message::Claims, STEP_TIMEOUT).await {
             Some(Answer::Claims(replicas)) => stored.insert(other, replicas),
             answer => return Err(failed(other, answer)),

@@ -2,7 +2,7 @@
 
 use crate::{
     balance,
-    catalog::{Answer, CATCHING_UP, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
+    catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, decode, encode, updates},
     health, heartbeat,
     host::Host,
     members::{self, change_members, transfer_leadership},
@@ -61,7 +61,6 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::History(request) => Answer::History(crate::history::read_own(host, &request)),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
-        Message::LedPartitions => Answer::LedPartitions(led_partitions(client, host)),
         Message::Load(request) => Answer::Load(balance::report(host, request).await),
         Message::BalancerStatus => Answer::BalancerStatus(balance::published(host).as_deref().cloned().map(Box::new)),
         Message::AppliedIndex { partition } => Answer::AppliedIndex(members::applied_index(host, partition)),
@@ -134,7 +133,6 @@ pub(crate) fn led_partitions(client: &CatalogClient, host: &Host) -> Vec<Partiti
 
 fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u64)) -> Option<ReplicaReport> {
     let status = group.status().ok()?;
-    let is_catching_up = !status.leadership.leads && !group.has_caught_up();
     Some(ReplicaReport {
         partition,
         replica: group.replica(),
@@ -145,7 +143,8 @@ fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u
         applied_index: status.applied.map_or(0, |applied| applied.index),
         items,
         bytes,
-        lags_ms: is_catching_up.then(|| (CATCHING_UP.to_owned(), 0)).into_iter().collect(),
+        lags_ms: Default::default(),
+        is_catching_up: !status.leadership.leads && !group.has_caught_up(),
     })
 }
 

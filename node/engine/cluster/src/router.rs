@@ -11,7 +11,7 @@ pub use direct::DirectRoute;
 pub(crate) use target::Target;
 
 use crate::{
-    catalog::{CatalogClient, OPERATIONS_FORMAT},
+    catalog::CatalogClient,
     forward::{Forwarded, Forwarder},
     host::Host,
     metrics::Metrics,
@@ -22,10 +22,7 @@ use parking_lot::RwLock;
 use stator_catalog::{
     CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, global_table::served_table,
 };
-use stator_commands::{
-    Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, admission::ADMISSION_FORMAT,
-    transactions::Verdict,
-};
+use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
 use stator_consensus::Leadership;
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
@@ -202,7 +199,7 @@ impl Router {
     /// After a leader has rejected a command as too old, asks that leader for a start timestamp that it accepts. Later
     /// commands from this node start at or after that timestamp.
     async fn sync_start_ts(&self, partition: &PartitionDescription, leader: NodeId, attempts: &Attempts) {
-        if self.client.copy.catalog().format() < OPERATIONS_FORMAT || stator_mutants::is(Mutant::StartTsFromClockOnly) {
+        if stator_mutants::is(Mutant::StartTsFromClockOnly) {
             return;
         }
         let request = Arc::new(GetLatestStartTs.into());
@@ -456,7 +453,7 @@ impl PartitionClient for Router {
         }
         let catalog = self.client.copy.catalog();
         let partition = catalog.routing().partition(table, token)?;
-        (catalog.format() >= ADMISSION_FORMAT).then(|| self.probable_leader(partition))
+        Some(self.probable_leader(partition))
     }
 }
 

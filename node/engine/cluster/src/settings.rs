@@ -29,6 +29,9 @@ pub struct Settings {
     /// Memory budget in bytes for commands forwarded to this node. Replies to forwarded reads have a second budget of
     /// the same size.
     pub forwarded_bytes_max: usize,
+    /// Whether restores and imports write through the Raft log, as they do when too few nodes respond. The simulation
+    /// sets this to test that path while all nodes are up.
+    pub loads_through_log: bool,
 }
 
 impl Default for Settings {
@@ -44,6 +47,7 @@ impl Default for Settings {
             time_to_live_at_any_time: false,
             membership_change_timeout: Duration::from_secs(60),
             forwarded_bytes_max: 128 << 20,
+            loads_through_log: false,
         }
     }
 }

@@ -10,17 +10,10 @@ use crate::{
 use stator_item::{NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first cluster format with [`Message::SnapshotProgress`].
-const SNAPSHOT_PROGRESS_FORMAT: u32 = 5;
-
 /// Asks the nodes `senders` about the snapshots that they send for planned membership changes. Returns, for each
-/// receiving replica, the bytes received in the current transfer. Unresponsive senders are omitted. The result is empty
-/// while the cluster format is below 5.
+/// receiving replica, the bytes received in the current transfer. Unresponsive senders are omitted.
 pub async fn snapshot_progress(node: &Node, senders: BTreeSet<NodeId>) -> BTreeMap<ReplicaId, u64> {
     let mut received = BTreeMap::new();
-    if node.catalog().format() < SNAPSHOT_PROGRESS_FORMAT {
-        return received;
-    }
     for answer in ask_all(node, senders, &Message::SnapshotProgress).await.into_values() {
         if let Answer::SnapshotProgress(of_sender) = answer {
             received.extend(of_sender);

@@ -44,7 +44,6 @@ pub(crate) struct TestCluster {
     pub machines: BTreeMap<u64, Machine>,
     pub settings: Settings,
     pub replica_settings: stator_replica::Settings,
-    pub format: u32,
 }
 
 pub(crate) fn run_test(test: impl AsyncFnOnce(&mut TestCluster)) {
@@ -54,7 +53,6 @@ pub(crate) fn run_test(test: impl AsyncFnOnce(&mut TestCluster)) {
             machines: BTreeMap::new(),
             settings: Settings::default(),
             replica_settings: Default::default(),
-            format: stator_format::CLUSTER_FORMAT,
         };
         tokio::time::timeout(10 * LONG_TIMEOUT, Box::pin(test(&mut cluster)))
             .await
@@ -152,7 +150,13 @@ impl TestCluster {
 
     fn info(&self, id: u64, start_counter: u64) -> NodeInfo {
         let peer_address = format!("address {id}");
-        NodeInfo { directory: id.into(), start_counter, peer_address, format: self.format, ..NodeInfo::default() }
+        NodeInfo {
+            directory: id.into(),
+            start_counter,
+            peer_address,
+            format: stator_format::CLUSTER_FORMAT,
+            ..NodeInfo::default()
+        }
     }
 
     /// Adds nodes to the catalog without starting them. They respond only if the test fakes their responses.

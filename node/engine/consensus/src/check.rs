@@ -53,7 +53,7 @@ pub fn check_log(
                 }
             }
             // The replica is waiting for a snapshot, so there is nothing more to check.
-            Ok(PurgeMark::Installing(_) | PurgeMark::InstallingWithoutPosition) => return Ok(checked),
+            Ok(PurgeMark::Installing(_)) => return Ok(checked),
             Err(error) => checked.findings.push(error.to_string()),
         }
     }

@@ -70,9 +70,6 @@ impl VoteRecord {
 pub(crate) enum PurgeMark {
     /// All entries up to this position have been applied to the state machine.
     Applied(LogPosition),
-    /// The older form of `Installing`, written by cluster format 2. It has no log position, so the replica cannot vote
-    /// during the snapshot installation.
-    InstallingWithoutPosition,
     /// A snapshot is being installed, so the log and the state are unusable until a snapshot is complete. The replica
     /// votes as if its log ended at this position, which is at or after every entry that it has acknowledged.
     Installing(LogPosition),

@@ -29,7 +29,7 @@ pub(crate) struct LogSummary {
 
 impl LogSummary {
     pub(crate) fn is_installing(&self) -> bool {
-        matches!(self.purged, Some((_, PurgeMark::Installing(_) | PurgeMark::InstallingWithoutPosition)))
+        matches!(self.purged, Some((_, PurgeMark::Installing(_))))
     }
 
     /// Returns the position of the last purged entry, unless a snapshot is being installed.

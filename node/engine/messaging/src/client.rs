@@ -2,7 +2,7 @@
 
 use crate::receive::Waiters;
 use bytes::Bytes;
-use stator_catalog::{MESSAGES_FORMAT, SystemTable};
+use stator_catalog::SystemTable;
 use stator_cluster::{ChangeError, Consistency, Deadline, PartitionClient, Tables, known_system_table, system_table};
 use stator_commands::{
     Ask,
@@ -24,9 +24,6 @@ pub enum MessagesError {
     /// The entity refused the write, which had no effect.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The cluster's format is below [`MESSAGES_FORMAT`].
-    #[error("some nodes run a release without durable messages: upgrade all nodes, and retry")]
-    Unsupported,
     /// The partition is overloaded or its disk is full. The command had no effect.
     #[error(transparent)]
     Throttled(stator_commands::Refusal),
@@ -193,7 +190,6 @@ impl Messages {
         stator_replica::require_synchronized(&*self.environment.clock)?;
         let table = match known_system_table(&*self.tables, SystemTable::MESSAGES) {
             Some(table) => table,
-            None if self.tables.newest(by).await.format() < MESSAGES_FORMAT => return Err(MessagesError::Unsupported),
             None => system_table(&*self.tables, SystemTable::MESSAGES, by).await.map_err(table_error)?,
         };
         Ok(self.partition_client.ask((table, entity.token), command, Consistency::Strong, by).await?)

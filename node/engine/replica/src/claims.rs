@@ -68,14 +68,13 @@ impl Claim {
 /// A replica that is open on this node, or has rows here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredReplica {
-    /// The replica's id. `None` for rows from a release that did not record it.
+    /// The replica's id. `None` if its rows do not record it.
     pub id: Option<ReplicaId>,
     pub claim: Claim,
 }
 
 impl StoredReplica {
-    /// Reads a partition's stored replica. `fallback` is its claim if an older release began to install a snapshot,
-    /// because that release did not record claims.
+    /// Reads a partition's stored replica. `fallback` is its claim if its rows record none.
     pub(crate) fn read(
         rows: &dyn Rows,
         partition: PartitionId,
@@ -104,7 +103,7 @@ impl StoredReplica {
     }
 }
 
-/// The first byte of a snapshot installation's marker that records a claim. Older markers are the single byte 1.
+/// The first byte of a snapshot installation's marker.
 const MARKER_VERSION: u8 = 2;
 
 /// Encodes the marker of a snapshot installation: the version, then the table and both tokens of an active claim.

@@ -38,7 +38,7 @@ use stator_rows::expiry::{self, Window};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -66,8 +66,6 @@ pub struct ReplicaDeps {
     pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
     /// The total number of request tokens held by the node's replicas.
     pub request_tokens: Arc<AtomicUsize>,
-    /// The cluster's format in this node's copy of the catalog, or 0 before the node has a copy.
-    pub cluster_format: Arc<AtomicU32>,
     pub effects_memory: Arc<EffectsMemory>,
     pub disk_reads: DiskReads,
     pub claims: Arc<Claims>,

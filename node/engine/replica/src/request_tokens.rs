@@ -11,7 +11,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -35,28 +35,20 @@ struct Hold {
 pub(crate) struct RequestTokens {
     own: AtomicUsize,
     of_node: Arc<AtomicUsize>,
-    cluster_format: Arc<AtomicU32>,
     /// The minimum retention times of request tokens, ordered by `until`.
     holds: Mutex<VecDeque<Hold>>,
 }
 
 impl RequestTokens {
-    pub fn new(of_node: Arc<AtomicUsize>, cluster_format: Arc<AtomicU32>) -> RequestTokens {
-        RequestTokens { own: AtomicUsize::new(0), of_node, cluster_format, holds: Mutex::default() }
-    }
-
-    /// Returns the cluster's format, which determines the encoding of new request tokens.
-    pub fn cluster_format(&self) -> u32 {
-        self.cluster_format.load(Ordering::Relaxed)
+    pub fn new(of_node: Arc<AtomicUsize>) -> RequestTokens {
+        RequestTokens { own: AtomicUsize::new(0), of_node, holds: Mutex::default() }
     }
 
     /// Starts the retention timer for the request tokens in a log entry. The tokens cannot expire before it runs out.
     /// Followers start the timer too, so that a new leader need not restart it.
     pub fn hold_tokens_of(&self, entry: &Entry, now: impl FnOnce() -> Duration) {
         let decided = entry.effects.iter().flat_map(|effects| &effects.parts).filter_map(|part| match part {
-            PartChange::Transactions(
-                TransactionChange::Remember { request, .. } | TransactionChange::RememberWithHome { request, .. },
-            ) => Some(request.decided_ms),
+            PartChange::Transactions(TransactionChange::Remember { request, .. }) => Some(request.decided_ms),
             _ => None,
         });
         if let Some(decided_ms) = decided.min() {

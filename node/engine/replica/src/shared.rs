@@ -181,7 +181,7 @@ impl Shared {
                 broken: AtomicBool::new(false),
                 closed: AtomicBool::new(false),
             },
-            request_tokens: RequestTokens::new(deps.request_tokens.clone(), deps.cluster_format.clone()),
+            request_tokens: RequestTokens::new(deps.request_tokens.clone()),
             effects_memory: deps.effects_memory.clone(),
             retirement: Retirement::new(deps.claims.clone()),
         };

@@ -11,7 +11,7 @@ use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// The traffic class (lane) number that marks a hello message as a discovery probe and not the start of a node-to-node
-/// stream. Older releases refuse a probe without recording the sender.
+/// stream.
 pub(crate) const PROBE_LANE: u32 = 0;
 /// The version of the frame format that this release writes and reads.
 const FORMAT_VERSION: u32 = 1;

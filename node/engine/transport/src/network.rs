@@ -312,7 +312,7 @@ impl LocalNode {
         self.processes.check(hello, self.environment.clock.elapsed())
     }
 
-    /// Records the sender's address from an authenticated handshake message. Older releases send no address.
+    /// Records the sender's address from an authenticated handshake message, if it has one.
     pub fn learn_address(&self, hello: &Hello) {
         if !hello.address.is_empty() {
             self.addresses.set(NodeId(hello.node_id), &hello.address, Some(hello.start_counter));

@@ -167,12 +167,11 @@ impl Process {
 
 /// Returns whether the sender's data directory contains everything that the process `known` had written.
 ///
-/// The sender lists its earlier starts, except very old ones and those made by an older release. If `known` is not
-/// listed, only the start counters are compared.
+/// The sender lists its earlier starts, except very old ones. If `known` is not listed, only the start counters are
+/// compared.
 ///
-/// Every release that has the generation counter (which reveals rollbacks) also writes this list. So if `known` has a
-/// generation and the sender has no list, the sender was downgraded or runs on a copy of the data directory from before
-/// the upgrade.
+/// If `known` has a generation (which reveals rollbacks) and the sender has no list, the sender's data directory has
+/// lost the file with both.
 fn descends_from(hello: &Hello, known: &Incarnation) -> bool {
     let recorded = hello.history.iter().find(|earlier| earlier.start_counter == known.start_counter);
     hello.start_counter > known.start_counter
@@ -236,18 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn node_started_from_a_pre_upgrade_copy_of_its_data_is_refused_after_the_upgrade() {
+    fn node_without_a_history_is_refused_only_if_it_had_a_generation() {
         let (processes, without_history) = (Processes::new(NodeId(1)), hello(&[(6, 60, 0)]));
         drop(processes.accept(&hello(&[(5, 50, 0)]), NOW));
-        assert_eq!(
-            processes.check(&without_history, NOW),
-            Ok(()),
-            "a restart or upgrade from the previous release should be accepted"
-        );
+        assert_eq!(processes.check(&without_history, NOW), Ok(()), "a node that had no generation should be accepted");
         assert_eq!(
             restarted_witness().check(&without_history, NOW),
             STALE,
-            "a copy from before the upgrade should be refused"
+            "a node that has lost its history should be refused"
         );
     }
 

@@ -16,7 +16,7 @@ use stator_archive::Folder;
 use stator_audit::Audit;
 use stator_catalog::{
     Catalog, Change,
-    encryption::{ENCRYPTION_FORMAT, EncryptedNodes, EncryptionReport, EncryptionStatus},
+    encryption::{EncryptedNodes, EncryptionReport, EncryptionStatus},
 };
 use stator_cluster::{Deadline, Node};
 use stator_cluster_backup_service::{SCHEDULES, SNAPSHOTS, file as metadata_file};
@@ -255,7 +255,7 @@ impl Rewriter {
 /// Waits until the catalog differs from `report`, and then proposes it. Returns `false` if the node is closing.
 async fn correct_catalog(node: &Node, report: EncryptionReport) -> bool {
     let differs = move |catalog: &Catalog| {
-        catalog.format() >= ENCRYPTION_FORMAT && EncryptionStatus::of_node(catalog, report.node) != report.status
+        catalog.identity().is_some() && EncryptionStatus::of_node(catalog, report.node) != report.status
     };
     if !node.wait_for_catalog(differs, Deadline(Duration::MAX)).await {
         return false;

@@ -22,9 +22,8 @@ use super::{
 };
 use crate::{network::RequestPhase, stores::StoreFault};
 use fixture::{
-    ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_fixture, with_fixture_in_format,
+    ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_custom_fixture, with_fixture,
 };
-use stator_catalog::SCALE_OUT_FORMAT;
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::Service;
 use stator_item::NodeId;
@@ -154,18 +153,20 @@ pub(super) fn crash_during_restore(seed: u64) -> ScenarioResult {
 
 /// The node that restores a backup is paused while it reads the manifest, or the last file before it writes its first
 /// items. Its successor finishes the restore, and clients write to the table and delete the backup. Then the paused
-/// node resumes. The cluster's format is one in which the catalog leader writes the items through the Raft log.
+/// node resumes. The catalog leader writes the items through the Raft log.
 pub(super) fn paused_restore(seed: u64) -> ScenarioResult {
-    pause_restores(seed, SCALE_OUT_FORMAT - 1)
+    pause_restores(seed, true)
 }
 
 /// Like [`paused_restore`], but the paused node is building a partition from files.
 pub(super) fn paused_builder(seed: u64) -> ScenarioResult {
-    pause_restores(seed, SCALE_OUT_FORMAT)
+    pause_restores(seed, false)
 }
 
-fn pause_restores(seed: u64, format: u32) -> ScenarioResult {
-    with_fixture_in_format(seed, (Default::default(), format), small_settings(), async |fixture| {
+fn pause_restores(seed: u64, through_log: bool) -> ScenarioResult {
+    let mut all = stator_assembly::AllSettings::default();
+    all.cluster.loads_through_log = through_log;
+    with_custom_fixture(seed, all, small_settings(), async |fixture| {
         fixture.enable_pitr().await?;
         for name in ["/copy-", "/backup-"] {
             let (arn, _) = fixture.backup(BackupCall::Create).await?;
@@ -173,7 +174,7 @@ fn pause_restores(seed: u64, format: u32) -> ScenarioResult {
             // Hold the restore back until the node to pause is known.
             fixture.stores.inject_faults(move |call| call.key.contains(name).then_some(StoreFault::Unavailable));
             let table = fixture.start_restore(&backup).await?;
-            if format >= SCALE_OUT_FORMAT {
+            if !through_log {
                 let catalog = fixture.catalog();
                 let first = catalog.table(&table).and_then(|table| catalog.routing().partitions(table.id).next());
                 old = first.ok_or("the restored table has no partition")?.members[0].node;

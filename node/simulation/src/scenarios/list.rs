@@ -109,9 +109,6 @@ scenarios! {
     REGION_OLDER_RELEASE = "region-older-release", crate::regions::faults::anti_entropy::older_release;
     /// A region restarts long before its next anti-entropy pass is due, and must run a pass immediately.
     REGION_STARTUP_PASS = "region-startup-pass", crate::regions::faults::two_regions::startup_pass;
-    /// An item is deleted in clusters whose format version predates anti-entropy. The item's tombstone must be kept
-    /// until both regions have received the delete.
-    REGION_OLD_FORMAT = "region-old-format", crate::regions::faults::two_regions::tombstones_in_old_format;
     /// Time to live is disabled while a region is isolated, and then the items reach their expiry time.
     REGION_TTL_DISABLED = "region-ttl-disabled", crate::regions::faults::divergence::ttl_disabled;
     /// An item expires while the other regions are reachable, but all replication messages with items are lost.

@@ -89,7 +89,7 @@ pub struct FakeCluster<P = MemoryPartitions> {
 impl FakeCluster {
     /// Returns a cluster with in-memory partitions and the root access key [`ACCESS_KEY`].
     pub fn new() -> Arc<FakeCluster> {
-        let cluster = FakeCluster::with_partitions(Arc::<MemoryPartitions>::default(), 2);
+        let cluster = FakeCluster::with_partitions(Arc::<MemoryPartitions>::default());
         let (id, secret) = (ACCESS_KEY.into(), Secret(SECRET.into()));
         let key = Change::CreateAccessKey { id, secret, description: String::new(), is_root: true };
         cluster.step(key).expect("the access key should be created");
@@ -98,8 +98,8 @@ impl FakeCluster {
 }
 
 impl<P: Partitions> FakeCluster<P> {
-    /// Returns a cluster without tables, whose only node supports the storage and wire format version `format`.
-    pub fn with_partitions(partitions: Arc<P>, format: u32) -> Arc<FakeCluster<P>> {
+    /// Returns a cluster with one node and no tables.
+    pub fn with_partitions(partitions: Arc<P>) -> Arc<FakeCluster<P>> {
         let mut catalog = Catalog::default();
         let node = NodeInfo {
             directory: 1,
@@ -108,7 +108,7 @@ impl<P: Partitions> FakeCluster<P> {
             client_address: "127.0.0.1:8000".into(),
             zone: "a".into(),
             version: "0.1.0".into(),
-            format,
+            format: 1,
         };
         let identity = ClusterIdentity {
             cluster_id: 7,

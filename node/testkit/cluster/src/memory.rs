@@ -98,7 +98,6 @@ impl Partition {
             rows: &self.rows,
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
             row_bytes_max: usize::MAX,
-            cluster_format: stator_catalog::SCALE_OUT_FORMAT,
         };
         let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 })
             .expect("reading in-memory rows cannot fail");

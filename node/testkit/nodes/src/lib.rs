@@ -27,8 +27,6 @@ type StartFn<S> = Box<dyn Fn(&mut Jobs, &mut Registry) -> S>;
 /// A cluster of real nodes with the ids 1 to N. Each runs the engine's jobs and the services `S`.
 pub struct TestNodes<S> {
     pub network: Arc<TestNetwork>,
-    /// The format that nodes report from their next start on.
-    pub format: u32,
     machines: BTreeMap<u64, Machine<S>>,
     start_services: StartFn<S>,
 }
@@ -67,20 +65,12 @@ pub async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> b
 }
 
 impl<S> TestNodes<S> {
-    /// Starts `count` nodes whose clocks show the time of [`TestClock::new`].
+    /// Starts `count` nodes whose clocks show the time of [`TestClock::new`]. Returns when the catalog has all its
+    /// voters.
     pub async fn start(count: u64, services: impl Fn(&mut Jobs, &mut Registry) -> S + 'static) -> TestNodes<S> {
-        TestNodes::start_with(count, TestClock::new(), stator_format::CLUSTER_FORMAT, services).await
-    }
-
-    /// Starts `count` nodes that report `format`, with copies of `clock`. Returns when the catalog has all its voters.
-    pub async fn start_with(
-        count: u64,
-        clock: Arc<TestClock>,
-        format: u32,
-        services: impl Fn(&mut Jobs, &mut Registry) -> S + 'static,
-    ) -> TestNodes<S> {
+        let clock = TestClock::new();
         let (network, start_services) = (TestNetwork::new(FixedLatency::default()), Box::new(services));
-        let mut nodes = TestNodes { network, format, machines: BTreeMap::new(), start_services };
+        let mut nodes = TestNodes { network, machines: BTreeMap::new(), start_services };
         for id in 1..=count {
             if id > 1 {
                 let (first, added) = (nodes.node(1), Change::AddNode { node: nodes.info(id, 0), token: None });
@@ -105,7 +95,13 @@ impl<S> TestNodes<S> {
 
     fn info(&self, id: u64, start_counter: u64) -> NodeInfo {
         let peer_address = format!("address {id}");
-        NodeInfo { directory: id.into(), start_counter, peer_address, format: self.format, ..NodeInfo::default() }
+        NodeInfo {
+            directory: id.into(),
+            start_counter,
+            peer_address,
+            format: stator_format::CLUSTER_FORMAT,
+            ..NodeInfo::default()
+        }
     }
 
     /// Kills a node's process, if it is running, and starts a new one. That needs a majority of the nodes.

@@ -267,7 +267,7 @@ async fn deleted_function_cannot_be_invoked_through_a_node_with_a_stale_catalog(
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
     let cluster = node.edge.cluster.clone();
-    let other = NodeInfo { directory: 2, start_counter: 1, format: 2, ..NodeInfo::default() };
+    let other = NodeInfo { directory: 2, start_counter: 1, format: 1, ..NodeInfo::default() };
     cluster
         .change(Change::AddNode { node: other, token: None }, test_deadline())
         .await

@@ -8,7 +8,6 @@ use stator_commands::Refusal;
 use stator_environment::{Environment, Task};
 use stator_logs_api::{LogsError, Operation};
 use stator_logs_service::{Logs, Settings};
-use stator_testkit_cluster::MemoryPartitions;
 use std::{sync::Arc, time::Duration};
 
 const GROUP: &str = "/aws/lambda/f";
@@ -218,26 +217,4 @@ async fn lines_older_than_the_retention_period_are_not_returned() {
         .expect("deleting the retention policy should succeed");
     // Wait, because the oldest line may not have been stored yet.
     assert_eq!(node.wait_for_messages(3).await, ["three weeks", "a week", "today"]);
-}
-
-#[tokio::test]
-async fn tags_and_deletion_protection_are_rejected_until_every_node_is_upgraded() {
-    for (format, is_accepted) in [(6, false), (7, true)] {
-        let node = node(FakeCluster::with_partitions(Arc::<MemoryPartitions>::default(), format), Settings::default());
-        node.ask(Operation::CreateLogGroup, json!({ "logGroupName": GROUP })).await.expect("no tags are needed");
-        for (operation, body) in [
-            (Operation::CreateLogGroup, json!({ "logGroupName": "tagged", "tags": { "a": "" } })),
-            (Operation::CreateLogGroup, json!({ "logGroupName": "protected", "deletionProtectionEnabled": true })),
-            (Operation::TagLogGroup, json!({ "logGroupName": GROUP, "tags": { "a": "" } })),
-            (
-                Operation::PutLogGroupDeletionProtection,
-                json!({ "logGroupIdentifier": GROUP, "deletionProtectionEnabled": true }),
-            ),
-        ] {
-            match node.ask(operation, body).await {
-                Ok(_) => assert!(is_accepted, "{operation:?}"),
-                Err(error) => assert!(!is_accepted && error.to_string().contains("older release"), "{error}"),
-            }
-        }
-    }
 }

@@ -37,8 +37,7 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
             output::line(&format!("  - {change}: {count}"));
         }
     }
-    if [SystemTable::FunctionEvents, SystemTable::MESSAGES].iter().any(|table| original.system_table(*table).is_some())
-    {
+    if original.system_table(SystemTable::MESSAGES).is_some() {
         output::line("  - queued asynchronous invocations, messages, schedules and executions discarded");
     }
     for (name, rule) in original.section::<Buses>().stored.values().flat_map(|bus| &bus.rules) {

@@ -16,11 +16,6 @@ fn members(catalog: &Catalog) -> Vec<Member> {
     catalog.partition(GROUP).expect("the partition exists").members.clone()
 }
 
-fn in_format(mut catalog: Catalog, format: u32) -> Catalog {
-    testing::set_format(&mut catalog, format);
-    catalog
-}
-
 /// Builds a cluster from the given node states, the members of the catalog's Raft group, and the members of one table
 /// partition.
 fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView) {
@@ -290,8 +285,6 @@ fn placing_a_new_partition_counts_replicas_that_pending_membership_changes_will_
     );
     // In a two-node cluster, a new partition's only voter is placed on the node with the catalog's voter, because that
     // node must be up anyway.
-    for (format, expected) in [(3, "1l 2v"), (4, "2v")] {
-        assert_eq!(placed(in_format(given("++", "1l 2v", "2v").0, format), &[]), expected);
-    }
-    assert_eq!(placed(in_format(given("l++", "1v", "1v").0, 3), &[2]), "2l 3v");
+    assert_eq!(placed(given("++", "1l 2v", "2v").0, &[]), "2v");
+    assert_eq!(placed(given("l++", "1v", "1v").0, &[2]), "3v");
 }

@@ -40,14 +40,11 @@ impl Model {
             let state = (rates, model.vary(500 << 20), partition.members[0].node);
             model.partitions.insert(partition.id, state);
         }
-        model.catalog = upgraded(model.catalog);
         model
     }
 
     fn add_nodes(&mut self, zones: impl Iterator<Item = char>) {
-        testing::set_format(&mut self.catalog, 1);
         zones.for_each(|zone| add_node(&mut self.catalog, zone));
-        testing::set_format(&mut self.catalog, SCALE_OUT_FORMAT);
     }
 
     /// Returns a value within 50 % of `mean`.

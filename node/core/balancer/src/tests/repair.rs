@@ -254,7 +254,7 @@ proptest! {
         dead in 1u64..12,
     ) {
         let mut catalog = cluster(7);
-        done(&mut catalog, create(spec("t")));
+        done(&mut catalog, create(TableSpec { warm_throughput: stator_catalog::ON_DEMAND_WARM, ..spec("t") }));
         converge(&mut catalog, &view(1..=7));
         let alive = |catalog: &Catalog| joined(catalog).into_iter().filter(|node| *node != dead).collect::<Vec<_>>();
         for (node, waits) in removals {

@@ -24,7 +24,7 @@ fn given(zones: &str, layout: &str) -> Given {
 }
 
 fn given_table(table: TableSpec, zones: &str, layout: &str) -> Given {
-    let (mut catalog, mut view) = (upgraded(cluster_in(zones)), view(1..=zones.len() as u64));
+    let (mut catalog, mut view) = (cluster_in(zones), view(1..=zones.len() as u64));
     add_table(&mut catalog, table, layout.split(' ').count() as u64);
     for (id, word) in (1..).map(PartitionId).zip(layout.split(' ')) {
         let replicas: Vec<_> = word.bytes().map(|digit| (NodeId((digit - b'0').into()), Role::Voter, false)).collect();

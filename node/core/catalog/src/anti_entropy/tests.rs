@@ -17,7 +17,6 @@ impl Region {
     fn new() -> Region {
         let mut catalog = cluster(1);
         done(&mut catalog, create(spec("t")));
-        catalog.format = ANTI_ENTROPY_FORMAT;
         let (table, own) = (
             catalog.table("t").expect("the table was just created").id,
             catalog.regions().own().expect("an initialised cluster has a region id"),
@@ -111,6 +110,5 @@ fn anti_entropy_ends_for_a_table_whose_last_remote_replica_is_removed() {
     reconcile(&mut catalog);
     assert_eq!(catalog.anti_entropy, AntiEntropy::default());
     let start = PassChange::Start { number: 1, resolution: None }.of(table);
-    assert_eq!(start.format(), ANTI_ENTROPY_FORMAT);
     assert!(catalog.step(start, &Stamp { now_ms: 1 }).is_err());
 }

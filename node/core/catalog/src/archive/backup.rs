@@ -1,9 +1,6 @@
 //! Backups. A backup names one point in time in a backup chain (a base snapshot of a table plus its later changes).
 
-use super::{
-    ArchiveRefusal, ChainId, DAY_MS, Inventory, KEEP_BACKUPS_FORMAT, RECOVERY_DAYS_MAX, RestoreSource,
-    SAFEGUARDS_FORMAT,
-};
+use super::{ArchiveRefusal, ChainId, DAY_MS, Inventory, RECOVERY_DAYS_MAX, RestoreSource};
 use crate::{CatalogRefusal, JobId, Outcome, Stamp, TableDescription, step::done_if};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -13,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const BACKUPS_MAX: usize = 5_000;
 /// Maximum number of failed base snapshots that the archive holds for a deleted table's final backup, so that retries
 /// cannot fill an object store that corrupts every file. At the limit, the next attempt waits until a failed snapshot
-/// is deleted. Before cluster format 6, the backup failed instead.
+/// is deleted.
 pub const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
 
 /// The origin of a backup.
@@ -84,10 +81,6 @@ impl Backup {
 /// A state transition of a backup. A transition that does not apply to the current state is ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupChange {
-    /// Like [`BarrierOn`](BackupChange::BarrierOn), but without a backup chain id. Used before cluster format 5.
-    Barrier(PointInTime),
-    /// Like [`StoredOn`](BackupChange::StoredOn), but without a backup chain id. Used before cluster format 5.
-    Stored,
     /// Marks the backup as deleted (DeleteBackup).
     Delete,
     /// Deletes the backup if it has expired at `now_ms`. The proposer supplies the time because the leader's wall clock
@@ -149,11 +142,9 @@ impl Inventory {
         }
     }
 
-    pub(super) fn check_backups(&self, format: u32) -> Result<(), CatalogRefusal> {
+    pub(super) fn check_backups(&self) -> Result<(), CatalogRefusal> {
         let counted = self.backups.values().filter(|backup| backup.state != BackupState::Deleted);
-        if counted.filter(|backup| backup.kind != BackupKind::System || format < SAFEGUARDS_FORMAT).count()
-            < BACKUPS_MAX
-        {
+        if counted.filter(|backup| backup.kind != BackupKind::System).count() < BACKUPS_MAX {
             return Ok(());
         }
         let text = format!("Subscriber limit exceeded: There are {BACKUPS_MAX} backups already. Delete some");
@@ -204,7 +195,6 @@ impl Inventory {
         &mut self,
         id: JobId,
         change: BackupChange,
-        format: u32,
         now_ms: u64,
     ) -> Result<Outcome, ArchiveRefusal> {
         let Some(before) = self.backups.get(&id).cloned() else {
@@ -217,21 +207,14 @@ impl Inventory {
         let mut backup = Backup::clone(&before);
         match (change, &before.state) {
             (BackupChange::BarrierOn(chain, _) | BackupChange::StoredOn(chain), _) if chain != before.chain => {}
-            (
-                BackupChange::Barrier(point_in_time) | BackupChange::BarrierOn(_, point_in_time),
-                BackupState::Creating,
-            ) => {
+            (BackupChange::BarrierOn(_, point_in_time), BackupState::Creating) => {
                 backup.point_in_time = backup.point_in_time.or(Some(point_in_time));
             }
-            // Before cluster format 5, accept this change even if the backup has no point in time. Older nodes do so,
-            // and all catalog replicas must behave the same.
-            (BackupChange::Stored | BackupChange::StoredOn(_), BackupState::Creating)
-                if before.point_in_time.is_some() || format < SAFEGUARDS_FORMAT =>
-            {
+            (BackupChange::StoredOn(_), BackupState::Creating) if before.point_in_time.is_some() => {
                 backup.state = BackupState::Available;
                 // An outage of the backup storage may have delayed this backup for much of its retention period, so
                 // extend the expiry time. A delay of less than a day is ignored.
-                if backup.kind == BackupKind::System && format >= KEEP_BACKUPS_FORMAT {
+                if backup.kind == BackupKind::System {
                     let kept_ms = u64::from(RECOVERY_DAYS_MAX - 1) * DAY_MS;
                     backup.expires_ms = backup.expires_ms.max(Some(now_ms.saturating_add(kept_ms)));
                 }
@@ -258,16 +241,10 @@ impl Inventory {
     /// Marks the unfinished backups of a failed backup chain as failed. The exception is the final backup of a table
     /// that is being deleted, which restarts on another chain. That table has had no writes since the backup was
     /// requested, and it holds the only intact copy of the data.
-    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, format: u32, at: &Stamp) {
+    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, at: &Stamp) {
         let unfinished = self.backups_of(chain).filter(|backup| backup.state == BackupState::Creating);
         for mut backup in unfinished.map(|backup| Backup::clone(backup)).collect::<Vec<_>>() {
-            let later = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms);
-            // Each attempt of a backup uses one backup chain, so count the chains whose ids (creation times) are not
-            // before the backup's creation time. If a clock was ahead, older chains are counted too.
-            // `ChainChange::Break` keeps that overcount, to behave like nodes of cluster format 4.
-            let attempts = later.filter(|chain| chain.failure.is_some() || !is_damage).count();
-            let may_retry = format >= KEEP_BACKUPS_FORMAT || attempts < LAST_BACKUP_ATTEMPTS_MAX;
-            if backup.kind == BackupKind::System && may_retry {
+            if backup.kind == BackupKind::System {
                 (backup.chain, backup.point_in_time) = (self.chain_for_backup(&backup.table, at), None);
             } else {
                 backup.state = BackupState::Failed(reason.to_owned());

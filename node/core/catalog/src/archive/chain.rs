@@ -179,12 +179,10 @@ impl Inventory {
         (table, id): (TableId, ChainId),
         change: ChainChange,
         is_needed: bool,
-        format: u32,
         at: &Stamp,
     ) -> Outcome {
         let Some(before) = self.chain(table, id).cloned() else { return Outcome::Unchanged };
         let has_unfinished_backups = self.backups_of(id).any(|backup| backup.state == BackupState::Creating);
-        let is_damage = matches!(change, ChainChange::Damaged { .. });
         let mut chain = Chain::clone(&before);
         match (change, chain.state) {
             (ChainChange::Started { from_ms, key }, ChainState::Starting) => {
@@ -210,7 +208,7 @@ impl Inventory {
                 chain.is_continuous &= chain.has_base_snapshot();
                 (chain.state, chain.failure) = (ChainState::Ended { until_ms: at.now_ms }, Some(reason.clone()));
                 self.chains.insert((table, id), Arc::new(chain));
-                self.fail_backups(id, &reason, is_damage, format, at);
+                self.fail_backups(id, &reason, at);
                 return Outcome::Done;
             }
             (ChainChange::Drop { now_ms }, ChainState::Starting | ChainState::Open | ChainState::Ended { .. })

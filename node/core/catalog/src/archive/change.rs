@@ -2,8 +2,8 @@
 //! metadata.
 
 use super::{
-    BackupChange, BackupKind, BackupState, ChainChange, ChainId, ClockChange, Inventory, RestoreChange,
-    SAFEGUARDS_FORMAT, Schedule, clocks, is_backup_due, needed_chains,
+    BackupChange, BackupKind, BackupState, ChainChange, ChainId, ClockChange, Inventory, RestoreChange, Schedule,
+    clocks, is_backup_due, needed_chains,
 };
 use crate::{
     Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, global_table::is_backfilling,
@@ -115,17 +115,6 @@ impl ArchiveChange {
         )
     }
 
-    /// Returns whether the change requires the cluster format [`SAFEGUARDS_FORMAT`].
-    pub(crate) fn is_safeguard(&self) -> bool {
-        matches!(
-            self,
-            ArchiveChange::Clock(_)
-                | ArchiveChange::Session { .. }
-                | ArchiveChange::Chain(_, _, ChainChange::Damaged { .. })
-                | ArchiveChange::Backup(_, BackupChange::BarrierOn(..) | BackupChange::StoredOn(_))
-        )
-    }
-
     pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             ArchiveChange::Claim(claim) => {
@@ -142,7 +131,7 @@ impl ArchiveChange {
             }
             ArchiveChange::CreateBackup { table, name, number } => {
                 let table = serving_table(catalog, &table)?;
-                catalog.archive.check_backups(catalog.format)?;
+                catalog.archive.check_backups()?;
                 Ok(Outcome::Job(add_backup(catalog, &table, (name, BackupKind::User), number, at)))
             }
             ArchiveChange::Schedule { table, interval_and_retention_ms: None } => {
@@ -150,9 +139,7 @@ impl ArchiveChange {
             }
             ArchiveChange::Schedule { table, interval_and_retention_ms: Some((interval_ms, retention_ms)) } => {
                 serving_table(catalog, &table)?;
-                if catalog.format >= super::KEEP_BACKUPS_FORMAT {
-                    inventory(catalog).extend_scheduled_backups(&table, retention_ms);
-                }
+                inventory(catalog).extend_scheduled_backups(&table, retention_ms);
                 let new = Schedule { interval_ms, retention_ms, since_ms: at.now_ms, last_ms: 0 };
                 let schedule = inventory(catalog).schedules.entry(table).or_insert(new);
                 (schedule.interval_ms, schedule.retention_ms) = (interval_ms, retention_ms);
@@ -163,15 +150,15 @@ impl ArchiveChange {
             }
             ArchiveChange::ScheduledBackup { table, number } => {
                 let described = serving_table(catalog, &table)?;
-                catalog.archive.check_backups(catalog.format)?;
+                catalog.archive.check_backups()?;
                 inventory(catalog).schedules.entry(table).and_modify(|schedule| schedule.last_ms = at.now_ms);
                 let named = ("scheduled".to_owned(), BackupKind::Scheduled);
                 Ok(Outcome::Job(add_backup(catalog, &described, named, number, at)))
             }
             ArchiveChange::Chain(table, id, change) => Ok(change_chain(catalog, (table, id), change, at)),
             ArchiveChange::Backup(id, change) => {
-                let (format, now_ms) = (catalog.format, retained_from_ms(catalog, at.now_ms));
-                Ok(inventory(catalog).change_backup(id, change, format, now_ms)?)
+                let now_ms = retained_from_ms(catalog, at.now_ms);
+                Ok(inventory(catalog).change_backup(id, change, now_ms)?)
             }
             ArchiveChange::Restore(change) => change.apply(catalog, at),
             ArchiveChange::Clock(change) => Ok(change.apply(catalog)),
@@ -212,8 +199,7 @@ fn change_chain(catalog: &mut Catalog, key @ (_, id): (TableId, ChainId), change
         _ => (false, change),
     };
     let at = Stamp { now_ms: retained_from_ms(catalog, at.now_ms) };
-    let format = catalog.format;
-    inventory(catalog).change_chain(key, change, is_needed, format, &at)
+    inventory(catalog).change_chain(key, change, is_needed, &at)
 }
 
 fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {
@@ -229,9 +215,7 @@ fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {
 /// backups.
 fn prune_policies(catalog: &mut Catalog) {
     let (tables, policies) = (&catalog.tables, &mut catalog.per_table.resource_policies.0);
-    if catalog.format < SAFEGUARDS_FORMAT
-        || policies.keys().all(|(table, stream)| stream.is_some() || tables.contains_key(table))
-    {
+    if policies.keys().all(|(table, stream)| stream.is_some() || tables.contains_key(table)) {
         return;
     }
     let backups = catalog.archive.backups.values().filter(|backup| backup.state != BackupState::Deleted);

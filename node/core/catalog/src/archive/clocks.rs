@@ -1,4 +1,4 @@
-//! Protects the archive from wrong clocks: `docs/design/archive.md`, "Wrong clocks". Used from cluster format 5 on.
+//! Protects the archive from wrong clocks: `docs/design/archive.md`, "Wrong clocks".
 //!
 //! All times are milliseconds since 1970, and all durations are milliseconds.
 
@@ -257,10 +257,7 @@ pub fn chain_started_by(catalog: &Catalog, table: TableId, now_ms: u64) -> Optio
 /// Returns whether a partition's timestamp is so far ahead of `now_ms` that the catalog must record a new skew period
 /// for the table.
 pub fn is_new_skew(catalog: &Catalog, table: TableId, timestamp_ms: u64, now_ms: u64) -> bool {
-    if timestamp_ms <= now_ms.saturating_add(SKEW_TOLERANCE_MS)
-        || catalog.format() < super::SAFEGUARDS_FORMAT
-        || !catalog.archive.recovery_days.contains_key(&table)
-    {
+    if timestamp_ms <= now_ms.saturating_add(SKEW_TOLERANCE_MS) || !catalog.archive.recovery_days.contains_key(&table) {
         return false;
     }
     // If the clock reads earlier than the start of all backup chains (after a reset to 1970, for example), that does

@@ -1,6 +1,6 @@
 //! Backup schedules, which create and delete backups automatically.
 
-use super::{BackupKind, BackupState, Inventory, SAFEGUARDS_FORMAT, SKEW_TOLERANCE_MS};
+use super::{BackupKind, BackupState, Inventory, SKEW_TOLERANCE_MS};
 use crate::Catalog;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,8 @@ pub struct Schedule {
 /// Returns whether a scheduled backup of the table should start. A backup is also due if the last one has a start time
 /// in the future: the clock was ahead then, and the schedule must not pause until that time is reached.
 pub fn is_backup_due(catalog: &Catalog, table: &str, now_ms: u64) -> bool {
-    let began_in_future = catalog.format() >= SAFEGUARDS_FORMAT
-        && catalog.archive.schedules.get(table).is_some_and(|schedule| is_future(schedule.last_ms, now_ms));
+    let began_in_future =
+        catalog.archive.schedules.get(table).is_some_and(|schedule| is_future(schedule.last_ms, now_ms));
     catalog.archive.is_due(table, if began_in_future { u64::MAX } else { now_ms })
 }
 

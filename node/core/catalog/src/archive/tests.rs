@@ -71,6 +71,19 @@ impl Fixture {
         id
     }
 
+    /// Reports the backup's point in time, for its current chain.
+    fn barrier(&mut self, id: JobId, point_in_time: PointInTime) -> Result<Outcome, CatalogRefusal> {
+        let chain = self.catalog.archive.backups[&id].chain;
+        self.step(ArchiveChange::Backup(id, BackupChange::BarrierOn(chain, point_in_time)))
+    }
+
+    /// Reports that the backup is stored, after giving it a point in time if it has none.
+    fn store(&mut self, id: JobId) -> Result<Outcome, CatalogRefusal> {
+        self.barrier(id, PointInTime { at_ms: id.created_ms, ..PointInTime::default() })?;
+        let chain = self.catalog.archive.backups[&id].chain;
+        self.step(ArchiveChange::Backup(id, BackupChange::StoredOn(chain)))
+    }
+
     fn restore(&mut self, source: RestoreSource, name: &str) -> Result<Outcome, CatalogRefusal> {
         self.step(restores::start_change(source, name, self.now_ms))
     }
@@ -134,7 +147,7 @@ fn backup_chain_failure_fails_its_backups_and_restarts_the_pitr_window() {
     fixture.now_ms += 1_000;
     assert!(fixture.chain(first, ChainChange::Break { reason: "away".into() }));
     assert_eq!(fixture.catalog.archive.backups[&backup].state, BackupState::Failed("away".into()));
-    assert_eq!(fixture.step(ArchiveChange::Backup(backup, BackupChange::Stored)), Ok(Outcome::Unchanged));
+    assert_eq!(fixture.store(backup), Ok(Outcome::Unchanged));
     fixture.now_ms += 1_000;
     fixture.open_latest_chain();
     assert_eq!(fixture.earliest_ms(), Some(fixture.now_ms));
@@ -182,7 +195,7 @@ fn backup_files_cannot_be_deleted_while_a_backup_or_restore_needs_them() {
         !fixture.chain(chain, ChainChange::End { until_ms: 0 })
             && fixture.catalog.archive.has_active_chain(fixture.table)
     );
-    fixture.step(ArchiveChange::Backup(backup, BackupChange::Stored)).unwrap();
+    fixture.store(backup).unwrap();
     assert!(fixture.chain(chain, ChainChange::End { until_ms: 0 }) && !fixture.try_drop(chain));
     assert_eq!(
         fixture.step(ArchiveChange::Claim(9)),
@@ -233,7 +246,7 @@ fn final_backup_of_deleted_table_is_kept_for_35_days() {
     fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
     let id = JobId { created_ms: fixture.now_ms, number: 0 };
     assert_eq!(fixture.catalog.archive.backups[&id].name, "music$DeletedTableBackup");
-    fixture.step(ArchiveChange::Backup(id, BackupChange::Stored)).unwrap();
+    fixture.store(id).unwrap();
     let expires_ms = fixture.now_ms + 35 * DAY_MS;
     let refused = fixture.step(ArchiveChange::Backup(id, BackupChange::Delete));
     assert_eq!(refused, Err(ArchiveRefusal::SystemBackup { expires_ms }.into()));
@@ -244,7 +257,7 @@ fn final_backup_of_deleted_table_is_kept_for_35_days() {
 }
 
 #[test]
-fn final_backup_of_deleted_table_is_retried_after_failures_up_to_the_attempt_limit() {
+fn final_backup_of_deleted_table_is_retried_on_a_new_chain_after_each_failure() {
     let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(1));
     let mut chain = fixture.open_latest_chain();
@@ -252,15 +265,13 @@ fn final_backup_of_deleted_table_is_retried_after_failures_up_to_the_attempt_lim
     fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
     let id = JobId { created_ms: fixture.now_ms, number: 0 };
     for _ in 0..10 {
-        fixture.step(ArchiveChange::Backup(id, BackupChange::Barrier(PointInTime::default()))).unwrap();
+        fixture.barrier(id, PointInTime::default()).unwrap();
         assert!(fixture.chain(chain, ChainChange::Break { reason: "damaged".into() }));
         chain = fixture.open_latest_chain();
         let backup = &fixture.catalog.archive.backups[&id];
         assert_eq!((&backup.state, backup.chain, backup.point_in_time), (&BackupState::Creating, chain, None));
         assert!(fixture.catalog.archive.has_active_chain(fixture.table));
     }
-    assert!(fixture.chain(chain, ChainChange::Break { reason: "damaged".into() }));
-    assert_eq!(fixture.catalog.archive.backups[&id].state, BackupState::Failed("damaged".into()));
 }
 
 #[test]
@@ -278,13 +289,13 @@ fn scheduled_backup_does_not_expire_until_the_next_one_completes() {
         "no new backup may start while the previous one is being created"
     );
     assert_eq!(fixture.catalog.archive.overdue_ms("music", fixture.now_ms), 5_000);
-    fixture.step(ArchiveChange::Backup(first, BackupChange::Stored)).unwrap();
+    fixture.store(first).unwrap();
     let has_expired = |fixture: &Fixture| {
         fixture.catalog.archive.has_expired(&fixture.catalog.archive.backups[&first], fixture.now_ms)
     };
     let second = fixture.backup(due());
     assert!(!has_expired(&fixture));
-    fixture.step(ArchiveChange::Backup(second, BackupChange::Stored)).unwrap();
+    fixture.store(second).unwrap();
     assert!(has_expired(&fixture));
     assert_eq!(
         (fixture.catalog.archive.overdue_ms("music", fixture.now_ms), fixture.step(due())),

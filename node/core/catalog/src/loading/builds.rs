@@ -3,7 +3,7 @@
 //! snapshots are complete.
 
 use crate::{
-    AcceleratorView, Catalog, Member, Outcome, PartitionDescription, Role, SCALE_OUT_FORMAT,
+    AcceleratorView, Catalog, Member, Outcome, PartitionDescription, Role,
     archive::{RestoreProgress, finish_restore},
     placement::{REPLICAS_MAX, ReplicaPlacer},
     voters,
@@ -83,7 +83,7 @@ fn storage_nodes(catalog: &Catalog, avoid: &[NodeId]) -> Vec<NodeId> {
 
 /// Gives each partition of a table that was just created a single voter and a build, if the cluster can complete them.
 pub fn start_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
-    if catalog.format >= SCALE_OUT_FORMAT && can_replicate(catalog, avoid) {
+    if can_replicate(catalog, avoid) {
         let partitions: Vec<_> = catalog.routing().partitions(table).cloned().collect();
         let builds = partitions.iter().map(|former| (start_build(catalog, former, avoid), Build::default())).collect();
         catalog.per_table.builds.insert(table, Arc::new(builds));

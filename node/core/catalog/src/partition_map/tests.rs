@@ -8,7 +8,7 @@ use proptest::prelude::*;
 /// Returns a catalog with five nodes, and the partitions 1 to 4.
 fn with_table() -> Catalog {
     let mut catalog = cluster(5);
-    create_table(&mut catalog, spec("t"));
+    create_table(&mut catalog, crate::TableSpec { warm_throughput: crate::ON_DEMAND_WARM, ..spec("t") });
     catalog
 }
 
@@ -57,7 +57,7 @@ proptest! {
     /// [`step`] compares the index with a rebuilt one after each change.
     #[test]
     fn index_equals_a_rebuilt_one_after_random_membership_changes(
-        actions in proptest::collection::vec((0u8..6, 0u64..5, 1u64..6), 1..60),
+        actions in proptest::collection::vec((0u8..5, 0u64..5, 1u64..6), 1..60),
     ) {
         let mut catalog = with_table();
         for (action, partition, node) in actions {
@@ -70,8 +70,7 @@ proptest! {
                     Change::PlanMembers(MembershipProposal { partition, epoch, keep, add })
                 }
                 2 => Change::ReversePlan { partition, epoch },
-                3 => Change::DropPlan { partition, epoch },
-                4 => Change::ReplicaLost { replica: known.members[0].replica },
+                3 => Change::ReplicaLost { replica: known.members[0].replica },
                 _ => {
                     let members = crate::placement::target(&catalog, &known).to_vec();
                     Change::MembersChanged { partition, epoch: epoch + 1, members }

@@ -1,5 +1,5 @@
 use crate::{
-    testing::{active, cluster, done, refused, set_format, spec},
+    testing::{active, cluster, done, refused, spec},
     *,
 };
 use stator_item::{NodeId, PartitionId, TableId, Token};
@@ -9,7 +9,6 @@ const MIDDLE: Token = Token(1 << 63);
 /// Returns a cluster of three nodes with an ACTIVE table of `count` partitions.
 fn table_of(count: u64) -> (Catalog, TableId) {
     let mut catalog = cluster(3);
-    set_format(&mut catalog, SCALE_OUT_FORMAT);
     let create = Change::CreateTable {
         table: Box::new(spec("t")),
         partitions: Some(count),
@@ -69,9 +68,6 @@ fn split_is_refused_with_a_reason_while_it_would_be_unsafe() {
     let source = routed(&catalog, table)[0];
     let (change, outside) = (split(&catalog, source, MIDDLE), split(&catalog, source, Token(0)));
     assert!(reason(&mut catalog, outside).contains("outside its range"));
-    let mut old = catalog.clone();
-    set_format(&mut old, SCALE_OUT_FORMAT - 1);
-    assert!(Resizes(&old).check_split(source).unwrap_err().contains("upgrade all nodes"));
     let mut lost = catalog.clone();
     done(&mut lost, Change::ReplicaLost { replica: catalog.partition(source).unwrap().members[0].replica });
     assert!(reason(&mut lost, change.clone()).contains("is lost"));

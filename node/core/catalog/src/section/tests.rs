@@ -5,16 +5,16 @@ use crate::{
     ChangeId, SystemTable, TableSpec, TableUpdate,
     change::IndexUpdate,
     decode_change, encode_change,
-    testing::{Bookmarks, active, bookmark, cluster, done, plain_index, ready, refused, set_format, spec, update},
+    testing::{Bookmarks, active, bookmark, cluster, done, plain_index, ready, refused, spec, update},
 };
 
 #[test]
 fn catalog_change_of_a_service_is_encoded_with_the_service_number_and_payload_length() {
-    let (at, bytes) = (Stamp { now_ms: 9 }, [10, 43, 255, 1, 5, 9]);
+    let (at, bytes) = (Stamp { now_ms: 9 }, [10, 37, 255, 1, 5, 9]);
     assert_eq!(encode_change(&bookmark(5), &at), bytes);
     assert_eq!(decode_change(&bytes), Ok((bookmark(5), at)));
-    assert_eq!((bookmark(5).get::<Bookmarks>(), bookmark(5).format()), (Some(&TableId(5)), 7));
-    assert!(decode_change(&[10, 43, 255, 2, 5, 0, 9]).is_err(), "the payload has a trailing byte");
+    assert_eq!(bookmark(5).get::<Bookmarks>(), Some(&TableId(5)));
+    assert!(decode_change(&[10, 37, 255, 2, 5, 0, 9]).is_err(), "the payload has a trailing byte");
 }
 
 #[test]
@@ -55,13 +55,10 @@ fn deleting_a_table_or_index_removes_the_data_that_services_store_about_it() {
 }
 
 #[test]
-fn creating_a_system_table_fails_if_its_name_is_not_reserved_or_the_cluster_is_too_old() {
-    const QUEUE: SystemTable = SystemTable::declare("stator:queue", true, true, 7);
+fn creating_a_system_table_fails_if_its_name_is_not_reserved() {
+    const QUEUE: SystemTable = SystemTable::declare("stator:queue", true, true);
     let (mut catalog, create) = (cluster(1), |table| Change::CreateSystemTable { table, avoid: Vec::new() });
-    assert_eq!(create(QUEUE).format(), 7);
-    refused(&mut catalog, create(QUEUE));
-    set_format(&mut catalog, 7);
-    refused(&mut catalog, create(SystemTable::declare("queue", true, true, 7)));
+    refused(&mut catalog, create(SystemTable::declare("queue", true, true)));
     done(&mut catalog, create(QUEUE));
     let table = catalog.system_table(QUEUE).expect("just created");
     assert_eq!((table.name.as_str(), table.expiry_attribute()), ("stator:queue", Some(SystemTable::EXPIRES)));
@@ -70,9 +67,5 @@ fn creating_a_system_table_fails_if_its_name_is_not_reserved_or_the_cluster_is_t
 
 #[test]
 fn decoding_a_catalog_change_fails_if_its_service_is_not_registered() {
-    // These bytes encode the deletion of event source mapping 1. They cannot be decoded here, because this crate's
-    // tests do not register Lambda's catalog state.
-    let error = decode_change(&[10, 29, 2, 1, 9]).expect_err("the section is not registered");
-    assert!(error.to_string().contains("not registered"), "{error}");
-    assert!(decode_change(&[10, 43, 254, 1, 5, 9]).is_err());
+    assert!(decode_change(&[10, 37, 254, 1, 5, 9]).is_err());
 }

@@ -8,18 +8,8 @@ use crate::{
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The first cluster format in which all nodes support CA rotation.
-const CA_ROTATION_FORMAT: u32 = 2;
-
 impl CaChange {
-    /// Returns an error if the cluster format does not support CA rotation. Call this before proposing a change,
-    /// because old nodes could not decode it.
-    pub fn check_format(catalog: &Catalog) -> Result<(), CaRefusal> {
-        if catalog.format < CA_ROTATION_FORMAT { Err(CaRefusal::OldNodes) } else { Ok(()) }
-    }
-
     pub(super) fn apply(self, catalog: &mut Catalog) -> Result<Outcome, CaRefusal> {
-        CaChange::check_format(catalog)?;
         match self {
             CaChange::Rotate { next } => start_rotation(catalog, next),
             CaChange::AckedByNode { node, version } => {

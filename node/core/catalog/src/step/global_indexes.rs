@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Billing, CapacityUpdate, Catalog, CatalogRefusal, GLOBAL_INDEXES_MAX, GlobalIndex, GlobalIndexSpec,
     INCLUDED_ATTRIBUTES_MAX, IndexStatus, IndexUpdate, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableStatus,
-    TableUpdate, Throughput, placement::initial_throughput, section::Event,
+    TableUpdate, Throughput, placement::requested_throughput, section::Event,
 };
 use stator_item::TableId;
 
@@ -34,7 +34,6 @@ pub(super) fn add(
     id: TableId,
     spec: GlobalIndexSpec,
     quotas: Quotas<'_>,
-    format: u32,
 ) -> Result<(), CatalogRefusal> {
     let name = &spec.name;
     if table.global_indexes.iter().any(|other| other.name == *name) || table.local_index(name).is_some() {
@@ -55,7 +54,7 @@ pub(super) fn add(
             attribute.name
         ));
     }
-    let (billing, warm) = initial_billing(table, &spec, quotas, format)?;
+    let (billing, warm) = initial_billing(table, &spec, quotas)?;
     let GlobalIndexSpec { name, hash, range, vector, projection, .. } = spec;
     let status = IndexStatus::Creating;
     table.global_indexes.push(GlobalIndex {
@@ -97,7 +96,6 @@ pub(super) fn initial_billing(
     table: &TableDescription,
     spec: &GlobalIndexSpec,
     quotas: Quotas<'_>,
-    format: u32,
 ) -> Result<(Billing, Throughput), CatalogRefusal> {
     let name = &spec.name;
     let (mut billing, mut warm) = match (&table.billing, spec.capacity.throughput) {
@@ -108,7 +106,7 @@ pub(super) fn initial_billing(
             ));
         }
         (Billing::Provisioned { .. }, Some(throughput)) => {
-            let warm = table_update::initial_warm(spec.capacity.warm_throughput(), throughput, format);
+            let warm = table_update::initial_warm(spec.capacity.warm_throughput(), throughput);
             (table_update::provisioned(throughput), warm)
         }
         (Billing::Provisioned { .. }, None) if table.status == TableStatus::Creating => {
@@ -140,7 +138,8 @@ pub(super) fn update(
     table: &mut TableDescription,
     update: &TableUpdate,
     next_id: TableId,
-    (quotas, format, at): (Quotas<'_>, u32, &Stamp),
+    quotas: Quotas<'_>,
+    at: &Stamp,
 ) -> Result<Option<(TableId, Throughput)>, CatalogRefusal> {
     let is_online = |change: &&IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
     let online = update.indexes.iter().filter(is_online).count();
@@ -158,18 +157,18 @@ pub(super) fn update(
     if online > 1 || online == 1 && in_progress && !cancels_backfill {
         return limit_exceeded("Only 1 online index can be created or deleted simultaneously per table".to_owned());
     }
-    inherit_billing_mode(table, update, format)?;
+    inherit_billing_mode(table, update)?;
     let mut created = None;
     for change in &update.indexes {
         match change {
             IndexUpdate::Create(spec) => {
-                add(table, next_id, spec.clone(), quotas, format)?;
-                let peak = |index: &GlobalIndex| initial_throughput(&index.billing, index.warm_throughput, format);
+                add(table, next_id, spec.clone(), quotas)?;
+                let peak = |index: &GlobalIndex| requested_throughput(&index.billing, index.warm_throughput);
                 created = table.global_indexes.last().map(|index| (index.id, peak(index)));
             }
             IndexUpdate::Update { name, capacity } => {
                 quotas.check_update(Resource::Index(name), capacity)?;
-                update_capacity(index_named(table, name, false)?, capacity, format, at)?;
+                update_capacity(index_named(table, name, false)?, capacity, at)?;
             }
             IndexUpdate::Delete { name } => index_named(table, name, false)?.status = IndexStatus::Deleting,
             IndexUpdate::DeleteVector { name } => index_named(table, name, true)?.status = IndexStatus::Deleting,
@@ -190,14 +189,14 @@ fn index_named<'t>(
 }
 
 /// Switches all indexes to the billing mode of their table.
-fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate, format: u32) -> Result<(), CatalogRefusal> {
+fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
     let on_demand = matches!(table.billing, Billing::OnDemand { .. });
     let mut without_units: Vec<String> = Vec::new();
     for index in &mut table.global_indexes {
         match (&index.billing, on_demand) {
             (Billing::OnDemand { .. }, true) | (Billing::Provisioned { .. }, false) => {}
             (Billing::Provisioned { .. }, true) => {
-                set_billing_mode(index, None, format);
+                set_billing_mode(index, None);
             }
             (Billing::OnDemand { .. }, false) if index.vector.is_some() => return vector_indexes::needs_on_demand(),
             (Billing::OnDemand { .. }, false) => {
@@ -209,7 +208,7 @@ fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate, form
                     without_units.push(index.name.clone());
                     continue;
                 };
-                set_billing_mode(index, Some(throughput), format);
+                set_billing_mode(index, Some(throughput));
             }
         }
     }
@@ -220,18 +219,12 @@ fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate, form
 }
 
 /// Switches an index to provisioned mode with `throughput`, or to on-demand mode if `throughput` is `None`.
-pub(super) fn set_billing_mode(index: &mut GlobalIndex, throughput: Option<Throughput>, format: u32) {
+pub(super) fn set_billing_mode(index: &mut GlobalIndex, throughput: Option<Throughput>) {
     index.billing = throughput.map_or(Billing::OnDemand { throughput: None }, table_update::provisioned);
-    index.warm_throughput =
-        max_throughput(index.warm_throughput, throughput.unwrap_or(ON_DEMAND_WARM).warm_min(format));
+    index.warm_throughput = max_throughput(index.warm_throughput, throughput.unwrap_or(ON_DEMAND_WARM).warm_min());
 }
 
-fn update_capacity(
-    index: &mut GlobalIndex,
-    capacity: &CapacityUpdate,
-    format: u32,
-    at: &Stamp,
-) -> Result<(), CatalogRefusal> {
+fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
     let is_empty_update = *capacity == CapacityUpdate::default();
     match (&index.billing, capacity.throughput) {
         (Billing::OnDemand { .. }, throughput) if throughput.is_some() || is_empty_update => {
@@ -244,7 +237,7 @@ fn update_capacity(
         (Billing::Provisioned { .. }, None) if is_empty_update => return invalid(missing_units_message(&index.name)),
         (_, None) => {}
         (_, Some(throughput)) => {
-            table_update::set_provisioned(&mut index.billing, &mut index.warm_throughput, throughput, format, at)?;
+            table_update::set_provisioned(&mut index.billing, &mut index.warm_throughput, throughput, at)?;
         }
     }
     change_capacity(&mut index.billing, &mut index.warm_throughput, capacity)?;

@@ -10,9 +10,8 @@ pub(crate) use follow::next_step;
 
 use super::{scaling, tables::begin_deletion};
 use crate::{
-    Billing, Catalog, CatalogRefusal, GlobalTable, GlobalTableChange, Outcome, RegionChange, ReplicaAction,
-    ReplicaStatus, ReplicaUpdate, Stamp, StreamUpdate, StreamView, TableDescription, TableReplica, TableStatus,
-    TableUpdate,
+    Billing, Catalog, CatalogRefusal, GlobalTable, GlobalTableChange, Outcome, ReplicaAction, ReplicaStatus,
+    ReplicaUpdate, Stamp, StreamUpdate, StreamView, TableDescription, TableReplica, TableStatus, TableUpdate,
     anti_entropy::check_replica_removal,
     global_table::{
         is_disassociating, is_idle, is_leaving, needs_merge, no_replica_message,
@@ -27,9 +26,6 @@ use std::{collections::BTreeSet, sync::Arc};
 const FORMER_REPLICAS_MAX: usize = 1_000;
 
 pub(super) fn change(catalog: &mut Catalog, change: GlobalTableChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
-    if RegionChange::check_format(catalog).is_err() {
-        return invalid("Tables cannot have replicas in other regions yet: some nodes run an older release".to_owned());
-    }
     match change {
         GlobalTableChange::UpdateReplicas { table, update, group } => {
             update_replicas(catalog, &table, update, group, at)

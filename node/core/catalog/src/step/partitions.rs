@@ -60,11 +60,6 @@ fn is_valid_proposal(catalog: &Catalog, partition: &PartitionDescription, propos
         && roles.into_iter().any(|role| role == Role::Voter)
 }
 
-pub(super) fn drop_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
-    let is_current = catalog.placement.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
-    super::done_if(is_current && catalog.placement.remove_plan(partition).is_some())
-}
-
 pub(super) fn members_changed(
     catalog: &mut Catalog,
     id: PartitionId,

@@ -7,10 +7,6 @@ use crate::{
 };
 use stator_item::RegionId;
 
-/// First cluster format that supports regions.
-const REGIONS_FORMAT: u32 = 2;
-/// First cluster format in which a direct link must confirm all stored CAs of the region.
-const CONFIRMED_CAS_FORMAT: u32 = 9;
 /// Maximum number of unexpired tokens for linking regions.
 const REGION_TOKENS_MAX: usize = 100;
 /// Maximum number of unlinked regions to remember. A record is needed only while some other region still advertises the
@@ -23,14 +19,7 @@ const AUTHORITY_BYTES_MAX: usize = 4 << 10;
 const TABLES_NAMED_MAX: usize = 10;
 
 impl RegionChange {
-    /// Checks that all nodes support regions. Call this before proposing a region change, because older nodes cannot
-    /// decode one.
-    pub fn check_format(catalog: &Catalog) -> Result<(), RegionRefusal> {
-        if catalog.format < REGIONS_FORMAT { Err(RegionRefusal::OldNodes) } else { Ok(()) }
-    }
-
     pub(super) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, RegionRefusal> {
-        RegionChange::check_format(catalog)?;
         match self {
             RegionChange::AddToken { token, expires_ms, with_keys } => {
                 add_token(catalog, token, RegionToken { expires_ms, cluster_id: None, with_keys }, at)
@@ -155,7 +144,7 @@ fn link(
         let known = linked.remove(&region.id);
         // Only the first region describes itself. The others are that region's view of its own links.
         let is_direct = by != LinkOrigin::Region && first == Some(region.cluster_id);
-        if is_direct && catalog.format >= CONFIRMED_CAS_FORMAT {
+        if is_direct {
             known.as_ref().map_or(Ok(()), |known| check_cas_are_confirmed(known, &region))?;
         }
         linked.insert(region.id, merge_with_known(region, known)?);

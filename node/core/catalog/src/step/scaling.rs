@@ -12,9 +12,6 @@ use std::{
     sync::Arc,
 };
 
-/// First cluster format version in which global tables replicate the auto scaling settings of their write capacity.
-const SHARED_FORMAT: u32 = 3;
-
 /// Applies an auto scaling change. For a global table, the settings for write capacity are also recorded for the other
 /// regions, because every region receives every write.
 pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
@@ -27,7 +24,6 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
     };
     let outcome = change_scaling(catalog, change, at)?;
     if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
-        && catalog.format >= SHARED_FORMAT
         && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
         && let Some(global) = catalog.replication.global_tables.get_mut(&dimension.table)
     {
@@ -45,7 +41,6 @@ pub(super) fn write_targets(
 ) -> impl Iterator<Item = (Option<String>, &ScalableTarget)> {
     catalog
         .scalable_targets()
-        .filter(|_| catalog.format >= SHARED_FORMAT)
         .filter(move |(dimension, _)| dimension.table == table && dimension.capacity_kind == CapacityKind::Write)
         .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?.index, target)))
 }

@@ -12,21 +12,16 @@ pub(super) fn max_throughput(one: Throughput, other: Throughput) -> Throughput {
 }
 
 /// Returns the warm throughput of a new table or index. A value that is 0 in `requested` defaults to `capacity`.
-pub(super) fn initial_warm(requested: Throughput, capacity: Throughput, format: u32) -> Throughput {
+pub(super) fn initial_warm(requested: Throughput, capacity: Throughput) -> Throughput {
     let or_default = |requested, default| if requested == 0 { default } else { requested };
     let read_units = or_default(requested.read_units, capacity.read_units);
     let write_units = or_default(requested.write_units, capacity.write_units);
-    max_throughput(Throughput { read_units, write_units }, capacity.warm_min(format))
+    max_throughput(Throughput { read_units, write_units }, capacity.warm_min())
 }
 
-pub(super) fn apply(
-    table: &mut TableDescription,
-    update: &TableUpdate,
-    format: u32,
-    at: &Stamp,
-) -> Result<(), CatalogRefusal> {
+pub(super) fn apply(table: &mut TableDescription, update: &TableUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
     check_exclusive_changes(table, update)?;
-    change_billing(table, update, format, at)?;
+    change_billing(table, update, at)?;
     set_on_demand_limits(&mut table.billing, update.on_demand_read, update.on_demand_write)?;
     raise_warm_throughput(&mut table.warm_throughput, update.warm_read_units, update.warm_write_units, "table")?;
     if let Some(class) = update.class
@@ -72,12 +67,7 @@ fn check_exclusive_changes(table: &TableDescription, update: &TableUpdate) -> Re
     }
 }
 
-fn change_billing(
-    table: &mut TableDescription,
-    update: &TableUpdate,
-    format: u32,
-    at: &Stamp,
-) -> Result<(), CatalogRefusal> {
+fn change_billing(table: &mut TableDescription, update: &TableUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
     let mode = match &table.billing {
         Billing::OnDemand { .. } => BillingMode::OnDemand,
         Billing::Provisioned { .. } => BillingMode::Provisioned,
@@ -102,7 +92,7 @@ fn change_billing(
             // always send it.
             let is_only_change =
                 TableUpdate { billing_mode: None, throughput: None, ..update.clone() } == TableUpdate::default();
-            let changed = set_provisioned(&mut table.billing, &mut table.warm_throughput, throughput, format, at)?;
+            let changed = set_provisioned(&mut table.billing, &mut table.warm_throughput, throughput, at)?;
             if !changed && is_only_change { Err(unchanged_throughput(throughput)) } else { Ok(()) }
         }
     }
@@ -118,10 +108,9 @@ pub(super) fn set_provisioned(
     billing: &mut Billing,
     warm: &mut Throughput,
     requested: Throughput,
-    format: u32,
     at: &Stamp,
 ) -> Result<bool, CatalogRefusal> {
-    let warmed = max_throughput(*warm, requested.warm_min(format));
+    let warmed = max_throughput(*warm, requested.warm_min());
     let Billing::Provisioned { throughput: current, last_increase_ms, last_decrease_ms, decreases_today } = billing
     else {
         *warm = warmed;

@@ -57,11 +57,6 @@ impl Catalog {
         if !SystemTable::is_name(table.name()) {
             return Err(CatalogRefusal::Invalid("The name of a system table must start with `stator:`".to_owned()));
         }
-        if self.format < table.format() {
-            return Err(CatalogRefusal::Invalid(
-                "Some nodes in the cluster run an older release that does not support this operation".to_owned(),
-            ));
-        }
         let expires = table.expires();
         // Most system tables never split, so they start with the partitions that DynamoDB gives an on-demand table.
         let count =
@@ -90,14 +85,14 @@ impl Catalog {
         let stream = spec.stream;
         let index_requests = global_indexes.iter().map(|index| index.capacity.warm_throughput());
         let warm_requests: Vec<Throughput> = [spec.warm_throughput].into_iter().chain(index_requests).collect();
-        let mut table = description(TableId(self.last_ids.table.0 + 1), spec, self.format, at);
+        let mut table = description(TableId(self.last_ids.table.0 + 1), spec, at);
         if let Some(view) = stream {
             self.enable_stream(&mut table, view, at)?;
         }
         for index in global_indexes {
             // The indexes get the ids directly after the table's id.
             let id = TableId(table.id.0 + 1 + table.global_indexes.len() as u64);
-            global_indexes::add(&mut table, id, index, self.quotas(), self.format)?;
+            global_indexes::add(&mut table, id, index, self.quotas())?;
         }
         self.last_ids.table = table.global_indexes.last().map_or(table.id, |index| index.id);
         let mut placer = placement::ReplicaPlacer::of(self, avoid);
@@ -106,7 +101,7 @@ impl Catalog {
         for ((id, billing, warm), request) in all.zip(warm_requests) {
             // A warm throughput that the request names counts even if it equals the default.
             let peak = if request == Throughput::default() {
-                placement::initial_throughput(billing, warm, self.format)
+                placement::requested_throughput(billing, warm)
             } else {
                 billing.peak(warm)
             };
@@ -195,7 +190,7 @@ impl Catalog {
         quotas.check_update(Resource::Table, &update.capacity())?;
         let was_provisioned = matches!(table.billing, Billing::Provisioned { .. });
         let mut table = TableDescription::clone(table);
-        table_update::apply(&mut table, update, self.format, at)?;
+        table_update::apply(&mut table, update, at)?;
         let is_switched = was_provisioned && matches!(table.billing, Billing::OnDemand { .. });
         if is_switched {
             let before = self.per_table.on_demand_switches.get(&table.id).map(Vec::as_slice).unwrap_or_default();
@@ -205,7 +200,7 @@ impl Catalog {
             self.update_stream(&mut table, stream, at)?;
         }
         let next = TableId(self.last_ids.table.0 + 1);
-        let new_index = global_indexes::update(&mut table, update, next, (quotas, self.format, at))?;
+        let new_index = global_indexes::update(&mut table, update, next, quotas, at)?;
         if is_switched {
             self.record_on_demand_switch(table.id, at);
         }
@@ -269,10 +264,7 @@ impl Catalog {
             self.derived.system_table_ids.remove(&table.name);
             self.per_table.insights.remove(&id);
             self.per_table.accelerations.remove(&id);
-            // In newer cluster formats, the table's resource policy is kept until the table's backups are deleted.
-            if self.format < crate::archive::SAFEGUARDS_FORMAT {
-                self.per_table.resource_policies.0.remove(&(id, None));
-            }
+            // The table's resource policy stays until the table's backups are deleted.
             self.per_table.on_demand_switches.remove(&id);
             global_tables::on_table_deleted(self, id);
             self.per_table.scalable_targets.retain(|dimension, _| dimension.table != id);
@@ -340,7 +332,7 @@ impl Catalog {
     }
 }
 
-fn description(id: TableId, spec: TableSpec, format: u32, at: &Stamp) -> TableDescription {
+fn description(id: TableId, spec: TableSpec, at: &Stamp) -> TableDescription {
     let capacity = match spec.billing {
         BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
         BillingSpec::Provisioned { throughput } => throughput,
@@ -361,7 +353,7 @@ fn description(id: TableId, spec: TableSpec, format: u32, at: &Stamp) -> TableDe
         local_indexes: spec.local_indexes.into_iter().enumerate().map(numbered).collect(),
         on_demand_since_ms: matches!(billing, Billing::OnDemand { .. }).then_some(at.now_ms),
         billing,
-        warm_throughput: table_update::initial_warm(spec.warm_throughput, capacity, format),
+        warm_throughput: table_update::initial_warm(spec.warm_throughput, capacity),
         class: spec.class,
         class_changed_ms: None,
         deletion_protection: spec.deletion_protection,

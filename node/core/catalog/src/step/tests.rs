@@ -156,17 +156,6 @@ fn membership_change_is_validated_and_completes_only_if_reported_members_match_t
     done(&mut catalog, plan(2, &planned.members[1..], &[]));
     assert_eq!(done(&mut catalog, report(3, &planned.members[1..])), Outcome::Done);
     assert!(!catalog.is_lost(own.replica), "a removed replica is no longer marked as lost");
-
-    let Outcome::Planned(dropped) = done(&mut catalog, plan(3, &planned.members[1..], &[voter(1)])) else {
-        panic!("expected a membership plan");
-    };
-    assert_eq!(done(&mut catalog, Change::DropPlan { partition: partition.id, epoch: 2 }), Outcome::Unchanged);
-    assert_eq!(done(&mut catalog, Change::DropPlan { partition: partition.id, epoch: 3 }), Outcome::Done);
-    assert_eq!(
-        done(&mut catalog, report(4, &dropped.members)),
-        Outcome::Unchanged,
-        "a late report for a dropped plan is ignored"
-    );
     done(&mut catalog, plan(3, &planned.members[1..], &[voter(1)]));
 }
 

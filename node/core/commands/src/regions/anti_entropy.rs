@@ -1,5 +1,5 @@
 //! Commands for anti-entropy between regions (`docs/design/anti-entropy.md`): digests of key ranges, versions of single
-//! items, and conditional repairs. All require cluster format 5.
+//! items, and conditional repairs.
 
 use crate::command::impl_ask;
 use bytes::Bytes;

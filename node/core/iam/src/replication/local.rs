@@ -13,7 +13,7 @@ use std::{
 };
 
 /// Appended to the description of another region's key, followed by that region's name.
-pub const ORIGIN_MARKER: &str = ", copied from ";
+const ORIGIN_MARKER: &str = ", copied from ";
 /// Maximum number of entities that a warning names.
 const NAMES_MAX: usize = 5;
 /// `stator regions add` prints the warnings that contain this text.

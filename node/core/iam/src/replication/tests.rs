@@ -7,7 +7,7 @@ use crate::{
 use proptest::prelude::*;
 use stator_catalog::{
     ClusterIdentity, LinkOrigin, RegionChange, Secret,
-    testing::{cluster, done, node, refused, set_format, step_at},
+    testing::{cluster, done, node, refused, step_at},
 };
 use stator_policy::Action;
 
@@ -43,7 +43,6 @@ fn region_with_roles(number: u128, function_roles: Vec<String>) -> Catalog {
     let template = cluster(1).identity().unwrap().clone();
     let identity = ClusterIdentity { cluster_id: cluster_id(number), region: format!("r{number}"), ..template };
     done(&mut catalog, Change::InitCluster { identity, node: node(1, 1) });
-    set_format(&mut catalog, FORMAT);
     for (id, is_root) in [(format!("ROOT{number}"), true), ("OLD".to_owned(), false)] {
         let secret = Secret("secret".into());
         done(&mut catalog, Change::CreateAccessKey { id, secret, description: "key".into(), is_root });

@@ -38,11 +38,6 @@ impl<'a> EvalReader<'a> {
         self.base.state
     }
 
-    /// Returns the cluster's format as far as this node knows it.
-    pub fn cluster_format(&self) -> u32 {
-        self.base.cluster_format
-    }
-
     /// Reads a row of the `Items` column family, including unapplied writes and this command's own. Fails if the row
     /// exceeds the size limit.
     pub fn row(&mut self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {

@@ -1,5 +1,5 @@
 //! The partition side of anti-entropy (`docs/design/anti-entropy.md`): digests of key ranges, versions of single items,
-//! conditional repairs, and dropping verified tombstones. All commands require cluster format 5.
+//! conditional repairs, and dropping verified tombstones.
 
 mod digest;
 mod repair;

@@ -28,7 +28,7 @@ use stator_commands::{
     regions::{DescribeRegionFeeds, MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, Watermark},
     resize::Drain,
 };
-use stator_format::{Record, first_version};
+use stator_format::first_version;
 use stator_item::{IndexNumber, RegionId};
 use stator_rows::{ReadError, ReadRows, items::TOMBSTONES, tombstones};
 use std::{collections::BTreeMap, sync::Arc};
@@ -69,56 +69,6 @@ struct RegionsState {
     is_fenced: bool,
 }
 
-/// The stored replication state before cluster format 5, which added `is_fenced`.
-#[derive(Clone, Serialize, Deserialize)]
-struct WithoutFence {
-    version: u64,
-    own: RegionId,
-    sent: BTreeMap<RegionId, RegionCursor>,
-    watermarks: Watermarks,
-    floor_ms: u64,
-}
-
-/// Version 1 of the stored replication state. It has no `floor_ms`, because item versions then always came from the
-/// partition's own clock.
-#[derive(Serialize, Deserialize)]
-struct WithoutFloor {
-    version: u64,
-    own: RegionId,
-    sent: BTreeMap<RegionId, RegionCursor>,
-    watermarks: Watermarks,
-}
-
-impl Record for RegionsState {
-    const NAME: &'static str = WithoutFloor::NAME;
-    const VERSION: u8 = 3;
-    type Former = WithoutFence;
-
-    fn from_former(WithoutFence { version, own, sent, watermarks, floor_ms }: WithoutFence) -> RegionsState {
-        RegionsState { version, own, sent, watermarks, floor_ms, is_fenced: false }
-    }
-
-    fn to_former(&self) -> Option<WithoutFence> {
-        let RegionsState { version, own, sent, watermarks, floor_ms, is_fenced } = self.clone();
-        (!is_fenced).then_some(WithoutFence { version, own, sent, watermarks, floor_ms })
-    }
-}
-
-impl Record for WithoutFence {
-    const NAME: &'static str = WithoutFloor::NAME;
-    const VERSION: u8 = 2;
-    type Former = WithoutFloor;
-
-    fn from_former(WithoutFloor { version, own, sent, watermarks }: WithoutFloor) -> WithoutFence {
-        WithoutFence { version, own, sent, watermarks, floor_ms: 0 }
-    }
-
-    fn to_former(&self) -> Option<WithoutFloor> {
-        let WithoutFence { version, own, sent, watermarks, floor_ms } = self.clone();
-        (floor_ms == 0).then_some(WithoutFloor { version, own, sent, watermarks })
-    }
-}
-
 /// A change to a partition's cross-region replication state.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum RegionsChange {
@@ -133,13 +83,13 @@ pub enum RegionsChange {
     RecordWatermark(Watermark),
     /// Raises the lower bound for new item versions to this time, in milliseconds since 1970.
     AdvanceVersionFloor(u64),
-    /// Refuses client writes until the next `Replicate`. Requires cluster format 5.
+    /// Refuses client writes until the next `Replicate`.
     Fence,
-    /// Refuses client writes permanently. Requires cluster format 5.
+    /// Refuses client writes permanently.
     FencePermanently,
 }
 
-first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
+first_version!(1, RegionsState => "regions of a partition", RegionsChange => "change of a partition's regions");
 
 impl EvalReader<'_> {
     /// Returns the version of the latest [`Replicate`], including one that is not applied yet.

@@ -19,8 +19,7 @@ use stator_commands::{
     Command, Refusal, Reply,
     expiry::Expire,
     regions::{
-        DropTombstones, Merge, MergeReply, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, RegionFeed, ReleaseLog,
-        Replicate, Watermark,
+        DropTombstones, Merge, MergeReply, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog, Replicate, Watermark,
     },
     streams::{DescribeShards, ReadShard},
     transactions::{Decide, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
@@ -77,13 +76,8 @@ impl Fixture {
 
     /// Drops the tombstones that a region no longer needs.
     fn drop_tombstones(&mut self, region: usize) {
-        let read = ReadOldTombstones { after: Bytes::new() };
-        let Ok(Reply::OldTombstones(old)) = self.0[region].read(&read.into()) else {
-            panic!("reading the tombstones failed")
-        };
-        self.0[region]
-            .write(&DropTombstones { row_keys: old.row_keys }.into())
-            .expect("dropping the tombstones should succeed");
+        let row_keys = crate::test_helpers::own_rows(&self.0[region].replica, TOMBSTONES);
+        self.0[region].write(&DropTombstones { row_keys }.into()).expect("dropping the tombstones should succeed");
     }
 
     /// Replicates batches from one region to another until none is left. Returns the number of items sent.

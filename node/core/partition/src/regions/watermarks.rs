@@ -3,28 +3,23 @@
 
 use super::feeds::{RegionCursor, RegionsChange};
 use crate::{
-    command::{Answer, Read, Write},
+    command::Write,
     effects::Effects,
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::PartChange,
-    state::ReadState,
 };
-use bytes::Bytes;
 use stator_catalog::{TableDescription, TokenRange};
 use stator_commands::{
     Refusal, Reply,
     global_indexes::Backfill,
-    regions::{DropTombstones, OldTombstones, ReadOldTombstones, Watermark},
+    regions::{DropTombstones, Watermark},
 };
 use stator_item::{RegionId, Token, key};
-use stator_mutants::{Mutant, is};
-use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, RowWrite, tombstones, visit_until};
-use std::{collections::BTreeMap, ops::ControlFlow};
+use stator_rows::{ReadError, RowWrite, tombstones};
+use std::collections::BTreeMap;
 
 /// Maximum number of tombstones that one command drops.
 const DROPPED_MAX: usize = 512;
-/// Maximum number of tombstones that one read scans.
-const SCANNED_MAX: usize = 20_000;
 /// Maximum number of key ranges for which another region's replication progress is stored. There can be many, because
 /// that region may partition the table differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
@@ -76,43 +71,11 @@ pub(super) fn needed_from_ms(
     watermarks: &Watermarks,
     tokens: TokenRange,
 ) -> u64 {
-    if is(Mutant::DropTombstonesEarly) {
-        return u64::MAX;
-    }
     let of_region = |(region, sent): (&RegionId, &RegionCursor)| {
         let has_ms = if sent.copied == Backfill::Done { sent.watermark_ms } else { 0 };
         has_ms.min(watermarks.get(region).map_or(0, |of_region| received_up_to_ms(of_region, tokens)))
     };
     sent.iter().map(of_region).min().unwrap_or(0)
-}
-
-impl Read for ReadOldTombstones {
-    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        if let Err(refusal) = state.table() {
-            return Ok(Err(refusal));
-        }
-        let needed_from_ms = state.parts.regions.needed_from_ms(state.progress.tokens);
-        let mut bounds = tombstones::bounds(state.progress.table, state.progress.tokens);
-        if needed_from_ms == 0 {
-            return Ok(Ok(Reply::OldTombstones(OldTombstones::default())));
-        }
-        if !self.after.is_empty() {
-            bounds.0 = key::successor(&self.after);
-        }
-        let (mut old, mut scanned) = (OldTombstones::default(), 0);
-        visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
-            if tombstones::version(stored)?.wall_ms < needed_from_ms {
-                old.row_keys.push(Bytes::copy_from_slice(row_key));
-            }
-            scanned += 1;
-            if old.row_keys.len() >= DROPPED_MAX || scanned >= SCANNED_MAX {
-                old.next = Some(Bytes::copy_from_slice(row_key));
-                return Ok(ControlFlow::Break(()));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(Ok(Reply::OldTombstones(old)))
-    }
 }
 
 impl Write for DropTombstones {

@@ -14,7 +14,7 @@ use crate::{
     parts::PartChange,
 };
 use bytes::Bytes;
-use stator_catalog::{SCALE_OUT_FORMAT, TableDescription};
+use stator_catalog::TableDescription;
 use stator_commands::{
     Refusal, Reply,
     items::{WriteOptions, WriteReply},
@@ -101,7 +101,7 @@ fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactO
     if let Some(request) = &one.request {
         let transaction = one.others.as_ref().map(|others| others.transaction);
         let home = one.writes.first().map(|write| write.key().token());
-        effects.parts.push(ctx.remember_request(reading, request, transaction, home));
+        effects.parts.push(ctx.remember_request(request, transaction, home));
     }
     if let Some(PreparedParticipants { transaction, participants, .. }) = &one.others {
         let committed = CommitRecord { timestamp: version, participants: participants.clone() };
@@ -272,17 +272,13 @@ fn remembered_request(reading: &mut EvalReader<'_>, request: &RequestToken) -> O
 impl EvalContext<'_> {
     fn remember_request(
         &self,
-        reading: &EvalReader<'_>,
         request: &RequestToken,
         transaction: Option<TransactionId>,
         home: Option<Token>,
     ) -> PartChange {
         let token = request.token.clone();
         let request = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
-        PartChange::Transactions(match home.filter(|_| reading.cluster_format() >= SCALE_OUT_FORMAT) {
-            Some(home) => TransactionChange::RememberWithHome { token, request, home },
-            None => TransactionChange::Remember { token, request },
-        })
+        PartChange::Transactions(TransactionChange::Remember { token, request, home })
     }
 }
 
@@ -324,7 +320,7 @@ fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) 
         }
         // The home has prepared like the other participants, so its intents name the transaction's first item.
         let home = reading.intents_of(decide.transaction).values().next().map(|intent| intent.home.token);
-        effects.parts.push(ctx.remember_request(reading, request, Some(decide.transaction), home));
+        effects.parts.push(ctx.remember_request(request, Some(decide.transaction), home));
     }
     let change = TransactionChange::Decide { transaction: decide.transaction, decision: decision.clone() };
     effects.parts.push(PartChange::Transactions(change));

@@ -57,8 +57,7 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
             TransactionChange::Forget { transaction } => {
                 self.committed.insert(*transaction, (None, entry));
             }
-            TransactionChange::Remember { token, request }
-            | TransactionChange::RememberWithHome { token, request, .. } => {
+            TransactionChange::Remember { token, request, .. } => {
                 self.requests.insert(token.clone(), (request.clone(), entry));
             }
             // Ignore the removal of request tokens here, because the tokens stay valid until the log entry that removes

@@ -270,7 +270,7 @@ mod tests {
         }
     }
 
-    /// Journal rows must be merged exactly as in cluster format 5, or replicas would diverge during an upgrade.
+    /// All releases must merge journal rows identically, or replicas would diverge during an upgrade.
     #[test]
     fn full_transaction_journal_merges_its_oldest_row_into_a_new_row_even_if_both_are_large() {
         let progress = Leader::of(table(false, false)).replica.state.progress;

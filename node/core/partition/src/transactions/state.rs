@@ -27,7 +27,7 @@ use stator_commands::{
     EntryNumber, Refusal,
     transactions::{CommitRecord, Decision, ItemLocation, REQUEST_AGE_MS_MAX, TransactionId},
 };
-use stator_format::{Record, first_version};
+use stator_format::first_version;
 use stator_item::{TableId, Token};
 use stator_mutants::Mutant;
 use stator_rows::ReadError;
@@ -93,23 +93,11 @@ first_version!(1, Aborted => "aborted transaction");
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct StoredRequest {
     request: RememberedRequest,
-    /// The partition key hash of the transaction's first item. `None` if the cluster's format did not have it yet.
+    /// The partition key hash of the transaction's first item, if it is known.
     home: Option<Token>,
 }
 
-impl Record for StoredRequest {
-    const NAME: &'static str = RememberedRequest::NAME;
-    const VERSION: u8 = 2;
-    type Former = RememberedRequest;
-
-    fn from_former(request: RememberedRequest) -> StoredRequest {
-        StoredRequest { request, home: None }
-    }
-
-    fn to_former(&self) -> Option<RememberedRequest> {
-        self.home.is_none().then(|| self.request.clone())
-    }
-}
+first_version!(1, StoredRequest => "request token");
 
 /// A partition's transaction state: intents, commit and abort records, and request tokens.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -337,11 +325,8 @@ impl Part for Transactions {
                 self.open.committed.remove(&transaction);
                 self.journal.remove(RecordId::Commit(transaction));
             }
-            TransactionChange::Remember { token, request } => {
-                self.put_request(token, StoredRequest { request, home: None }, at);
-            }
-            TransactionChange::RememberWithHome { token, request, home } => {
-                self.put_request(token, StoredRequest { request, home: Some(home) }, at);
+            TransactionChange::Remember { token, request, home } => {
+                self.put_request(token, StoredRequest { request, home }, at);
             }
             TransactionChange::ForgetRequests { before_ms } => {
                 let kept = self.requests_by_age.split_off(&(before_ms, String::new()));

@@ -1,4 +1,4 @@
-//! Tests the grammar of each kind of policy, and the compatibility with releases without IAM.
+//! Tests the grammar of each kind of policy.
 
 use super::*;
 
@@ -78,45 +78,12 @@ fn invalid_allow_in_a_stored_resource_policy_allows_nothing() {
     ] {
         let allow = format!(r#"{{"Effect": "Allow", "Principal": "*", "Action": "*", {members}}}"#);
         let policy = policy_of(Kind::Resource, &format!("{allow}, {deny}"));
-        assert!(policy.validate().is_err() && !policy.needs_iam_format(), "{members}");
+        assert!(policy.validate().is_err(), "{members}");
         assert!(policy.warnings()[0].text.starts_with("This statement allows nothing"), "{members}");
         let decision = |action, own: &Permissions| decide(&request(&ada, action, TABLE), own, Some(&policy));
         let all = permissions(r#"{"Effect": "Allow", "Action": "*", "Resource": "*"}"#);
         assert_eq!(decision("dynamodb:GetItem", &Permissions::default()), Err(Denial::Implicit(Layer::Identity)));
         assert_eq!(decision("dynamodb:GetItem", &all), Ok(()));
         assert_eq!(decision("dynamodb:Scan", &all), Err(Denial::Explicit(Layer::Resource)));
-    }
-}
-
-#[test]
-fn needs_iam_format_is_true_for_the_policies_that_releases_without_iam_reject() {
-    let needs = |effect: &str, members: &str| {
-        let statement = format!(r#"{{"Effect": "{effect}", "Principal": "*", "Action": "*", {members}}}"#);
-        policy_of(Kind::Resource, &statement).needs_iam_format()
-    };
-    for (condition, expected) in [
-        (r#"{"StringNotLikeIfExists": {"aws:username": "a*"}}"#, false),
-        (r#"{"ArnLike": {"aws:PrincipalArn": "*"}, "Bool": {"aws:SecureTransport": "False"}}"#, false),
-        (r#"{"NumericLessThan": {"aws:EpochTime": "1e200"}, "DateEquals": {"aws:CurrentTime": 0}}"#, false),
-        (r#"{"Null": {"aws:SourceIp": true}, "IpAddress": {"aws:SourceIp": "::/0"}}"#, false),
-        (r#"{"StringEquals": {"aws:SourceVpc": "x"}}"#, true),
-        (r#"{"StringEquals": {"aws:userid": "x"}}"#, true),
-        (r#"{"StringEquals": {"aws:SourceIp": "x"}}"#, true),
-        (r#"{"StringEquals": {"aws:username": "${aws:userid}"}}"#, true),
-        (r#"{"ForAnyValue:StringEquals": {"aws:username": "x"}}"#, true),
-        (r#"{"BinaryEquals": {"aws:username": "AQ=="}}"#, true),
-        (r#"{"Null": {"aws:username": "True"}}"#, true),
-        (r#"{"Null": {"aws:userid": true}}"#, true),
-    ] {
-        let members = format!(r#""Resource": "*", "Condition": {condition}"#);
-        assert_eq!([needs("Deny", &members), needs("Allow", &members)], [expected, false], "{condition}");
-    }
-    for (resource, expected) in [
-        ("arn:aws:dynamodb:*", [false, false]),
-        ("arn:aws:dynamodb", [true, true]),
-        ("arn:aws:dynamodb:*:*:table/${aws:username}", [true, false]),
-    ] {
-        let members = format!(r#""Resource": "{resource}""#);
-        assert_eq!([needs("Deny", &members), needs("Allow", &members)], expected, "{resource}");
     }
 }

@@ -151,12 +151,12 @@ fn restarted_follower_reports_that_it_is_catching_up_until_it_has_contact_with_i
         let partition = cluster.partitions(table)[0];
         submit(&cluster.node(1), table, write("a")).await.unwrap();
         sleep(SECOND).await;
-        assert!((1..=3).all(|id| !cluster.replica(id, partition).unwrap().is_catching_up()));
+        assert!((1..=3).all(|id| !cluster.replica(id, partition).unwrap().is_catching_up));
 
         let catalog = cluster.catalog();
         cluster.stop(3);
         cluster.start_with_catalog(3, &catalog).await;
-        assert!(cluster.replica(3, partition).unwrap().is_catching_up());
+        assert!(cluster.replica(3, partition).unwrap().is_catching_up);
     });
 }
 

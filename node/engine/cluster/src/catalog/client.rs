@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{error::ChangeError, partition_client::Deadline};
 use parking_lot::RwLock;
-use stator_catalog::{CatalogRefusal, Change, ChangeId, Outcome, Stamp, encode_change};
+use stator_catalog::{Change, ChangeId, Outcome, Stamp, encode_change};
 use stator_consensus::{Activity, ConsensusError, Group, ProposeError};
 use stator_environment::{Environment, Network, Service};
 use stator_item::{NodeId, PartitionId};
@@ -50,12 +50,6 @@ impl CatalogClient {
     /// Applies a change to the catalog and waits until this node's copy includes it. Retries until the deadline. All
     /// attempts have the same id, so the change is applied at most once.
     pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
-        // Reject a catalog change that needs a newer cluster format, because nodes of an older release could not read
-        // it from their Raft log.
-        if self.copy.catalog().format() < change.format() {
-            let text = "Some nodes in the cluster run an older release that does not support this operation";
-            return Err(CatalogRefusal::Invalid(text.to_owned()).into());
-        }
         let change = change.once(ChangeId(self.environment.random.next_u128()));
         let message = Message::Change(Box::new(change));
         loop {

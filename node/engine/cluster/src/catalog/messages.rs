@@ -32,8 +32,8 @@ pub(crate) enum Message {
     Change(Box<Change>),
     /// Requests the current catalog revision. The receiver first confirms that it still leads the catalog.
     Revision,
-    /// Long-polls for the whole catalog, at a revision above `newer_than`. Since cluster format 8, a large catalog is
-    /// answered with its first piece.
+    /// Long-polls for the whole catalog, at a revision above `newer_than`. A large catalog is answered with its first
+    /// piece.
     Watch { newer_than: u64 },
     /// Checks whether the receiver is alive.
     Heartbeat,
@@ -45,8 +45,6 @@ pub(crate) enum Message {
     TransferLeadership { partition: PartitionId, to: NodeId },
     /// Requests the most accessed keys of a table or global index on the receiver (Contributor Insights).
     Insights { table_id: TableId },
-    /// Requests the list of partitions that the receiver leads.
-    LedPartitions,
     /// Requests a grant of table capacity that the receiver's partitions do not use.
     GrantCapacity { table_id: TableId, pool: Pool, shortfall: CapacityGrant },
     /// Requests the capacity that each table and index has consumed on the receiver.
@@ -58,26 +56,25 @@ pub(crate) enum Message {
     /// Requests the progress of the snapshots that the receiver sends for planned membership changes.
     SnapshotProgress,
     /// Requests the receiver's health report. If `probe` is set, the receiver also tests access to the backup archive.
-    /// Since cluster format 5.
     Health { probe: bool },
-    /// Asks a member of a split's or merge's source to get ready for its retirement. Since cluster format 8.
+    /// Asks a member of a split's or merge's source to get ready for its retirement.
     GetReadyToResize { source: PartitionId, plan: PartitionId },
-    /// Asks whether the receiver's replica of a retired partition has passed its rows on. Since cluster format 8.
+    /// Asks whether the receiver's replica of a retired partition has passed its rows on.
     HasReleasedRows { partition: PartitionId },
     /// Long-polls for the catalog's changes after the version `since`, and for the digest of their result if
-    /// `with_digest` is set. Answered like `Watch` if the receiver lacks those changes. Since cluster format 8.
+    /// `with_digest` is set. Answered like `Watch` if the receiver lacks those changes.
     WatchChanges { since: Version, with_digest: bool },
-    /// Requests the piece at the byte `offset` of the catalog snapshot with this digest. Since cluster format 8.
+    /// Requests the piece at the byte `offset` of the catalog snapshot with this digest.
     CatalogPiece { digest: u128, offset: u64 },
-    /// Requests the receiver's load report, which replaces `LedPartitions`. Since cluster format 8.
+    /// Requests the receiver's load report.
     Load(LoadRequest),
-    /// Requests the balancer's status. Since cluster format 8.
+    /// Requests the balancer's status.
     BalancerStatus,
-    /// Requests the index of the last entry that the receiver's replica has applied. Since cluster format 8.
+    /// Requests the index of the last entry that the receiver's replica has applied.
     AppliedIndex { partition: PartitionId },
-    /// Requests the claims and states of the receiver's replicas, for `stator recover`. Since cluster format 8.
+    /// Requests the claims and states of the receiver's replicas, for `stator recover`.
     Claims,
-    /// Requests samples of the receiver's history for the web console. Since cluster format 8.
+    /// Requests samples of the receiver's history for the web console.
     History(bytes::Bytes),
 }
 
@@ -90,12 +87,6 @@ pub(crate) enum Answer {
     },
     Revision(u64),
     Catalog(Option<Vec<u8>>),
-    /// Heartbeat response: the node is alive and has this revision of the catalog.
-    Alive {
-        revision: u64,
-        /// The node's wall clock, in milliseconds since 1970.
-        wall_ms: u64,
-    },
     Report(#[serde(with = "stator_format::versioned")] Report),
     Done,
     /// The receiver is not the leader. The sender should retry on `leader`, if it is set.
@@ -105,18 +96,12 @@ pub(crate) enum Answer {
     /// The receiver could not execute the request now, for the given reason.
     Failed(String),
     Insights(Vec<Contributor>),
-    LedPartitions(Vec<PartitionId>),
     CapacityGranted(CapacityGrant),
     Consumed(BTreeMap<TableId, ConsumedHalfUnits>),
-    /// Heartbeat response of a node that serves accelerator (DAX) clients. Sent only if the cluster format supports it.
-    AliveWithAccelerator {
-        revision: u64,
-        wall_ms: u64,
-        address: SocketAddr,
-    },
-    /// Heartbeat response that replaces `Alive` and `AliveWithAccelerator` once the cluster format supports it.
+    /// The node is alive and has this revision of the catalog.
     Heartbeat {
         revision: u64,
+        /// The node's wall clock, in milliseconds since 1970.
         wall_ms: u64,
         /// The cluster time (the median of the nodes' clocks) in milliseconds since 1970, if the node knows it.
         cluster_ms: Option<u64>,
@@ -137,16 +122,11 @@ pub(crate) enum Answer {
     /// `None` if the replica is not running.
     AppliedIndex(Option<u64>),
     Claims(StoredReplicas),
-    /// An inventory without the bytes of its large catalog, and the first piece of those. Since cluster format 8.
+    /// An inventory without the bytes of its large catalog, and the first piece of those.
     InventoryWithPiece(Inventory, #[serde(with = "stator_format::versioned")] Piece),
     /// The encoded samples, or `None` if the node is still starting or cannot decode the request.
     History(Option<bytes::Bytes>),
 }
-
-/// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].
-pub(crate) const ACCELERATOR_FORMAT: u32 = 2;
-/// The first cluster format that supports [`Answer::Heartbeat`], decommissioning and `stator recover`.
-pub(crate) const OPERATIONS_FORMAT: u32 = 3;
 
 /// A node's report about itself and its replicas.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -172,20 +152,11 @@ pub struct ReplicaReport {
     pub items: u64,
     pub bytes: u64,
     /// The lag of each change log consumer, by name: the age in milliseconds of its oldest unprocessed change, or 0 if
-    /// it has none. Followers have no consumers, but see [`ReplicaReport::is_catching_up`].
+    /// it has none. Followers have no consumers.
     pub lags_ms: BTreeMap<String, u64>,
-}
-
-/// The key in a follower's `lags_ms` that marks it as catching up. A new field would need a new cluster format, and so
-/// would be missing during a rolling upgrade, when the operator needs it most. Older nodes ignore a follower's lags.
-pub(crate) const CATCHING_UP: &str = "raft";
-
-impl ReplicaReport {
-    /// Returns whether this is a follower that has not applied the entries which were committed two seconds before its
-    /// last contact with the leader, or that has had no contact yet.
-    pub fn is_catching_up(&self) -> bool {
-        self.lags_ms.contains_key(CATCHING_UP)
-    }
+    /// Whether this is a follower that has not applied the entries which were committed two seconds before its last
+    /// contact with the leader, or that has had no contact yet.
+    pub is_catching_up: bool,
 }
 
 pub(crate) fn encode(value: &impl Record) -> bytes::Bytes {

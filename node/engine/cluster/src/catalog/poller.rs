@@ -7,7 +7,7 @@ use super::{
     watcher::REQUEST_TIMEOUT,
 };
 use crate::metrics::Metrics;
-use stator_catalog::{Catalog, SCALE_OUT_FORMAT};
+use stator_catalog::Catalog;
 use stator_catalog_sync::{Changes, Download, Piece, SyncError, Version, digest};
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId};
@@ -58,7 +58,7 @@ impl Poller {
 
     /// Asks one node for a catalog newer than `base`, and publishes it. Returns `false` if the node does not respond.
     async fn poll_node(&mut self, node: NodeId, base: &Catalog) -> Result<bool, SyncError> {
-        let request = if base.format() < SCALE_OUT_FORMAT || self.needs_snapshot {
+        let request = if base.identity().is_none() || self.needs_snapshot {
             Message::Watch { newer_than: base.revision() }
         } else {
             let with_digest = self.client.environment.clock.elapsed() >= self.next_digest;

@@ -1,7 +1,7 @@
 //! Answers other nodes' long polls for the catalog with changes or snapshots.
 
 use super::{client::CatalogClient, messages::Answer, watcher::LONG_POLL_TIMEOUT};
-use stator_catalog::{Catalog, SCALE_OUT_FORMAT};
+use stator_catalog::Catalog;
 use stator_catalog_sync::{Changes, Snapshot, Version};
 use stator_environment::Environment;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -83,7 +83,7 @@ async fn wait_for_newer(client: &CatalogClient, revision: u64) -> bool {
 
 async fn snapshot_answer(client: &CatalogClient, newer_than: u64) -> Answer {
     match snapshot(client, newer_than).await {
-        Some(snapshot) if snapshot.has_several_pieces() && client.copy.catalog().format() >= SCALE_OUT_FORMAT => {
+        Some(snapshot) if snapshot.has_several_pieces() => {
             snapshot.piece(0).map_or(Answer::Catalog(None), Answer::CatalogPiece)
         }
         Some(snapshot) => Answer::Catalog(Some(snapshot.bytes.to_vec())),

@@ -4,17 +4,10 @@ use stator_catalog::{NodeState, decommission::is_leaving};
 
 #[test]
 fn decommissioning_a_node_is_rejected_if_a_partition_would_lose_its_majority() {
-    // Each case: the cluster format, which of the table's hosts (nodes 2 to 4) respond, and node 2's expected state as
+    // Each case: which of the table's hosts (nodes 2 to 4) respond, and node 2's expected state as
     // (is leaving, is removed), or `None` if the request is rejected.
-    for (format, alive, expected) in [
-        (3, &[2, 3, 4][..], Some((true, false))),
-        (3, &[3, 4], Some((false, true))),
-        (3, &[2, 3], None),
-        (2, &[2, 3, 4], Some((false, true))),
-        (2, &[2, 3], None),
-    ] {
+    for (alive, expected) in [(&[2, 3, 4][..], Some((true, false))), (&[3, 4], Some((false, true))), (&[2, 3], None)] {
         run_test(async |cluster| {
-            cluster.format = format;
             cluster.add(&[1]).await;
             cluster.admit(&[2, 3, 4]).await;
             cluster.catalog_only_table(spec("t"), 1).await;
@@ -26,7 +19,7 @@ fn decommissioning_a_node_is_rejected_if_a_partition_would_lose_its_majority() {
                 let catalog = node.catalog();
                 let state =
                     (is_leaving(&catalog, NodeId(2)), catalog.node(NodeId(2)).unwrap().state == NodeState::Removed);
-                assert_eq!(done.ok().map(|()| state), expected, "format {format}, {alive:?}");
+                assert_eq!(done.ok().map(|()| state), expected, "{alive:?}");
                 // Repeating the request for a removed node succeeds even if the other nodes no longer respond.
                 if state.1 {
                     cluster.network.heal();

@@ -65,31 +65,27 @@ fn peer_is_not_marked_dead_right_after_joining_or_because_the_local_process_paus
 }
 
 #[test]
-fn heartbeat_omits_fields_that_the_cluster_format_version_does_not_support() {
-    for format in 1..=4 {
-        run_test(async |cluster| {
-            cluster.format = format;
-            cluster.add(&[1, 2, 3]).await;
-            let (node, other) = (cluster.node(1), cluster.node(2));
-            other.accelerators.serve_at(Some(address(2)));
-            cluster.machines[&2].rows.set_nearly_full(true);
-            cluster.machines[&2].clock.set_ahead(HOUR_MS);
-            sleep(2 * SECOND).await;
-            let advertised = (format >= ACCELERATOR_FORMAT).then_some((NodeId(2), address(2)));
-            assert_eq!(node.accelerators.advertised(&node.catalog()), Vec::from_iter(advertised));
-            assert_eq!(node.impairments.of(NodeId(2)).contains(&Impairment::DiskFull), format >= OPERATIONS_FORMAT);
-            assert_eq!(crate::newest_reported_revision(&node), node.catalog().revision());
-            let machines = [2, 3].map(|id| cluster.machines[&id].clock.wall_ms() - 1);
-            assert_eq!(node.clocks(), machines, "expected the clocks as read 1 ms before the responses arrived");
+fn heartbeat_reports_the_accelerator_address_impairments_revision_and_clock() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2, 3]).await;
+        let (node, other) = (cluster.node(1), cluster.node(2));
+        other.accelerators.serve_at(Some(address(2)));
+        cluster.machines[&2].rows.set_nearly_full(true);
+        cluster.machines[&2].clock.set_ahead(HOUR_MS);
+        sleep(2 * SECOND).await;
+        assert_eq!(node.accelerators.advertised(&node.catalog()), [(NodeId(2), address(2))]);
+        assert!(node.impairments.of(NodeId(2)).contains(&Impairment::DiskFull));
+        assert_eq!(crate::newest_reported_revision(&node), node.catalog().revision());
+        let machines = [2, 3].map(|id| cluster.machines[&id].clock.wall_ms() - 1);
+        assert_eq!(node.clocks(), machines, "expected the clocks as read 1 ms before the responses arrived");
 
-            other.accelerators.serve_at(None);
-            sleep(SECOND).await;
-            assert_eq!(node.accelerators.advertised(&node.catalog()), []);
-            cluster.kill(2);
-            sleep(CLOCK_SAMPLE_AGE_MAX).await;
-            assert_eq!(node.clocks().len(), 1);
-        });
-    }
+        other.accelerators.serve_at(None);
+        sleep(SECOND).await;
+        assert_eq!(node.accelerators.advertised(&node.catalog()), []);
+        cluster.kill(2);
+        sleep(CLOCK_SAMPLE_AGE_MAX).await;
+        assert_eq!(node.clocks().len(), 1);
+    });
 }
 
 #[test]

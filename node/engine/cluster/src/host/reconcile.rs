@@ -111,7 +111,6 @@ impl Host {
         if catalog.identity().is_none() {
             return Ok(lost);
         }
-        self.deps.cluster_format.store(catalog.format(), Ordering::Relaxed);
         match state.catalog.replace(catalog.clone()) {
             Some(previous) => state.pending.extend(changed_partitions(&previous, catalog)),
             None => state.pending.extend(partitions_on(catalog, self.node)),

@@ -192,22 +192,16 @@ fn recovery_on_node_without_catalog_fetches_it_from_contact_nodes() {
 }
 
 #[test]
-fn recovery_fetches_a_large_catalog_in_pieces_from_format_8_on() {
-    for format in [SCALE_OUT_FORMAT - 1, SCALE_OUT_FORMAT] {
-        run_test(async |cluster| {
-            cluster.format = format;
-            cluster.add(&[1, 2]).await;
-            let (secret, description) = (stator_catalog::Secret("s".into()), "x".repeat(1 << 20));
-            cluster
-                .change(Change::CreateAccessKey { id: "large".to_owned(), secret, description, is_root: false })
-                .await;
-            let (first, second) = (cluster.node(1), cluster.node(2));
-            let is_in_pieces = matches!(answer_with_inventory(&first.host), Ok(Answer::InventoryWithPiece(..)));
-            assert_eq!(is_in_pieces, format == SCALE_OUT_FORMAT);
-            let fetched = newest_catalog(&inventories(&second, &second.catalog()).await.unwrap()).unwrap();
-            assert_eq!(fetched.encode(), first.catalog().encode());
-        });
-    }
+fn recovery_fetches_a_large_catalog_in_pieces() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        let (secret, description) = (stator_catalog::Secret("s".into()), "x".repeat(1 << 20));
+        cluster.change(Change::CreateAccessKey { id: "large".to_owned(), secret, description, is_root: false }).await;
+        let (first, second) = (cluster.node(1), cluster.node(2));
+        assert!(matches!(answer_with_inventory(&first.host), Ok(Answer::InventoryWithPiece(..))));
+        let fetched = newest_catalog(&inventories(&second, &second.catalog()).await.unwrap()).unwrap();
+        assert_eq!(fetched.encode(), first.catalog().encode());
+    });
 }
 
 /// Plans to split the only partition of a table, or to merge its two. Its nodes 2 to 4 do not run.

@@ -165,16 +165,13 @@ fn command_rejected_as_too_old_gets_a_new_start_timestamp_only_if_resending_is_s
 }
 
 #[test]
-fn node_asks_for_a_newer_timestamp_for_a_too_old_write_only_if_all_nodes_support_that() {
-    for (format, calls) in [(OPERATIONS_FORMAT - 1, 2), (OPERATIONS_FORMAT, 3)] {
-        run_test(async |cluster| {
-            cluster.format = format;
-            let (node, table) = remote_table(cluster).await;
-            cluster.network.script([refused(Refusal::TooOld), done(), done()]);
-            assert_eq!(submit(&node, table, write("a")).await, Ok(Reply::Done));
-            assert_eq!(sent(cluster, |_, _| ()).len(), calls);
-        });
-    }
+fn node_asks_for_a_newer_timestamp_for_a_too_old_write() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        cluster.network.script([refused(Refusal::TooOld), done(), done()]);
+        assert_eq!(submit(&node, table, write("a")).await, Ok(Reply::Done));
+        assert_eq!(sent(cluster, |_, _| ()).len(), 3);
+    });
 }
 
 #[test]

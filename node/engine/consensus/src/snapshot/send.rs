@@ -104,14 +104,13 @@ impl Sender<'_> {
         let mut last = position;
         let mut chunk_kind = ChunkKind::First(SnapshotHead { position, membership: applied.membership });
         let mut cursor: Option<Bytes> = None;
-        let mut accepts_entries = !stator_mutants::is(Mutant::PurgeDuringSnapshot);
         for number in 0.. {
             self.record_progress(last, false);
             // Send the remaining log entries before the final, empty snapshot chunk. The receiver wiped its log for the
             // snapshot, and must regain every entry that it acknowledged earlier.
             let is_end = number > 0 && cursor.is_none();
-            if number > 0 && accepts_entries {
-                accepts_entries = self.send_entries(&mut last, if is_end { 1 } else { ENTRIES_MIN }).await?;
+            if number > 0 && !stator_mutants::is(Mutant::PurgeDuringSnapshot) {
+                self.send_entries(&mut last, if is_end { 1 } else { ENTRIES_MIN }).await?;
             }
             let (source, from, bytes_max) = (source.clone(), cursor.take(), node.settings.snapshot_chunk_bytes);
             let read = move || if is_end { Ok((source.empty_chunk(), None)) } else { source.chunk(from, bytes_max) };
@@ -147,9 +146,8 @@ impl Sender<'_> {
         if healthy_voters < Some(HEALTHY_VOTERS_MIN) { Priority::Repair } else { Priority::Normal }
     }
 
-    /// Sends the log entries after `last`, until fewer than `at_least` remain. Returns `false` if the receiver refuses
-    /// entries during a snapshot, as releases with cluster format 2 do.
-    async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> SendResult<bool> {
+    /// Sends the log entries after `last`, until fewer than `at_least` remain.
+    async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> SendResult<()> {
         let end = self.replica.read(Raft::last).flatten().ok_or_else(|| failed("the replica has stopped"))?.index;
         while last.index + at_least <= end {
             let entries = self.entries_after(*last)?;
@@ -158,14 +156,11 @@ impl Sender<'_> {
                 .ok_or_else(|| failed("entries written during the snapshot were purged before they could be sent"))?;
             let term = entry_term(sent).map_err(damaged).map_err(SendError::Disk)?;
             let body = SnapshotBody::Entries { transfer: self.transfer, previous: *last, count: entries.len() as u32 };
-            match self.call(encode_append(&self.request(body), &entries)).await {
-                Ok(_) => *last = LogPosition { term, index: last.index + entries.len() as u64 },
-                Err(NetworkError::Refused(..)) => return Ok(false),
-                Err(error) => return Err(failed(error)),
-            }
+            self.call(encode_append(&self.request(body), &entries)).await.map_err(failed)?;
+            *last = LogPosition { term, index: last.index + entries.len() as u64 };
             self.record_progress(*last, false);
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns the encoded entries after `last` in this leader's log, or an empty list if they have been purged.

@@ -61,15 +61,6 @@ fn crash_while_starting_a_snapshot_install_leaves_the_log_intact_or_marked_incom
 }
 
 #[test]
-fn incomplete_snapshot_marker_written_by_an_older_release_is_recognized() {
-    run(async {
-        let (_cluster, log) = filled_log().await;
-        log.log.purge(replica(1), 6, encode(&PurgeMark::InstallingWithoutPosition));
-        assert!(log.summary().expect("the log should be readable").is_installing());
-    });
-}
-
-#[test]
 fn queued_entries_are_not_applied_after_the_replica_has_closed() {
     run(async {
         let fixture = Fixture::follower(settings()).await;
@@ -184,7 +175,6 @@ fn raft_log_check_reports_an_inconsistent_record_of_the_last_purged_entry() {
         (2, purged(at(2, 1)), None, (None, 1)),
         (2, Bytes::from_static(b"?"), None, (Some((3, 4)), 1)),
         (2, encode(&PurgeMark::Installing(at(3, 9))), Some(at(1, 1)), (None, 0)),
-        (2, encode(&PurgeMark::InstallingWithoutPosition), None, (None, 0)),
     ] {
         run(async {
             let log = log_of(0, &[2; 5]);

@@ -189,17 +189,3 @@ fn listing_pages_through_all_partitions_and_leaves_out_deleted_entities() {
         assert_eq!(listed, all[1..]);
     });
 }
-
-#[test]
-fn write_is_refused_until_all_nodes_support_messages() {
-    simulate(1, async {
-        let client = |jobs: &mut Jobs, _: &mut Registry| Messaging::new(jobs, &Settings::default()).messages;
-        let mut nodes = TestNodes::start_with(1, stator_testkit::TestClock::new(), 9, client).await;
-        let append =
-            async |client: &Messages| client.append(QUEUE, append_of([pulled("a")]), client.deadline(TIMEOUT)).await;
-        assert_eq!(append(nodes.services(1)).await, Err(MessagesError::Unsupported));
-        nodes.format = 10;
-        nodes.restart(1).await;
-        wait_until("the new format", async || append(nodes.services(1)).await.is_ok()).await;
-    });
-}

@@ -226,7 +226,6 @@ impl Evaluation {
             rows: &LiveRows { rows: &*shared.rows, read_tier },
             stream_quota_bytes: shared.settings.stream_quota_bytes,
             row_bytes_max,
-            cluster_format: shared.request_tokens.cluster_format(),
         };
         let clock = &*shared.environment.clock;
         let regions_ms = state.regions().next().and_then(|_| shared.region_clocks.agreed_ms(clock));

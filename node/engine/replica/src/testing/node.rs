@@ -191,7 +191,6 @@ impl Node {
             rounds: Arc::default(),
             compaction_lock: Arc::default(),
             request_tokens: Arc::default(),
-            cluster_format: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: crate::DiskReads::default(),
             claims: Arc::default(),

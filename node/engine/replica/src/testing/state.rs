@@ -32,7 +32,6 @@ pub(crate) fn next_entry(machine: &PartitionStateMachine, term: u64, command: im
         rows: &LiveRows { rows: &*shared.rows, read_tier: MaxReadTier::Disk },
         stream_quota_bytes: shared.settings.stream_quota_bytes,
         row_bytes_max: usize::MAX,
-        cluster_format: stator_catalog::SCALE_OUT_FORMAT,
     };
     let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).unwrap();
     evaluated.reply.unwrap();

@@ -32,8 +32,7 @@ pub(crate) struct SegmentHeader {
     /// created.
     pub first_batch: u64,
     /// The durable length of the file before its first frame was written. 0 if the file was not preallocated and grows
-    /// with each write. That is the case on a file system without `fallocate`, and for segments written by earlier
-    /// releases, which ignore this field.
+    /// with each write. That is the case on a file system without `fallocate`.
     pub reserved_bytes: u64,
     /// Identifies the segment's key. `None` if the segment is not encrypted.
     pub file_id: Option<FileId>,

@@ -23,8 +23,7 @@ pub(crate) enum Marker {
 }
 
 impl Marker {
-    /// Returns the segment number in the marker's file name, or `None` if only releases without markers have written
-    /// this log.
+    /// Returns the segment number in the marker's file name, or `None` if the log is new.
     pub fn get(self, directory: &Path) -> Result<Option<u32>, DiskError> {
         let failed = |error: io::Error| file_error("list the log segments", directory, &error);
         let mut number = None;
@@ -71,11 +70,8 @@ pub(crate) fn check(directory: &Path, segments: &[(u32, PathBuf)]) -> Result<(),
     if last < Some(newest) {
         return Err(missing(newest));
     }
-    // `Oldest` is reliable only if `Newest` is up to date. Earlier releases delete segments without updating these two
-    // marker files. But they also create a segment at every start, so an outdated `Newest` shows that such a release
-    // has run.
     match Marker::Oldest.get(directory)? {
-        Some(oldest) if last == Some(newest) && first > Some(oldest) => Err(missing(oldest)),
+        Some(oldest) if first > Some(oldest) => Err(missing(oldest)),
         _ => Ok(()),
     }
 }

@@ -97,7 +97,7 @@ impl Writer {
             file_id: None,
         };
         // Update the marker file that names the oldest segment first. Creating a segment, below, then updates the
-        // marker file that names the newest. An earlier release may have left both files outdated.
+        // marker file that names the newest. A crash may have left both files outdated.
         Marker::Oldest.set(directory, index.segments.keys().next().copied().unwrap_or(header.number))?;
         let mut file_worker = FileWorker::start(directory.to_owned())
             .map_err(|error| crate::error::file_error("start the Raft log's file worker thread", directory, &error))?;

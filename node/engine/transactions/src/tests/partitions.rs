@@ -157,7 +157,7 @@ impl FakePartitions {
     /// Returns a fake cluster that routes commands to these partitions. The cluster and the partitions refer to each
     /// other, so they are never freed.
     pub fn cluster(self: &Arc<Self>) -> Arc<FakeCluster<FakePartitions>> {
-        self.cluster.get_or_init(|| FakeCluster::with_partitions(self.clone(), 1)).clone()
+        self.cluster.get_or_init(|| FakeCluster::with_partitions(self.clone())).clone()
     }
 
     pub fn coordinator(self: &Arc<Self>) -> Coordinator {

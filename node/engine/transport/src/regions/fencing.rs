@@ -203,8 +203,7 @@ async fn check(region: Arc<Region>, local: Arc<LocalNode>, caller: ProcessKey, d
     drop(done.send(verdict));
 }
 
-/// Asks which process runs at `address`. Returns `None` if no node of the region responds there, or if the node runs an
-/// older release.
+/// Asks which process runs at `address`. Returns `None` if no node of the region responds there.
 async fn probe(region: &Region, address: String) -> Option<Probe> {
     let channel = region.dial(&address).await.ok()?;
     let reply = RegionClient::new(channel).identify(IdentifyRequest {}).await.ok()?.into_inner();

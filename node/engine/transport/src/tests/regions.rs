@@ -97,7 +97,6 @@ async fn linked_regions_can_call_each_other_and_identify_the_caller() {
 async fn linked_region_cannot_join_or_open_a_node_link() {
     let (us, _eu) = linked().await;
     let channel = connection(&us, &FOREIGN).await;
-    // Leave the sending process out of the request, as an older release does.
     let result =
         RegionClient::new(channel.clone()).call(Message { body: Bytes::from_static(b"hello"), sender: None }).await;
     assert!(result.is_ok(), "a node of the linked region should be served: {result:?}");

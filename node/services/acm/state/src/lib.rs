@@ -18,9 +18,6 @@ use stator_catalog::{
 use stator_cloudfront_state::Distributions;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format with certificates.
-pub const FORMAT: u32 = stator_catalog::APIS_FORMAT;
-
 const CERTIFICATES_MAX: usize = 500;
 /// The quota for the encoded section, of which every node has a copy. Orders may exceed it, so that renewals continue.
 const SECTION_BYTES_MAX: usize = 4 << 20;
@@ -207,9 +204,7 @@ impl Section for Certificates {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &CertificateChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     /// A clone orders nothing until RenewCertificate, because its orders would use up the original's rate limits.
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {

@@ -11,7 +11,6 @@ fn requested(name: &str) -> Certificate {
 
 fn catalog_with(certificate: Certificate) -> Catalog {
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, FORMAT);
     testing::step_at(&mut catalog, CertificateChange::Create(certificate.into()), 1).unwrap();
     catalog
 }

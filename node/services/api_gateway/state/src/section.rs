@@ -13,9 +13,6 @@ use stator_catalog::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format with API Gateway.
-pub const FORMAT: u32 = stator_catalog::APIS_FORMAT;
-
 /// The quota for the encoded section, of which every node has a copy.
 pub(crate) const SECTION_BYTES_MAX: usize = 16 << 20;
 /// The amount by which deletions may exceed the quota. Deleting a route can add bytes, because the rest may compress
@@ -307,9 +304,7 @@ impl Section for Apis {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &ApiChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(Apis: ApiChange => Change);

@@ -2,7 +2,7 @@ use crate::{section::SECTION_BYTES_MAX, transaction::CHANGE_BYTES_MAX, *};
 use stator_catalog::{
     Catalog, Change, ChangeId, Outcome, Stamp,
     section::Section,
-    testing::{check_change, check_encoding, check_snapshot, cluster, set_format, step},
+    testing::{check_change, check_encoding, check_snapshot, cluster, step},
 };
 
 fn begin(apis: &Apis) -> Transaction {
@@ -74,7 +74,6 @@ fn change_of_a_stage_carries_only_that_stage_and_raises_only_its_apis_revision()
 fn concurrent_change_is_stale_but_a_retry_of_the_applied_change_succeeds() {
     register();
     let mut catalog = cluster(1);
-    set_format(&mut catalog, FORMAT);
     let create = |id| Change::from(change(&Apis::default(), |it| it.put_api(api(id))).unwrap());
     assert_eq!(step(&mut catalog, 1, create("a").once(ChangeId(1))), Ok(Outcome::Done));
     assert_eq!(step(&mut catalog, 2, create("b").once(ChangeId(2))), Err(ApiRefusal::StaleRevision.into()));
@@ -171,7 +170,7 @@ fn encodings_of_changes_refusals_and_the_section_are_stable() {
         &[&[1, 10], apis, &keys, &[1, 1, 97, 8], plan_bytes, &[0, 1, 1, 97], domain_bytes].concat(),
     );
     let change = ApiChange { expected_revision: Some(5), uses_reserve: true, writes: Vec::new() };
-    check_change(change.into(), &[43, 140, 4, 1, 5, 1, 0], (true, 11));
+    check_change(change.into(), &[37, 140, 4, 1, 5, 1, 0], true);
     check_encoding(ApiRefusal::StaleRevision, &[0]);
     check_encoding(ApiRefusal::Invalid(ControlError::LimitExceeded(a())), &[1, 3, 1, 97]);
 }

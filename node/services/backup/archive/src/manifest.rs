@@ -10,7 +10,7 @@ use stator_catalog::{
 use stator_changelog::SequenceNumber;
 use stator_mutants::{Mutant, is};
 
-/// The version of a manifest without successors. Releases that cannot follow splits and merges can read it.
+/// The version of a manifest without successors.
 const FIRST_VERSION: u64 = 1;
 const VERSION: u64 = 2;
 

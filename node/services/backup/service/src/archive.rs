@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use stator_archive::{Folder, Keyring};
 use stator_catalog::{
     Catalog, Outcome,
-    archive::{ArchiveChange, ChainChange, ChainId, PointInTime, SAFEGUARDS_FORMAT},
+    archive::{ArchiveChange, ChainChange, ChainId, PointInTime},
 };
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
 use stator_commands::{
@@ -241,10 +241,7 @@ impl Archive {
             // Before treating files as damaged, check that the archive itself is available: its directory may just be
             // unmounted.
             self.check().await?;
-            let reason = error.to_string();
-            let is_known = self.tables.catalog().format() >= SAFEGUARDS_FORMAT;
-            let change = if is_known { ChainChange::Damaged { reason } } else { ChainChange::Break { reason } };
-            self.change_chain(chain, change).await?;
+            self.change_chain(chain, ChainChange::Damaged { reason: error.to_string() }).await?;
         }
         outcome
     }

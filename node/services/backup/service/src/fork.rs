@@ -418,8 +418,8 @@ impl<'a> PartitionLog<'a> {
         })
     }
 
-    /// Compares two lists of changes. Timestamps are ignored for global tables, because the previous release assigned
-    /// some of them differently.
+    /// Compares two lists of changes. Timestamps are ignored for global tables, because the time of a replicated change
+    /// depends on the partition's replication state when the change is read.
     fn are_equal(&self, left: &[ItemChange], right: &[ItemChange]) -> bool {
         left.len() == right.len()
             && left.iter().zip(right).all(|(one, other)| {

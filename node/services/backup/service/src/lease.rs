@@ -12,10 +12,7 @@ use bytes::Bytes;
 use futures::future::join;
 use serde::{Deserialize, Serialize};
 use stator_archive::layout::LEASE;
-use stator_catalog::{
-    Catalog,
-    archive::{ArchiveChange, SAFEGUARDS_FORMAT},
-};
+use stator_catalog::{Catalog, archive::ArchiveChange};
 use stator_environment::ObjectError;
 use stator_item::NodeId;
 use std::time::Duration;
@@ -37,7 +34,7 @@ struct LeaseFile {
     /// A random value, so that each renewal changes the file.
     renewal: u64,
     duration_ms: u64,
-    /// Counts the renewals, so that a rollback of the archive can be detected. Earlier builds do not write this field.
+    /// Counts the renewals, so that a rollback of the archive can be detected. `None` if the file is unreadable.
     sequence: Option<u64>,
 }
 
@@ -151,13 +148,13 @@ impl Lease<'_> {
 
     /// Returns whether the archive uses a lease. The default archive needs none, because it is in the data directory
     /// and each clone has its own.
-    fn applies(self, catalog: &Catalog) -> bool {
-        !self.0.is_default && catalog.format() >= SAFEGUARDS_FORMAT
+    fn applies(self) -> bool {
+        !self.0.is_default
     }
 
     /// Whether the cluster uses its archive, and so has to hold the lease.
     pub fn is_needed(self, catalog: &Catalog) -> bool {
-        self.applies(catalog) && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
+        self.applies() && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
     }
 
     /// Registers this process in the catalog and reads the archive's lease file. If `is_leader`, also renews the lease
@@ -231,7 +228,7 @@ impl Archive {
     /// Runs [`Archive::check`] and verifies that the lease file currently lists this process. Call this before any
     /// write or deletion.
     pub async fn check_writable(&self) -> Result<(), ArchiveError> {
-        if !Lease(self).applies(&self.tables.catalog()) {
+        if !Lease(self).applies() {
             return self.check().await;
         }
         let (checked, stored) = join(self.check(), Lease(self).read()).await;

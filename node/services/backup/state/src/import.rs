@@ -14,9 +14,9 @@ pub use job::{
 use crate::{BackupCatalog, JOB_ABORTED};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, JobId, Outcome, SCALE_OUT_FORMAT, Stamp,
+    Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
     loading::{self, BuildChange, NewTable},
-    section::{Event, Section, Unused, number},
+    section::{Event, Section, Unused},
 };
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ stator_catalog::section_from!(Imports: ImportRefusal => CatalogRefusal);
 stator_format::first_version!(1, Imports => "catalog's imports");
 
 impl Section for Imports {
-    const NUMBER: u8 = number::IMPORTS;
+    const NUMBER: u8 = 107;
     type Change = ImportChange;
     type Outcome = Unused;
     type Refusal = ImportRefusal;
@@ -105,9 +105,7 @@ impl Section for Imports {
         }
     }
 
-    fn format(change: &ImportChange) -> u32 {
-        if matches!(change, ImportChange::Build(..)) { SCALE_OUT_FORMAT } else { 4 }
-    }
+    stator_catalog::section_vtable!();
 
     fn needs_once(change: &ImportChange) -> bool {
         matches!(change, ImportChange::Start { .. })

@@ -16,22 +16,22 @@ fn import(table: &str) -> Change {
 }
 
 #[test]
-fn export_import_and_bulk_job_commands_stay_compatible_with_older_nodes() {
+fn export_import_and_bulk_job_commands_have_stable_encodings() {
     let (id, claim) = (JobId { created_ms: 5, number: 6 }, || Step::Claim { worker: 7 });
     check_change(
         ExportChange::Advance { id, progress: ExportProgress::Completed }.into(),
-        &[38, 1, 5, 6, 1],
-        (false, 4),
+        &[37, 106, 4, 1, 5, 6, 1],
+        false,
     );
-    check_change(ImportChange::Step(id, claim()).into(), &[39, 1, 5, 6, 0, 7], (false, 4));
-    check_change(BulkChange::Cancel(id).into(), &[40, 1, 5, 6], (true, 4));
-    check_change(BulkChange::Step(id, claim()).into(), &[40, 2, 5, 6, 0, 7], (false, 4));
+    check_change(ImportChange::Step(id, claim()).into(), &[37, 107, 5, 1, 5, 6, 0, 7], false);
+    check_change(BulkChange::Cancel(id).into(), &[37, 108, 3, 1, 5, 6], true);
+    check_change(BulkChange::Step(id, claim()).into(), &[37, 108, 5, 2, 5, 6, 0, 7], false);
 }
 
 #[test]
 fn export_and_import_errors_have_stable_encodings() {
-    check_encoding(CatalogRefusal::from(ExportRefusal::OutsideWindow), &[42, 2]);
-    check_encoding(CatalogRefusal::from(ImportRefusal::NoSuchBulk), &[43, 4]);
+    check_encoding(CatalogRefusal::from(ExportRefusal::OutsideWindow), &[40, 106, 1, 2]);
+    check_encoding(CatalogRefusal::from(ImportRefusal::NoSuchBulk), &[40, 107, 1, 4]);
 }
 
 #[test]

@@ -16,9 +16,6 @@ use stator_catalog::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format with CloudFront.
-pub const FORMAT: u32 = stator_catalog::APIS_FORMAT;
-
 /// The quota for the encoded section, of which every node has a copy.
 const SECTION_BYTES_MAX: usize = 4 << 20;
 /// The amount by which disabling a distribution may exceed the quota, because a deletion requires it.
@@ -209,9 +206,7 @@ impl Section for Distributions {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &DistributionChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(Distributions: DistributionChange => Change);

@@ -4,7 +4,6 @@ use stator_catalog::testing;
 
 fn cluster_with_custom_domain(name: &str) -> Catalog {
     let (mut catalog, mut transaction) = (testing::cluster(1), Transaction::for_test());
-    testing::set_format(&mut catalog, FORMAT);
     transaction.put_domain(Domain { name: name.into(), ..Domain::default() });
     testing::step_at(&mut catalog, transaction.change(false).unwrap().unwrap(), 1).unwrap();
     catalog

@@ -73,7 +73,7 @@ impl Fixture {
         };
         let name = SnapshotName { at_ms: 5, since_ms: 5, previous_ms: 0 }.key();
         let content = Snapshot::capture(&catalog).encode();
-        let snapshot = file::seal(&name, (file::FIRST_VERSION, &content), BTreeSet::new(), &Keyring::default(), |_| {});
+        let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
         put(&source, CLAIM, "claim").await;
         put(&source, &name, snapshot.expect("no key is needed")).await;
         put(&source, &data_key, sealed.bytes).await;
@@ -171,7 +171,7 @@ async fn copy_without_its_newest_snapshot_fails_verification_and_restores_only_e
     let (fixture, environment) = (Fixture::new().await, Environment::system());
     let name = SnapshotName { at_ms: 8, since_ms: 8, previous_ms: 5 }.key();
     let content = Snapshot::capture(&fixture.catalog).encode();
-    let snapshot = file::seal(&name, (file::FIRST_VERSION, &content), BTreeSet::new(), &Keyring::default(), |_| {});
+    let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
     put(&fixture.source, &name, snapshot.expect("no key is needed")).await;
     fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
     fixture.target.objects.delete(&name).await.expect("the deletion succeeds");
@@ -186,7 +186,7 @@ async fn verification_reports_a_gap_between_snapshots_unless_expiry_explains_it(
     let content = Snapshot::capture(&testing::cluster(1)).encode();
     for (at_ms, gaps) in [(8, 0), (environment.clock.wall_ms(), 1)] {
         let name = SnapshotName { at_ms, since_ms: at_ms, previous_ms: at_ms - 1 }.key();
-        let snapshot = file::seal(&name, (file::FIRST_VERSION, &content), BTreeSet::new(), &Keyring::default(), |_| {});
+        let snapshot = file::seal(&name, &content, BTreeSet::new(), &Keyring::default(), |_| {});
         put(&archive, &name, snapshot.expect("no key is needed")).await;
         assert!(files::verify_metadata(&archive, &environment).await.is_ok_and(|faults| faults.len() == gaps));
     }
@@ -196,7 +196,7 @@ async fn verification_reports_a_gap_between_snapshots_unless_expiry_explains_it(
 async fn put_snapshot_with(fixture: &Fixture, schedules: ScheduleFiles) {
     let (name, needed) = (SnapshotName { at_ms: 8, since_ms: 8, previous_ms: 5 }.key(), schedules.keys.clone());
     let snapshot = Snapshot { schedules, tables: Vec::new(), ..Snapshot::capture(&fixture.catalog) };
-    let content = (snapshot.version(), &snapshot.encode()[..]);
+    let content = &snapshot.encode();
     let sealed = file::seal(&name, content, needed.into_iter().collect(), &Keyring::default(), |_| {});
     put(&fixture.source, &name, sealed.expect("no key is needed")).await;
 }
@@ -206,7 +206,7 @@ async fn put_schedule(store: &Store, name: &str) -> String {
     let mut lines = Lines::default();
     lines.push(&stator_scheduler_state::Schedule { name: name.to_owned(), ..Default::default() });
     let (key, content) = (lines.key(None), lines.compress());
-    let sealed = file::seal(&key, (file::EVENTS_VERSION, &content), BTreeSet::new(), &Keyring::default(), |_| {});
+    let sealed = file::seal(&key, &content, BTreeSet::new(), &Keyring::default(), |_| {});
     put(store, &key, sealed.expect("no key is needed")).await;
     key
 }

@@ -13,7 +13,7 @@ use stator_backup_service::{Archive, ArchiveError};
 use stator_catalog::Catalog;
 use stator_cluster::Node;
 use stator_cluster_backup_state::{
-    ClusterBackup, FORMAT, Snapshot, file,
+    ClusterBackup, Snapshot, file,
     layout::{CODE, SnapshotName, code_key},
     schedules::ScheduleFiles,
 };
@@ -39,7 +39,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// archive's lease. A partly restored cluster is not backed up, because its snapshot would look complete.
 pub(crate) fn is_backed_up(catalog: &Catalog) -> bool {
     let uses_archive = !catalog.archive.chains.is_empty() || !catalog.archive.schedules.is_empty();
-    uses_archive && catalog.format() >= FORMAT && catalog.section::<ClusterBackup>().restore.is_none()
+    uses_archive && catalog.section::<ClusterBackup>().restore.is_none()
 }
 
 struct Writer {
@@ -145,7 +145,7 @@ impl Writer {
         needed.extend(snapshot.schedules.keys.iter().cloned());
         let (at_ms, bytes) = (now_ms.max(previous.at_ms.saturating_add(1)), content.len() as u64);
         let name = SnapshotName { at_ms, since_ms, previous_ms: previous.at_ms };
-        self.put(&name.key(), (snapshot.version(), content), needed).await?;
+        self.put(&name.key(), content, needed).await?;
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.metrics.metadata_snapshots.inc();
         tracing::debug!(at_ms, bytes, "wrote the cluster's metadata to the archive");
@@ -178,22 +178,17 @@ impl Writer {
             }
             // If the cluster has lost the code, the snapshot is still written, and `verify` and a restore report it.
             match source.read(*sha256, self.node.deadline(CODE_TIMEOUT)).await? {
-                Some(zip) => self.put(key, (file::FIRST_VERSION, zip), BTreeSet::new()).await?,
+                Some(zip) => self.put(key, zip, BTreeSet::new()).await?,
                 None => tracing::warn!(file = %key, "cannot back up the code of a function, because it is not stored"),
             }
         }
         Ok(needed.into_keys().collect())
     }
 
-    async fn put(
-        &self,
-        key: &str,
-        (version, content): (u64, Bytes),
-        needed: BTreeSet<String>,
-    ) -> Result<(), ArchiveError> {
+    async fn put(&self, key: &str, content: Bytes, needed: BTreeSet<String>) -> Result<(), ArchiveError> {
         let environment = self.node.environment();
         let (name, keys, random) = (key.to_owned(), self.archive.store.keys.clone(), environment.random.clone());
-        let seal = move || file::seal(&name, (version, &content), needed, &keys, |bytes| random.fill(bytes));
+        let seal = move || file::seal(&name, &content, needed, &keys, |bytes| random.fill(bytes));
         let sealed = files::blocking(environment, key, seal).await?;
         self.check_may_write().await?;
         self.archive.store.objects.put(key, sealed).await?;

@@ -138,13 +138,11 @@ pub(crate) fn has_resources(catalog: &Catalog) -> bool {
 mod tests {
     use super::*;
     use crate::{Snapshot, check_empty};
-    use stator_api_gateway_state::{Api, Definition, Deployment, Document, FORMAT, Stage, Transaction};
+    use stator_api_gateway_state::{Api, Definition, Deployment, Document, Stage, Transaction};
     use stator_catalog::testing;
 
     fn empty_cluster() -> Catalog {
-        let mut catalog = testing::cluster(1);
-        testing::set_format(&mut catalog, FORMAT);
-        catalog
+        testing::cluster(1)
     }
 
     fn snapshot() -> Snapshot {
@@ -164,7 +162,6 @@ mod tests {
     fn restore_that_is_interrupted_after_each_step_keeps_all_ids_and_key_values() {
         let (before, mut catalog) = (snapshot(), empty_cluster());
         let stored = Snapshot::decode(&before.encode()).unwrap();
-        assert_eq!(stored.version(), 3);
         for _ in 0..6 {
             let change = stored.apis.steps(&catalog).remove(0).change.unwrap();
             testing::step_at(&mut catalog, change, 2).unwrap();

@@ -265,7 +265,7 @@ fn is_restored_rule(known: &Rule, rule: &Rule) -> bool {
 mod tests {
     use super::*;
     use crate::{Snapshot, check_empty, tests::SNAPSHOT_2};
-    use stator_catalog::{MESSAGES_FORMAT, testing};
+    use stator_catalog::testing;
     use stator_eventbridge_state::RuleChange;
     use stator_sns_state::Id;
     use std::cell::Cell;
@@ -275,9 +275,7 @@ mod tests {
     }
 
     fn new_cluster() -> Catalog {
-        let mut catalog = testing::cluster(1);
-        testing::set_format(&mut catalog, MESSAGES_FORMAT);
-        catalog
+        testing::cluster(1)
     }
 
     /// Applies the first `count_max` steps, and returns the resources that conflict.

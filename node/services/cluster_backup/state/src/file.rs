@@ -7,15 +7,8 @@ use stator_archive::{File, FileError, Keyring, NONCE_BYTES, SealedFile};
 use stator_catalog::archive::WrappedKey;
 use std::collections::BTreeSet;
 
-/// The version of code files, and of snapshots without the event services.
-pub const FIRST_VERSION: u64 = 1;
-/// The version of files with queues, topics, buses or schedules. An earlier release refuses them instead of restoring
-/// only a part of the cluster.
-pub const EVENTS_VERSION: u64 = 2;
-/// The version of snapshots with resources of API Gateway.
-pub const APIS_VERSION: u64 = 3;
-/// The version of snapshots with state machines or activities.
-pub const WORKFLOWS_VERSION: u64 = 4;
+/// The version of the files that this release writes.
+const VERSION: u64 = 5;
 /// The number of bytes that [`is_plain`] needs.
 pub const START_BYTES: u64 = 64;
 
@@ -42,9 +35,7 @@ impl Header {
         let end = stored.iter().position(|byte| *byte == b'\n').ok_or_else(|| damaged("it has no header"))?;
         let line = &stored[..end];
         match serde_json::from_slice::<Version>(line).map_err(damaged)?.version {
-            FIRST_VERSION..=WORKFLOWS_VERSION => {
-                Ok((serde_json::from_slice(line).map_err(damaged)?, stored.slice(end + 1..)))
-            }
+            1..=VERSION => Ok((serde_json::from_slice(line).map_err(damaged)?, stored.slice(end + 1..))),
             other => Err(FileError::UnknownVersion(other)),
         }
     }
@@ -54,7 +45,7 @@ impl Header {
 /// must produce random bytes.
 pub fn seal(
     name: &str,
-    (version, content): (u64, &[u8]),
+    content: &[u8],
     needed: BTreeSet<String>,
     keys: &Keyring,
     fill: impl Fn(&mut [u8]),
@@ -64,7 +55,7 @@ pub fn seal(
     let key = keys.new_key(fill);
     let data_key = keys.data_key(key.as_ref())?;
     let sealed = SealedFile::new(|out| out.extend_from_slice(content), name, data_key.as_ref().map(|key| (key, nonce)));
-    let header = Header { version, key, needed, body: File::from(&sealed.file) };
+    let header = Header { version: VERSION, key, needed, body: File::from(&sealed.file) };
     let mut bytes = serde_json::to_vec(&header).expect("a header has no maps");
     bytes.push(b'\n');
     bytes.extend_from_slice(&sealed.bytes);

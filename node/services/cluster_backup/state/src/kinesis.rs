@@ -67,13 +67,12 @@ mod tests {
         ClusterBackup,
         section::{ClusterRestore, RestoreOrigin},
     };
-    use stator_catalog::{MESSAGES_FORMAT, testing};
+    use stator_catalog::testing;
     use stator_kinesis_state::{NewStream, StreamMode};
 
     #[test]
     fn destination_is_restored_after_its_stream_and_only_for_a_restored_table() {
         let mut old = testing::cluster(1);
-        testing::set_format(&mut old, MESSAGES_FORMAT);
         let (table, id) = (testing::active(&mut old, testing::spec("table")), StreamId(7));
         let mut new = old.clone();
         let stream = NewStream { name: "s".into(), id, mode: StreamMode::OnDemand, shard_count: None, tags: [].into() };

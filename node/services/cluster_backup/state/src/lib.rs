@@ -22,9 +22,6 @@ pub use section::{
 };
 pub use snapshot::{FunctionSettings, Snapshot, StreamMapping, TableSettings, code_of};
 
-/// The first cluster format with cluster backups.
-pub const FORMAT: u32 = 9;
-
 /// Enables this process to decode the catalog section of cluster backups. Idempotent.
 pub fn register() {
     stator_catalog::section::register::<ClusterBackup>();

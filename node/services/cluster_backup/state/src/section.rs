@@ -1,6 +1,6 @@
 //! The catalog section with the unfinished restore of the cluster and the schedule of the archive's copy.
 
-use crate::{FORMAT, apis, events, workflows::WorkflowResources};
+use crate::{apis, events, workflows::WorkflowResources};
 use serde::{Deserialize, Serialize};
 use stator_acm_state::Certificates;
 use stator_catalog::{
@@ -171,9 +171,7 @@ impl Section for ClusterBackup {
         Ok(Outcome::Done)
     }
 
-    fn format(_change: &ClusterBackupChange) -> u32 {
-        FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn new_table(change: &mut ClusterBackupChange) -> Option<&mut NewTable> {
         match change {

@@ -1,11 +1,9 @@
 //! A cluster's metadata at one time. It is stored as JSON, so the field names of all types in it are an archive format.
 
+mod version_4;
+
 use crate::{
-    apis::ApiResources,
-    events::EventResources,
-    file::{self, damaged},
-    schedules::ScheduleFiles,
-    workflows::WorkflowResources,
+    apis::ApiResources, events::EventResources, file::damaged, schedules::ScheduleFiles, workflows::WorkflowResources,
 };
 use serde::{Deserialize, Serialize};
 use stator_archive::FileError;
@@ -155,17 +153,6 @@ impl Snapshot {
         self
     }
 
-    /// Returns the oldest file version that can represent the snapshot.
-    pub fn version(&self) -> u64 {
-        if !self.workflows.is_empty() {
-            return file::WORKFLOWS_VERSION;
-        }
-        if !self.apis.is_empty() || self.functions.iter().any(|settings| !settings.urls.is_empty()) {
-            return file::APIS_VERSION;
-        }
-        if self.events.is_empty() && self.schedules.is_empty() { file::FIRST_VERSION } else { file::EVENTS_VERSION }
-    }
-
     /// Returns the zip files of all functions and layers. A file may repeat.
     pub fn code(&self) -> Vec<FunctionCode> {
         let of_functions = self.functions.iter().flat_map(|settings| code_of(&settings.function));
@@ -179,7 +166,10 @@ impl Snapshot {
 
     /// Decodes the output of [`Snapshot::encode`]. The error has no part of the input, which contains secrets.
     pub fn decode(bytes: &[u8]) -> Result<Snapshot, FileError> {
-        serde_json::from_slice(bytes).map_err(|error| damaged(format!("invalid JSON at column {}", error.column())))
+        let invalid = |error: serde_json::Error| damaged(format!("invalid JSON at column {}", error.column()));
+        let mut snapshot = serde_json::from_slice(bytes).map_err(invalid)?;
+        version_4::read_trailers(bytes, &mut snapshot).map_err(invalid)?;
+        Ok(snapshot)
     }
 }
 

@@ -11,7 +11,7 @@ use stator_iam::{
     Entity, Iam, IamChange, UserKey,
     replication::{Operation, ReplicationChange},
 };
-use stator_lambda_state::{FunctionUrl, LambdaCatalog, URLS_FORMAT};
+use stator_lambda_state::{FunctionUrl, LambdaCatalog};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Files of version 1. They must stay readable, so never edit them.
@@ -26,8 +26,6 @@ fn sample() -> Snapshot {
 
 fn empty_cluster() -> Catalog {
     let mut catalog = testing::cluster(1);
-    let node = stator_catalog::NodeInfo { format: FORMAT, ..testing::node(1, 2) };
-    done(&mut catalog, Change::UpdateNode { id: stator_catalog::FIRST_NODE, node });
     done(&mut catalog, create_key("AKIAROOT", true));
     catalog
 }
@@ -95,12 +93,23 @@ fn files_of_version_1_stay_readable() {
 }
 
 #[test]
-fn snapshot_has_version_2_and_new_fields_only_if_the_event_services_are_used() {
-    let (old, new) = (sample(), Snapshot::decode(SNAPSHOT_2).expect("version 2 is readable"));
-    assert_eq!((old.version(), new.version()), (1, 2));
-    assert!(old.encode().ends_with(br#""events":[]}}"#), "the DAX resources are the last field of version 1");
-    assert_eq!(Snapshot { schedules: new.schedules.clone(), ..old }.version(), 2);
-    assert_eq!(Snapshot::decode(&new.encode()), Ok(new));
+fn snapshot_of_version_2_stays_readable() {
+    let snapshot = Snapshot::decode(SNAPSHOT_2).expect("version 2 is readable");
+    assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot));
+}
+
+#[test]
+fn function_settings_in_the_trailer_of_versions_1_to_4_are_read() {
+    for (trailer, is_extended) in [(r#"{"DeadLetter":"d"}"#, false), (r#"{"Extended":["d",[[],true]]}"#, true)] {
+        let text = String::from_utf8_lossy(SNAPSHOT).replace(r#""Empty""#, trailer);
+        let snapshot = Snapshot::decode(text.as_bytes()).expect("the trailer is readable");
+        let versions = snapshot.functions.iter().flat_map(|settings| settings.function.all_versions());
+        let read: Vec<_> = versions
+            .map(|version| (version.configuration.dead_letter.as_deref(), version.configuration.has_empty_environment))
+            .collect();
+        assert_eq!(read, [(Some("d"), is_extended); 2]);
+        assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot));
+    }
 }
 
 #[test]
@@ -263,8 +272,7 @@ proptest! {
         from_end in 1..30usize,
     ) {
         let keys = Keyring::new(&[[7; 32].into()]);
-        let versioned = (file::EVENTS_VERSION, &content[..]);
-        let sealed = file::seal("a", versioned, BTreeSet::new(), &keys, |bytes| bytes.fill(3)).expect("the key works");
+        let sealed = file::seal("a", &content, BTreeSet::new(), &keys, |bytes| bytes.fill(3)).expect("the key works");
         prop_assert!(!file::is_plain(&sealed[..file::START_BYTES as usize]));
         prop_assert_eq!(file::open("a", &sealed, &keys).map(|(_, opened)| opened.to_vec()), Ok(content));
         prop_assert!(file::verify(&sealed).is_ok() && file::open("b", &sealed, &keys).is_err());
@@ -279,7 +287,6 @@ proptest! {
 #[test]
 fn restored_function_url_keeps_its_id() {
     let (mut catalog, mut settings) = (restored(&sample()), sample().functions.remove(0));
-    testing::set_format(&mut catalog, URLS_FORMAT);
     settings.urls.push(FunctionUrl { id: "a".into(), function: settings.function.name.clone(), ..Default::default() });
     for change in replay::function_changes(&settings) {
         apply(&mut catalog, change);

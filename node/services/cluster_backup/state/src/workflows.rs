@@ -63,14 +63,13 @@ impl WorkflowResources {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Snapshot, check_empty, file};
-    use stator_catalog::{WORKFLOWS_FORMAT, testing};
+    use crate::{Snapshot, check_empty};
+    use stator_catalog::testing;
     use stator_step_functions_state::{Configuration, DefinitionText, Logging, Tags};
 
     /// Returns a cluster in which a state machine and an activity were created at each of the times.
     fn cluster(times_ms: &[u64]) -> Catalog {
         let mut catalog = testing::cluster(1);
-        testing::set_format(&mut catalog, WORKFLOWS_FORMAT);
         for &now_ms in times_ms {
             let (definition, logging) = (DefinitionText::new("{}"), Logging::default());
             let configuration = Configuration { definition, role_arn: "r".into(), logging, is_tracing_enabled: true };
@@ -88,7 +87,6 @@ mod tests {
     #[test]
     fn restore_adds_each_resource_once_and_reports_those_of_a_client() {
         let snapshot = Snapshot::decode(&Snapshot::capture(&cluster(&[7])).encode()).expect("the snapshot is readable");
-        assert_eq!(snapshot.version(), file::WORKFLOWS_VERSION);
         let mut catalog = cluster(&[]);
         for step in snapshot.workflows.steps(&catalog) {
             testing::step_at(&mut catalog, step.change.expect("no conflict"), 7).expect("the change is valid");

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{self, Section, Unused, number},
+    section::{self, Section, Unused},
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -409,7 +409,7 @@ pub fn register() {
 stator_format::first_version!(1, DaxResources => "catalog's DAX resources");
 
 impl Section for DaxResources {
-    const NUMBER: u8 = number::DAX;
+    const NUMBER: u8 = 105;
     type Change = DaxChange;
     type Outcome = Unused;
     type Refusal = DaxRefusal;
@@ -428,9 +428,7 @@ impl Section for DaxResources {
         Ok(Outcome::Done)
     }
 
-    fn format(_change: &DaxChange) -> u32 {
-        2
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(DaxResources: DaxChange => Change);

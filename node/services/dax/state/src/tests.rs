@@ -118,13 +118,13 @@ fn numbers_of_groups_events_and_tags_are_limited() {
 
 #[test]
 fn dax_catalog_changes_and_errors_have_stable_encodings() {
-    check_change(delete("d", DaxKind::SubnetGroup).into(), &[34, 2, 2, 1, b'd', 2], (true, 2));
-    check_encoding(CatalogRefusal::from(DaxRefusal::NoSuchTag("k".into())), &[39, 6, 1, b'k']);
+    check_change(delete("d", DaxKind::SubnetGroup).into(), &[37, 105, 4, 2, 1, b'd', 2], true);
+    check_encoding(CatalogRefusal::from(DaxRefusal::NoSuchTag("k".into())), &[40, 105, 3, 6, 1, b'k']);
 }
 
 #[test]
-fn catalog_snapshot_encodes_dax_resources_after_the_read_cache_settings() {
+fn dax_resources_have_a_stable_encoding_in_catalog_snapshots() {
     let mut catalog = Catalog::default();
     catalog.section_mut::<DaxResources>().subnet_groups.insert("s".into(), DaxSubnetGroup::default());
-    check_snapshot(&catalog, 15, &[1, 0, 0, 0, 0, 1, 1, b's', 0, 0, 0]);
+    check_snapshot(&catalog, 105, &[1, 0, 0, 1, 1, b's', 0, 0, 0]);
 }

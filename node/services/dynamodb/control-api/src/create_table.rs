@@ -5,8 +5,8 @@ use crate::table_members::{self, invalid};
 use crate::{PolicyDocument, global_indexes, global_tables, vector_indexes};
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{
-    BillingMode, BillingSpec, Change, ON_DEMAND_WARM, OnDemandThroughput, STABLE_WARM_FORMAT, StreamUpdate, TableClass,
-    TableSpec, Throughput,
+    BillingMode, BillingSpec, Change, ON_DEMAND_WARM, OnDemandThroughput, StreamUpdate, TableClass, TableSpec,
+    Throughput,
 };
 use stator_dynamodb_api::ApiError;
 use stator_dynamodb_api::operation::{TableReference, model};
@@ -77,7 +77,7 @@ impl CreateTable {
         let billing = billing(members)?;
         let (key, local_indexes, global_indexes) = table_keys::keys(members)?;
         let (warm_read, warm_write) = table_members::warm_throughput(members)?;
-        check_warm_throughput(warm_read, warm_write, billing, STABLE_WARM_FORMAT)?;
+        check_warm_throughput(warm_read, warm_write, billing)?;
         global_tables::check_source(members)?;
         let document = members.text("ResourcePolicy").map(PolicyDocument::read).transpose()?;
         let spec = TableSpec {
@@ -105,13 +105,6 @@ impl CreateTable {
         Ok(CreateTable { table, spec, policy: document.map(|document| document.policy) })
     }
 
-    /// Rejects a warm throughput that a cluster with this `format` would raise to the provisioned capacity.
-    pub fn check_format(&self, format: u32) -> Result<(), ApiError> {
-        let Throughput { read_units, write_units } = self.spec.warm_throughput;
-        let [read, write] = [read_units, write_units].map(|units| (units > 0).then_some(units));
-        check_warm_throughput(read, write, self.spec.billing, format)
-    }
-
     /// Returns the catalog change for this request. `partitions` overrides the partition count that DynamoDB would
     /// choose. `avoid` lists nodes that have not responded recently, to avoid when placing the partitions.
     pub fn change(self, partitions: Option<u64>, avoid: Vec<NodeId>) -> Change {
@@ -121,15 +114,10 @@ impl CreateTable {
 
 /// Rejects a warm throughput below the minimum for the table's billing settings. Unlike AWS, this accepts a high value
 /// that is below the provisioned capacity, so that every table that UpdateTable produces can also be created.
-fn check_warm_throughput(
-    read: Option<u64>,
-    write: Option<u64>,
-    billing: BillingSpec,
-    format: u32,
-) -> Result<(), ApiError> {
+fn check_warm_throughput(read: Option<u64>, write: Option<u64>, billing: BillingSpec) -> Result<(), ApiError> {
     let (least, is_on_demand) = match billing {
         BillingSpec::OnDemand { .. } => (ON_DEMAND_WARM, true),
-        BillingSpec::Provisioned { throughput } => (throughput.warm_min(format), false),
+        BillingSpec::Provisioned { throughput } => (throughput.warm_min(), false),
     };
     for (requested, name, least, of) in [
         (read, "ReadUnitsPerSecond", least.read_units, "ReadCapacityUnits"),

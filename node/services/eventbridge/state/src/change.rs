@@ -3,7 +3,7 @@
 use crate::{Bus, Buses, DEFAULT_BUS, Rule, RuleSettings, TAGS_MAX, TARGETS_MAX, Tags, Target, TargetInput};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
     section::{Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -130,9 +130,7 @@ impl Section for Buses {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &BusChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         if !matches!(event, Event::Recovered | Event::Cloned(_)) {

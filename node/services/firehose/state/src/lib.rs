@@ -11,7 +11,7 @@ pub use stream::*;
 
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
     section::{self, Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -171,9 +171,7 @@ impl Section for DeliveryStreams {
         Ok(apply(change, catalog, at)?)
     }
 
-    fn format(_: &FirehoseChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         if let Event::Cloned(_) = event {

@@ -27,7 +27,6 @@ fn update(id: u64, version: u64) -> FirehoseChange {
 fn catalog_with_stream() -> Catalog {
     register();
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
     assert_eq!(step(&mut catalog, FirehoseChange::Create(Box::new(stream("logs", 1)))), Ok(()));
     catalog
 }

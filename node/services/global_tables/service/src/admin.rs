@@ -6,7 +6,7 @@ pub mod conflicts;
 
 use crate::{Links, backlogs};
 use futures::future::join_all;
-use stator_catalog::{Catalog, LinkedRegion, RegionChange};
+use stator_catalog::{Catalog, LinkedRegion};
 use stator_cluster::Node;
 use stator_proto::admin::{self as calls, ListRegionsReply, RemoveRegionReply};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -70,7 +70,6 @@ pub fn linkable(node: &Node) -> Result<Vec<LinkedRegion>, Status> {
             "linking regions requires nodes started with `stator start`: `stator dev` accepts no peer connections",
         ));
     }
-    RegionChange::check_format(&catalog).map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
     Ok(known)
 }
 

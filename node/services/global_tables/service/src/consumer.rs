@@ -1,13 +1,9 @@
 //! Replicates writes on global tables to other regions. Each partition that this node leads has one sender task
 //! (session) per region.
 
-mod delivery;
 mod forwarded;
 mod sender;
-mod tombstones;
 mod window;
-
-pub(crate) use tombstones::drop_tombstones;
 
 use crate::JobSettings;
 use parking_lot::Mutex;

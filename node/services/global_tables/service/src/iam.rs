@@ -14,7 +14,7 @@ use stator_catalog::{Catalog, LinkedRegion, Outcome, Stamp, recovery::recoveries
 use stator_cluster::{Deadline, Node};
 use stator_environment::RegionError;
 use stator_iam::{
-    FORMAT, Iam,
+    Iam,
     replication::{self, Operation, Page, Replication, ReplicationChange, Subject, VersionVector},
 };
 use stator_item::RegionId;
@@ -108,9 +108,6 @@ pub(crate) async fn answer(node: &Node, writer: &Writer, from: RegionId, request
     let Some(catalog) = catalog else { return catalog_unavailable() };
     let is_peer = Replication::peers(&catalog).any(|region| region.id == from);
     match request {
-        Request::Start if catalog.format() < FORMAT => {
-            Answer::Refused("some of its nodes run an older release: upgrade them first".to_owned())
-        }
         Request::Start => {
             let now_ms = node.environment().clock.wall_ms();
             let region = catalog.regions().with_id(from).filter(|region| region.may_copy_keys(&catalog, now_ms));
@@ -161,7 +158,7 @@ impl Links {
                 Ok(Answer::IamVersion(theirs)) => break theirs,
                 Ok(other) => return Err(format!("the region refused: {}", failure(other))),
                 Err(RegionError::Refused(_, reason)) => {
-                    return Err(format!("the region refused, and may need an upgrade to this release: {reason}"));
+                    return Err(format!("the region refused: {reason}"));
                 }
                 // The nodes of both clusters need a moment to learn that the regions are linked.
                 Err(_) => node.environment().sleep(RETRY_DELAY).await,

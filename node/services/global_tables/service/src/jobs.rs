@@ -2,7 +2,7 @@
 
 use crate::{
     AntiEntropySettings,
-    consumer::{Regions, drop_tombstones},
+    consumer::Regions,
     controllers::{anti_entropy, replicas::Replicas},
 };
 use prometheus_client::registry::Registry;
@@ -10,13 +10,10 @@ use stator_catalog::{Catalog, GlobalTable, ReplicaStatus, TableDescription, anti
 use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use stator_partition::cursors;
-use std::time::Duration;
 
 /// The settings of replication between regions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobSettings {
-    /// How often a node checks for obsolete tombstones of global tables.
-    pub tombstones_poll_interval: Duration,
     /// Maximum bytes that are read for one batch to another region. Applies to change records, and to items while a
     /// partition is copying all its data.
     pub region_batch_bytes: u64,
@@ -25,11 +22,7 @@ pub struct JobSettings {
 
 impl Default for JobSettings {
     fn default() -> JobSettings {
-        JobSettings {
-            tombstones_poll_interval: Duration::from_secs(60),
-            region_batch_bytes: 1 << 20,
-            anti_entropy: AntiEntropySettings::default(),
-        }
+        JobSettings { region_batch_bytes: 1 << 20, anti_entropy: AntiEntropySettings::default() }
     }
 }
 
@@ -39,7 +32,6 @@ pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, registry: &mut Regist
     node.run("replicas", Replicas::new(node, jobs.poll_interval, registry).run());
     anti_entropy::start(jobs, settings.anti_entropy, registry);
     jobs.run_consumer(Regions::new(node, settings, registry));
-    node.run("tombstones", drop_tombstones(node.clone(), settings.tombstones_poll_interval));
     jobs.monitor(RegionWork);
 }
 

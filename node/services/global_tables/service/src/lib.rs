@@ -14,7 +14,6 @@ mod controllers;
 mod handshake;
 mod iam;
 mod jobs;
-mod keys;
 mod links;
 mod merge;
 mod messages;

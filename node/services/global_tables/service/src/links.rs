@@ -31,9 +31,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Consecutive failed handshakes before a region is reported as unreachable. One failure is normal, because a newly
 /// linked region may not know this one yet.
 const REPORT_AFTER_FAILURES: u32 = 2;
-/// The first cluster format version in which partitions keep a lower bound (floor) for the timestamps of future writes.
-/// Partitions start to keep this bound as soon as this node has measured the other regions' clocks.
-const FLOOR_FORMAT: u32 = 3;
 
 /// The round-trip time and clock offset measured by one handshake with a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -150,9 +147,7 @@ impl Links {
             other => return Err(format!("unexpected response from the region: {other:?}")),
         };
         let round_trip = clock.elapsed() - started_at;
-        if self.node.catalog().format() >= FLOOR_FORMAT {
-            self.node.region_clocks.record(region, now_ms, started_at);
-        }
+        self.node.region_clocks.record(region, now_ms, started_at);
         // Assume that the region read its clock halfway through the round trip.
         let local_ms = started_ms + round_trip.as_millis() as u64 / 2;
         self.record_ca_ack(region, &catalog).await;

@@ -6,7 +6,7 @@ use crate::{
     requests::{ClientReply, ClientRequest},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{AccessKey, GlobalTable, LinkedRegion, TableDescription, TokenRange};
+use stator_catalog::{GlobalTable, LinkedRegion, TableDescription, TokenRange};
 use stator_commands::regions::ItemVersion;
 use stator_format::first_version;
 use stator_iam::replication::{Page, VersionVector};
@@ -15,27 +15,33 @@ use stator_iam::replication::{Page, VersionVector};
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Message {
     /// Replicates items of the global table `group`, in their current state in the sender's region.
-    Merge { group: u128, items: Vec<ItemVersion> },
+    Merge {
+        group: u128,
+        items: Vec<ItemVersion>,
+    },
     /// Announces that the sender's region has delivered all its writes with a timestamp below `up_to_ms` (milliseconds
     /// since 1970), for the range of partition key hashes `tokens`.
-    Watermark { group: u128, tokens: TokenRange, up_to_ms: u64 },
+    Watermark {
+        group: u128,
+        tokens: TokenRange,
+        up_to_ms: u64,
+    },
     /// The sender's view of a global table's replicas and settings.
     Share(Box<SharedTable>),
     /// The sender's region and all regions linked with it. The receiver links with them too. If the receiver's region
     /// is missing from the list, the sender has unlinked it.
     Handshake(Vec<LinkedRegion>),
-    /// Sends the sender's access keys and requests the receiver's. Refused unless the regions were linked with key
-    /// copying enabled, and refused by a cluster that has IAM.
-    CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
-    /// An anti-entropy request. Sent only if the cluster's format version is at least 5.
     AntiEntropy(Box<crate::anti_entropy::Request>),
     /// Asks whether the resource policy of the receiver's replica allows a client in the sender's region to change or
     /// delete that replica.
     Authorize(Box<ReplicaAccess>),
     /// The resource-based policy of the sender's table, for a replica that is being created.
-    CopyPolicy { group: u128, document: String },
+    CopyPolicy {
+        group: u128,
+        document: String,
+    },
     /// Asks for the receiver's tables whose replica in the sender's region was deleted.
     ListFormerReplicas,
     /// A request about the replication of IAM and access keys.
@@ -68,8 +74,6 @@ pub enum Answer {
     Handshake {
         now_ms: u64,
     },
-    /// The receiver's access keys.
-    Keys(Vec<AccessKey>),
     Reply(Box<ClientReply>),
     AntiEntropy(Box<crate::anti_entropy::Response>),
     /// The replica's policy denies the request. Holds the error message for the client.

@@ -71,8 +71,7 @@ impl PrincipalAttributes {
 }
 
 impl Principal {
-    /// Describes `caller`, whose credentials are the long-term key `access_key` or were issued to it. The root and the
-    /// callers that predate IAM use the variants that older releases know.
+    /// Describes `caller`, whose credentials are the long-term key `access_key` or were issued to it.
     pub fn of(caller: &Caller, access_key: &str, has_boundary: bool) -> Principal {
         let attributes = PrincipalAttributes {
             unique_id: caller.unique_id().map(str::to_owned),
@@ -112,8 +111,7 @@ pub enum Access {
     Allowed,
     /// The policy denies the request. Holds the error message for the client.
     Denied(String),
-    /// The region returned no decision. Holds the reason, for example that the region is down or runs a release without
-    /// this check.
+    /// The region returned no decision. Holds the reason, for example that the region is down.
     Unknown(String),
 }
 
@@ -172,7 +170,7 @@ fn caller(catalog: &Catalog, account: &str, principal: &Principal) -> Caller {
 
 /// Copies the table's policy, if it has one, to the replica that is being created in region `to`.
 ///
-/// Fails if that region has not created its table yet, or runs a release that cannot copy policies.
+/// Fails if that region has not created its table yet.
 pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<(), ShareError> {
     let catalog = node.catalog();
     let (Some(global), Some(policy)) = (catalog.regions().table(table), catalog.resource_policies().get(table, None))

@@ -1,7 +1,7 @@
 //! Finds `ACTIVE` and `CREATING` replicas that do not accept this region's writes, for `stator status` and the log.
 //!
 //! Every node checks the errors of its own replication senders. A table without writes sends nothing, so the catalog
-//! leader also probes each `ACTIVE` replica with an empty batch, which every release understands.
+//! leader also probes each `ACTIVE` replica with an empty batch.
 
 use crate::{
     links::Links,
@@ -182,8 +182,7 @@ fn warning(catalog: &Catalog, key: ReplicaKey, error: &str) -> Option<String> {
 
 fn creating_warning_text(table: &str, region: &str, error: &str) -> String {
     format!(
-        "the new replica of table {table} in region {region} is not receiving items: {error}. If the table has a \
-         policy and that region runs an older release, upgrade it. Otherwise run `stator status` there"
+        "the new replica of table {table} in region {region} is not receiving items: {error}. Run `stator status` there"
     )
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     conflicts::Conflicts,
-    handshake, iam, keys,
+    handshake, iam,
     messages::{Answer, Message},
     policies,
     requests::{ClientRequest, ForwardedRequestHandler},
@@ -39,7 +39,6 @@ impl RegionService {
             Message::Watermark { group, tokens, up_to_ms } => self.watermark(from, group, tokens, up_to_ms).await,
             Message::Share(table) => sharing::answer(&self.node, *table).await,
             Message::Handshake(regions) => handshake::answer(&self.node, from, regions).await,
-            Message::CopyKeys(keys) => keys::answer(&self.node, from, keys).await,
             Message::Request(request) => self.answer_client(*request).await,
             Message::AntiEntropy(request) => crate::anti_entropy::answer_region(&self.node, from, *request).await,
             Message::Authorize(access) => policies::authorize(&self.node, &access).await,

@@ -125,10 +125,6 @@ async fn prepare_catalog(call: &Call<'_>, operation: Operation) -> Result<Arc<Ca
     let is_read = ["Get", "List", "Simulate"].into_iter().any(|verb| operation.name().starts_with(verb));
     let catalog =
         if is_read { gateway.tables.newest(gateway.request_deadline()).await } else { call.refresh().await? };
-    if catalog.format() < stator_iam::FORMAT {
-        let message = "Some nodes run an older release that does not support IAM. Upgrade all nodes first.";
-        return Err(Error::validation(message.to_owned()).into());
-    }
     let function_roles = || -> Vec<String> {
         let versions = catalog.functions().iter().flat_map(|function| function.all_versions());
         versions.map(|version| version.configuration.role.clone()).collect()

@@ -130,7 +130,7 @@ impl Activity {
         }
         let decisions = details["authorizations"].as_array();
         if decisions.is_none() && error.is_empty() && !UNAUTHORIZED_OPERATIONS.contains(&name) {
-            self.omit("requests without authorizations, such as those to an older release", 1);
+            self.omit("requests without authorizations", 1);
         }
         // A request that omits its resource is authorized on `*` before it fails. It must not widen the policy.
         let has_failed = !error.is_empty() && !error.starts_with("AccessDenied");

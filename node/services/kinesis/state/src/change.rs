@@ -7,7 +7,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, ResourcePolicy, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
     section::{Event, Section, Unused},
 };
 use stator_item::TableId;
@@ -232,9 +232,7 @@ impl Section for Streams {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &StreamChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         destination::on_event(catalog, event);

@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 use stator_catalog::{
-    Catalog, CatalogRefusal, MESSAGES_FORMAT, Outcome,
+    Catalog, CatalogRefusal, Outcome,
     section::{Event, Section},
     testing,
 };
@@ -21,7 +21,6 @@ fn creation(name: &str, id: StreamId, shard_count: Option<u32>) -> StreamChange 
 
 fn with_stream(shard_count: u32) -> Catalog {
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
     testing::step_at(&mut catalog, creation("s", ID, Some(shard_count)), 1_000).unwrap();
     catalog
 }
@@ -148,7 +147,6 @@ fn definition_is_restored_from_json_with_its_open_shards_and_new_policy_revision
     update(&mut catalog, StreamUpdate::SetPolicy { arn: arn.clone(), document: Some("{}".into()) }).unwrap();
     let json = serde_json::to_value(stream(&catalog).definition()).unwrap();
     let mut other = testing::cluster(1);
-    testing::set_format(&mut other, MESSAGES_FORMAT);
     apply(&mut other, StreamChange::Restore(serde_json::from_value(json).unwrap()), 5_000).unwrap();
     let restored = other.section::<Streams>().stream_by_arn(&arn).unwrap();
     assert_eq!((restored.status, restored.shards.len()), (StreamStatus::Active, 2));

@@ -112,13 +112,6 @@ impl ChangeRequest {
         update.layers.as_deref()
     }
 
-    /// Makes the change leave the function's layers as they are.
-    pub fn keep_layers(&mut self) {
-        if let FunctionChangeKind::UpdateConfiguration(update) = &mut self.kind {
-            update.layers = None;
-        }
-    }
-
     /// Returns the ARNs of the destinations that the change sets. The caller must check that they exist.
     pub fn destinations(&self) -> Vec<&str> {
         let arns = match &self.kind {

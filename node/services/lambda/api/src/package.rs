@@ -21,8 +21,7 @@ const NAME_BYTES_MAX: usize = 255;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Validates a zip by inflating all of it, and returns its unpacked size in bytes. This can block for several seconds.
-/// `allows_links` is whether every node of the cluster can unpack symbolic links.
-pub fn check(zip: &[u8], allows_links: bool) -> Result<u64, LambdaError> {
+pub fn check(zip: &[u8]) -> Result<u64, LambdaError> {
     let mut archive = ZipArchive::new(Cursor::new(zip)).map_err(|_| unzip_error())?;
     if archive.len() > ENTRIES_MAX {
         return Err(unzip_error());
@@ -36,11 +35,6 @@ pub fn check(zip: &[u8], allows_links: bool) -> Result<u64, LambdaError> {
         let name = entry.name().map_err(|_| unzip_error())?.into_owned();
         if !stays_inside(&name) {
             return Err(unzip_error());
-        }
-        if entry.is_symlink() && !allows_links {
-            return Err(LambdaError::invalid(
-                "Some nodes in the cluster run an older release that does not support symbolic links in a zip file",
-            ));
         }
         if entry.is_symlink() && !entry.is_dir() {
             let mut target = String::new();
@@ -159,7 +153,7 @@ mod tests {
     }
 
     fn error_message(zip: &[u8]) -> String {
-        match check(zip, true) {
+        match check(zip) {
             Err(LambdaError::InvalidParameterValue(text)) => text,
             other => panic!("{other:?}"),
         }
@@ -167,9 +161,9 @@ mod tests {
 
     #[test]
     fn valid_zips_are_accepted() {
-        assert_eq!(check(&file("app.py", b"def handle(event, context): return event"), true), Ok(40));
-        assert_eq!(check(&file("package/deep/__init__.py", b""), true), Ok(0));
-        assert_eq!(check(&files(&["./", "./a/", "./a/x", "a/", "./a.b", "a-b/x", "a/b/x"]), true), Ok(0));
+        assert_eq!(check(&file("app.py", b"def handle(event, context): return event")), Ok(40));
+        assert_eq!(check(&file("package/deep/__init__.py", b"")), Ok(0));
+        assert_eq!(check(&files(&["./", "./a/", "./a/x", "a/", "./a.b", "a-b/x", "a/b/x"])), Ok(0));
     }
 
     #[test]
@@ -203,8 +197,7 @@ mod tests {
     #[test]
     fn symbolic_links_are_accepted_only_if_they_stay_inside_and_all_nodes_support_them() {
         let inside = links(&[("modules/.bin/tool", "../tool/cli"), ("lib/a.so", "./a.so.1")]);
-        assert_eq!(check(&inside, true), Ok(19));
-        assert!(check(&inside, false).is_err());
+        assert_eq!(check(&inside), Ok(19));
         for link in [("a", "/etc/passwd"), ("a", ".."), ("./a//b", "../../c"), ("a/b", "c/.."), ("a", "")] {
             assert!(error_message(&links(&[link])).contains("must point inside"), "{link:?}");
         }

@@ -26,7 +26,7 @@ pub struct SessionKey(ClusterKeys);
 pub struct Session {
     /// The function that the credentials were issued to.
     pub function: FunctionId,
-    /// The ARN of the execution role. Empty in credentials that nodes from before IAM can verify.
+    /// The ARN of the execution role.
     pub role: String,
     /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
@@ -67,8 +67,7 @@ impl SessionKey {
         digits.bytes().all(|digit| digit.is_ascii_digit() || (b'A'..=b'F').contains(&digit)).then_some(())?;
         let number = |from: usize| u64::from_str_radix(digits.get(from..from + 16)?, 16).ok();
         let (function, expires_ms, random) = (FunctionId(number(0)?), number(16)?, number(32)?);
-        // Access key ids issued by the previous release do not identify the cluster key that they were derived from, so
-        // fall back to the current key.
+        // With an unknown fingerprint, derive credentials that the caller's comparison then rejects.
         let key = self.0.all().find(|key| key_fingerprint(key) == random & 0xFFFF).unwrap_or(&self.0.current);
         let role = String::from_utf8(STANDARD.decode(token).ok()?.get(CODE_BYTES..)?.to_vec()).ok()?;
         (now_ms < expires_ms).then(|| derive(key, function, role, expires_ms, access_key.to_owned()))
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_without_a_role_are_those_of_the_release_before_iam() {
+    fn derivation_of_credentials_is_stable() {
         let session = key(1).issue(FunctionId(7), "", 5_000, 42);
         assert_eq!(
             (session.secret.as_str(), session.token.as_str()),

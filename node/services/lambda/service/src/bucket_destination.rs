@@ -10,7 +10,6 @@ use stator_aws::date_time;
 use stator_cluster::Deadline;
 use stator_environment::{Bucket, Buckets, ObjectError};
 use stator_lambda_api::LambdaError;
-use stator_lambda_state::BUCKET_DESTINATIONS_FORMAT;
 
 /// The prefix that is listed to check a bucket. No record's key starts with it, so the listing is cheap.
 const CHECKED_PREFIX: &str = "aws/lambda/none/";
@@ -38,9 +37,6 @@ impl Functions {
     pub(crate) async fn check_destination_bucket(&self, bucket: &str, deadline: Deadline) -> Result<(), LambdaError> {
         let invalid =
             |why: &str| LambdaError::invalid(format!("The destination ARN arn:aws:s3:::{bucket} is invalid: {why}"));
-        if self.tables.catalog().format() < BUCKET_DESTINATIONS_FORMAT {
-            return Err(invalid("not all nodes support buckets as destinations. Upgrade them first"));
-        }
         let listing = async {
             let store = self.buckets.open(&Bucket { name: bucket.to_owned(), ..Bucket::default() })?;
             store.list(CHECKED_PREFIX, None).await

@@ -37,8 +37,6 @@ impl FunctionCredentials {
         }
         // The role's creation time may come from a clock that is ahead of this node's.
         let expires_ms = now_ms.max(earliest_issue_ms(&catalog, role)).saturating_add(SESSION_LIFETIME_MS);
-        // Nodes from before IAM cannot verify credentials that name a role.
-        let role = if catalog.format() >= stator_iam::FORMAT { role } else { "" };
         let session = key.issue(id, role, expires_ms, self.environment.random.next_u64());
         Ok(SessionCredentials {
             access_key_id: session.access_key,
@@ -69,15 +67,7 @@ pub(crate) fn function_session(catalog: &Catalog, access_key: &str, token: &str,
     let session = SessionKey::of(catalog, now_ms)?.open(access_key, token, now_ms)?;
     let function = catalog.functions().iter().find(|function| function.id == session.function)?;
     let issued_ms = session.expires_ms.saturating_sub(SESSION_LIFETIME_MS);
-    let mut role = session.role.as_str();
-    if role.is_empty() {
-        // Credentials from before IAM act as the role of `$LATEST`. Once roles have different permissions, they must
-        // not gain those of a role that was set after they were issued.
-        if catalog.section::<Iam>().has_adopted_roles() && function.latest.modified_ms > issued_ms {
-            return None;
-        }
-        role = &function.latest.configuration.role;
-    }
+    let role = session.role.as_str();
     if issued_ms < earliest_issue_ms(catalog, role) {
         return None;
     }

@@ -106,8 +106,7 @@ enum DeliveryResult {
 /// Builds and delivers the messages for destinations and dead-letter targets.
 pub(crate) struct Destinations<'a> {
     pub functions: &'a Functions,
-    /// `None` while the cluster's format has no queues, topics and buses.
-    pub targets: Option<&'a Targets>,
+    pub targets: &'a Targets,
     pub owner: Owner,
 }
 
@@ -329,15 +328,14 @@ impl Destinations<'_> {
         origin: Option<&Origin>,
         deadline: Deadline,
     ) -> Result<DeliveryResult, LambdaError> {
-        let targets = self.targets.ok_or_else(LambdaError::internal)?;
         let (catalog, now_ms) = (self.functions.tables.catalog(), self.functions.environment.clock.wall_ms());
         let sender = Sender::identity(function_identity(&catalog, &message.function, &delivery.role, now_ms));
         let mut envelope = Envelope { origin: origin.cloned(), ..messages::envelope(message, delivery) };
-        let mut sent = targets.send(&delivery.arn, &sender, vec![envelope.clone()], deadline).await;
+        let mut sent = self.targets.send(&delivery.arn, &sender, vec![envelope.clone()], deadline).await;
         // An event near the receiver's size limit may fit without its attributes. Its rejection left no marker.
         if !envelope.attributes.is_empty() && sent.as_ref().is_ok_and(|results| results.iter().any(Result::is_err)) {
             envelope.attributes.clear();
-            sent = targets.send(&delivery.arn, &sender, vec![envelope], deadline).await;
+            sent = self.targets.send(&delivery.arn, &sender, vec![envelope], deadline).await;
         }
         match sent {
             Ok(results) => Ok(results

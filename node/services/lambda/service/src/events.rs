@@ -2,7 +2,6 @@
 //! the leader of its partition passes to [`EventProcessor`].
 
 pub(crate) mod entities;
-pub(crate) mod legacy;
 pub(crate) mod target;
 
 use crate::{
@@ -13,7 +12,6 @@ use crate::{
 use entities::{EventHandler, Placement};
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
-use stator_catalog::MESSAGES_FORMAT;
 use stator_cluster::Deadline;
 use stator_functions::Outcome;
 use stator_lambda_api::LambdaError;
@@ -123,40 +121,19 @@ impl Functions {
     }
 }
 
-/// Stores a new event or message, which is due at once.
+/// Stores a new event or message, which is due at once, in an entity of its function. Fails with `Refused` if the
+/// function of an event has been deleted.
 async fn store(
     functions: &Functions,
     queued: &QueuedEvent,
     origin: Option<&Origin>,
     deadline: Deadline,
 ) -> Result<(), LambdaError> {
-    if functions.tables.catalog().format() < MESSAGES_FORMAT {
-        return legacy::store(functions, queued, deadline).await;
-    }
     let mut message = entities::new_message(queued, Attempts::default(), 0);
     // The caller retries a message for a destination, but not an event.
     message.deduplication_id = queued.delivery.as_ref().map(|_| queued.event.request_id.clone().into());
     message.origin = origin.cloned();
     let placement = origin.map_or(Placement::PreferLocal, |origin| Placement::ByKey(&origin.sender));
-    append(functions, queued, (placement, message), WhenFull::Discard, deadline).await
-}
-
-/// The handling of a message for a destination whose entity is full.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum WhenFull {
-    Discard,
-    Fail,
-}
-
-/// Appends the message that encodes `queued` to an entity of its function. Fails with `Refused` if the function of an
-/// event has been deleted.
-async fn append(
-    functions: &Functions,
-    queued: &QueuedEvent,
-    (placement, message): (Placement<'_>, NewMessage),
-    when_full: WhenFull,
-    deadline: Deadline,
-) -> Result<(), LambdaError> {
     let entity = match queued.delivery {
         Some(_) => entities::of_destinations(queued.function_id),
         None => entities::of_events(&functions.messages, queued.function_id, placement),
@@ -171,9 +148,7 @@ async fn append(
     match outcome {
         Ok(_) => Ok(()),
         // Give up the message, because waiting for a dead destination would hold up the function's other events.
-        Err(MessagesError::Refused(refusal @ (Refusal::Full | Refusal::NoSuchEntity)))
-            if queued.delivery.is_some() && (when_full == WhenFull::Discard || refusal != Refusal::Full) =>
-        {
+        Err(MessagesError::Refused(refusal @ (Refusal::Full | Refusal::NoSuchEntity))) if queued.delivery.is_some() => {
             Destinations::report_loss(functions, queued, &format!("cannot store the result for a retry: {refusal}"));
             Ok(())
         }
@@ -187,8 +162,7 @@ async fn append(
 /// Processes queued events: calls their functions, and passes the outcomes to the destinations.
 struct EventProcessor<'a> {
     functions: &'a Functions,
-    /// `None` for the events in the [`legacy`] table.
-    targets: Option<&'a Targets>,
+    targets: &'a Targets,
 }
 
 /// Counts a running attempt in a gauge, even if the attempt is cancelled.

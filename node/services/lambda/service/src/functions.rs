@@ -6,7 +6,6 @@ use crate::{
     code::StoredCode,
     concurrency::Concurrency,
     destinations::FailingDestinations,
-    events::legacy,
     http_target::TargetCache,
     metrics::Metrics,
     provisioned::Membership,
@@ -193,7 +192,6 @@ impl Functions {
     pub fn start(self: &Arc<Functions>) -> Vec<Task> {
         let tasks = &self.environment.tasks;
         vec![
-            tasks.spawn("function events", Box::pin(legacy::run(self.clone()))),
             tasks.spawn("function code", Box::pin(self.clone().sweep_code())),
             tasks.spawn("provisioned concurrency", Box::pin(self.clone().run_provisioned_instances())),
             tasks.spawn("retired functions", Box::pin(self.clone().retire_outdated_instances())),

@@ -249,8 +249,6 @@ pub(crate) fn deployment(
     // Start new instances after a CA rotation. An instance keeps its credentials for life, and those derived from the
     // old CA soon stop working.
     let rotated_ms = TrustedAuthorities::of(catalog).rotated_ms().unwrap_or(0);
-    // Also start new instances after the upgrade to IAM, because older credentials do not name their role.
-    let has_iam = u8::from(catalog.format() >= stator_iam::FORMAT);
     let configuration = &version.configuration;
     // And after the role is created again, because older credentials are then refused.
     let role_ms = earliest_issue_ms(catalog, &configuration.role);
@@ -274,7 +272,7 @@ pub(crate) fn deployment(
         // Instances are reused only if this revision string matches. It includes the function id, because a name can be
         // reused, and the network access setting, because that is a tag and changing it does not change the version.
         revision: format!(
-            "{:x}-{:032x}-{}-{rotated_ms:x}-{has_iam}-{role_ms:x}",
+            "{:x}-{:032x}-{}-{rotated_ms:x}-{role_ms:x}",
             function.id.0,
             version.revision,
             u8::from(open_network)

@@ -5,7 +5,6 @@ mod events;
 mod http_target;
 mod kinesis;
 mod queues;
-mod upgrade;
 
 use crate::{FunctionRunner, Functions, FunctionsDeps, JobSettings, Settings, invoke::Event};
 use bytes::Bytes;
@@ -23,7 +22,6 @@ use stator_lambda_state::{
 };
 use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Target};
 use stator_objects::MemoryBuckets;
-use stator_testkit::TestClock;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
 use std::{
     collections::BTreeMap,
@@ -130,16 +128,16 @@ struct Cluster {
 impl Cluster {
     /// Starts nodes that have the function `f`.
     async fn start(count: u64) -> Cluster {
-        Cluster::start_with(count, stator_format::CLUSTER_FORMAT, Default::default()).await
+        Cluster::start_with(count, Default::default()).await
     }
 
-    async fn start_with(count: u64, format: u32, messages: stator_messaging::Settings) -> Cluster {
+    async fn start_with(count: u64, messages: stator_messaging::Settings) -> Cluster {
         stator_lambda_state::register();
         stator_kinesis_state::register();
         stator_sqs_state::register();
         let outside = Arc::new(Outside::default());
         let shared = outside.clone();
-        let nodes = TestNodes::start_with(count, TestClock::new(), format, move |jobs, registry| {
+        let nodes = TestNodes::start(count, move |jobs, registry| {
             let (node, buckets) = (jobs.node.clone(), Arc::new(MemoryBuckets::default()));
             let deps = FunctionsDeps {
                 environment: node.environment().clone(),

@@ -1,10 +1,7 @@
 //! Metadata of Lambda functions: configurations, versions, aliases and policies. The code itself is stored in a system
 //! table, keyed by its hash.
 
-use crate::{
-    FunctionLayer,
-    encoding::{EncodedConfiguration, EncodedUpdate},
-};
+use crate::FunctionLayer;
 use serde::{Deserialize, Serialize};
 use stator_catalog::Secret;
 use std::{collections::BTreeMap, sync::Arc};
@@ -54,7 +51,6 @@ pub struct LoggingConfig {
 
 /// The settings of a function version that UpdateFunctionConfiguration changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
 pub struct FunctionConfiguration {
     /// Lambda's `Runtime` identifier.
     pub runtime: String,
@@ -79,8 +75,10 @@ pub struct FunctionConfiguration {
     /// The target ARN of the `DeadLetterConfig`.
     pub dead_letter: Option<String>,
     /// The layers, in the order in which they are extracted.
+    #[serde(default)]
     pub layers: Vec<FunctionLayer>,
     /// Whether the function was created with an `Environment` without variables. `environment` is then `None`.
+    #[serde(default)]
     pub has_empty_environment: bool,
 }
 
@@ -251,7 +249,6 @@ pub struct FunctionSpec {
 
 /// An UpdateFunctionConfiguration request. Fields that are `None` stay unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "EncodedUpdate", into = "EncodedUpdate")]
 pub struct FunctionUpdate {
     /// The new `Runtime` identifier.
     pub runtime: Option<String>,

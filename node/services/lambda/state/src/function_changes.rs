@@ -23,8 +23,6 @@ struct FunctionEdit<'a> {
 pub(crate) struct ChangeContext {
     /// Whether the description of `$LATEST` has changed since the last version was published.
     pub has_new_description: bool,
-    /// Whether AddPermission checks the expected revision even if there is no policy yet.
-    pub checks_first_permission: bool,
     /// The total size of the layers' zip files, which counts toward the limit on code size.
     pub layer_bytes: u64,
 }
@@ -336,7 +334,7 @@ impl FunctionEdit<'_> {
         let mut policy = self.function.policies.get(&qualifier).cloned().unwrap_or_default();
         if !policy.statements.is_empty() {
             self.check_revision(policy.revision)?;
-        } else if self.context.checks_first_permission {
+        } else {
             self.check_revision(match self.function.resolve_qualifier(&qualifier) {
                 Some(ResolvedQualifier::Alias(alias)) => alias.revision,
                 Some(ResolvedQualifier::Version(_, version)) => version.revision,

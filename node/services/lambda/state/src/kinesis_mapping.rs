@@ -6,7 +6,7 @@
 use crate::{MAPPINGS_MAX, MAPPINGS_OF_STREAM_MAX, MappingSettings, ProcessingResult, check_tags};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, MappingId, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, MappingId, Outcome, Stamp,
     section::{Event, Section, Unused},
 };
 use stator_kinesis_state::{Stream, StreamId, StreamStatus, Streams};
@@ -230,9 +230,7 @@ impl Section for KinesisMappings {
         Ok(Outcome::of::<KinesisMappings>(mapping))
     }
 
-    fn format(_: &KinesisMappingChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         let Event::Cloned(at) = event else { return };

@@ -4,8 +4,7 @@
 //! <https://docs.aws.amazon.com/lambda/latest/dg/chapter-layers.html>
 
 use crate::{
-    CODE_STORAGE_BYTES_MAX, FunctionCode, FunctionRefusal, LAYERS_FORMAT, LambdaCatalog, UploadedCode,
-    function_changes::check_upload,
+    CODE_STORAGE_BYTES_MAX, FunctionCode, FunctionRefusal, LambdaCatalog, UploadedCode, function_changes::check_upload,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
@@ -220,9 +219,7 @@ impl Section for Layers {
         }
     }
 
-    fn format(_change: &LayerChange) -> u32 {
-        LAYERS_FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(Layers: LayerChange => Change);

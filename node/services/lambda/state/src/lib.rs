@@ -5,7 +5,6 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod encoding;
 mod function;
 mod function_changes;
 mod kinesis_mapping;
@@ -32,9 +31,6 @@ pub use sections::restore_function;
 pub use url::*;
 
 use stator_catalog::{Catalog, section};
-
-/// The first cluster format with layers, provisioned concurrency and `has_empty_environment`.
-pub const LAYERS_FORMAT: u32 = 7;
 
 /// Enables this process to decode Lambda's sections of the catalog.
 pub fn register() {

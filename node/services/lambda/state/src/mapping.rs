@@ -11,8 +11,6 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const MAPPINGS_OF_STREAM_MAX: usize = 100;
 /// Maximum number of event source mappings in a cluster.
 pub const MAPPINGS_MAX: usize = 10_000;
-/// The first cluster format in which a bucket can be the on-failure destination of a mapping or a function.
-pub const BUCKET_DESTINATIONS_FORMAT: u32 = 7;
 
 /// The `State` of an event source mapping in the Lambda API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,10 +53,9 @@ pub enum Destination {
     Function(String),
     /// The name of a table, which receives one item for each failed record.
     Table(String),
-    /// The name of a bucket, which receives one object for each failed batch. Needs [`BUCKET_DESTINATIONS_FORMAT`].
+    /// The name of a bucket, which receives one object for each failed batch.
     Bucket(String),
-    /// The ARN of a queue or topic, which receives one message for each failed batch. Needs
-    /// [`MESSAGES_FORMAT`](stator_catalog::MESSAGES_FORMAT).
+    /// The ARN of a queue or topic, which receives one message for each failed batch.
     QueueOrTopic(String),
 }
 

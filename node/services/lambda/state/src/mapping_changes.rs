@@ -34,10 +34,7 @@ impl Mappings {
                 let mut tags = mapping.tags.clone();
                 tags.extend(set);
                 tags.retain(|key, _| !remove.contains(key));
-                // Older releases created mappings with any number of tags, which must remain removable.
-                if tags.len() > mapping.tags.len() {
-                    check_tags(tags.len())?;
-                }
+                check_tags(tags.len())?;
                 // Keep the mapping's version, because partitions do not use the tags.
                 Arc::make_mut(mapping).tags = tags;
                 Ok(Outcome::of::<Mappings>(mapping.clone()))

@@ -5,7 +5,7 @@
 //! <https://docs.aws.amazon.com/lambda/latest/dg/provisioned-concurrency.html>
 
 use crate::{
-    CONCURRENCY_MAX, Function, FunctionId, FunctionRefusal, Functions, LAYERS_FORMAT, LambdaCatalog, ResolvedQualifier,
+    CONCURRENCY_MAX, Function, FunctionId, FunctionRefusal, Functions, LambdaCatalog, ResolvedQualifier,
     UNRESERVED_CONCURRENCY_MIN, function_changes::no_such_function,
 };
 use serde::{Deserialize, Serialize};
@@ -263,9 +263,7 @@ impl Section for ProvisionedConcurrency {
         Ok(Outcome::Done)
     }
 
-    fn format(_change: &ProvisionedChange) -> u32 {
-        LAYERS_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn needs_once(change: &ProvisionedChange) -> bool {
         // A node repeats its report whenever the catalog has another one, so a late duplicate is corrected.

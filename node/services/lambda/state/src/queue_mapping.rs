@@ -5,7 +5,7 @@
 use crate::{MAPPINGS_MAX, ProcessingResult, check_tags};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, MappingId, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, MappingId, Outcome, Stamp,
     section::{Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -181,9 +181,7 @@ impl Section for QueueMappings {
         Ok(Outcome::of::<QueueMappings>(mapping))
     }
 
-    fn format(_: &QueueMappingChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         let Event::Cloned(at) = event else { return };

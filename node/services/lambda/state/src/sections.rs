@@ -1,26 +1,18 @@
 //! Implements the traits through which the catalog stores and updates Lambda's functions and event source mappings.
 
 use crate::{
-    Destination, Function, FunctionChange, FunctionChangeKind, FunctionId, FunctionRefusal, FunctionUrls, Functions,
-    LAYERS_FORMAT, LambdaCatalog, Mapping, MappingChange, Mappings, ProvisionedConcurrency, UploadedCode,
+    Function, FunctionChange, FunctionChangeKind, FunctionId, FunctionRefusal, FunctionUrls, Functions, LambdaCatalog,
+    Mapping, MappingChange, Mappings, ProvisionedConcurrency, UploadedCode,
     function_changes::{ChangeContext, check_upload},
     resolve_layers,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, Stamp,
-    section::{Event, Section, Unused, number},
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    section::{Event, Section, Unused},
 };
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
-
-/// The first cluster format version in which PublishVersion creates a new function version even if only the function's
-/// description has changed.
-const DESCRIPTION_FORMAT: u32 = 5;
-/// The first cluster format in which AddPermission checks the `RevisionId` of a resource that has no policy yet.
-const FIRST_PERMISSION_FORMAT: u32 = 7;
-/// The first cluster format in which the tags of an event source mapping can be changed.
-const MAPPING_TAGS_FORMAT: u32 = 7;
 
 /// For each function, the description of `$LATEST` at the last PublishVersion call. It is stored only if the published
 /// version got a different description. The next PublishVersion call uses it to detect whether the description of
@@ -31,7 +23,7 @@ pub(crate) struct LatestDescriptions(pub BTreeMap<FunctionId, String>);
 stator_format::first_version!(1, LatestDescriptions => "catalog's function descriptions");
 
 impl Section for LatestDescriptions {
-    const NUMBER: u8 = number::DESCRIPTIONS;
+    const NUMBER: u8 = 109;
     type Change = Unused;
     type Outcome = Unused;
     type Refusal = Unused;
@@ -40,13 +32,13 @@ impl Section for LatestDescriptions {
         match change {}
     }
 
-    fn format(change: &Unused) -> u32 {
-        match *change {}
-    }
+    stator_catalog::section_vtable!();
 }
 
+stator_format::first_version!(1, Functions => "catalog's functions");
+
 impl Section for Functions {
-    const NUMBER: u8 = number::FUNCTIONS;
+    const NUMBER: u8 = 100;
     type Change = FunctionChange;
     type Outcome = Arc<Function>;
     type Refusal = FunctionRefusal;
@@ -59,18 +51,13 @@ impl Section for Functions {
             _ => None,
         };
         layers.map_or(Ok(()), |layers| resolve_layers(layers, catalog))?;
-        let before =
-            catalog.functions().get(&change.function).filter(|_| catalog.format() >= DESCRIPTION_FORMAT).cloned();
+        let before = catalog.functions().get(&change.function).cloned();
         let has_new_description = before.as_ref().is_some_and(|function| {
             let published =
                 catalog.section::<LatestDescriptions>().0.get(&function.id).or(last_version_description(function));
             published != Some(&function.latest.configuration.description)
         });
-        let context = ChangeContext {
-            has_new_description,
-            checks_first_permission: catalog.format() >= FIRST_PERMISSION_FORMAT,
-            layer_bytes: catalog.layers().code_bytes(),
-        };
+        let context = ChangeContext { has_new_description, layer_bytes: catalog.layers().code_bytes() };
         let mut last_id = *catalog.last_function_id();
         let outcome = match before.as_ref().filter(|_| !catalog.provisioned_concurrency().is_empty()) {
             None => catalog.section_mut::<Functions>().change(change, context, &mut last_id, at)?,
@@ -100,13 +87,7 @@ impl Section for Functions {
         Ok(outcome)
     }
 
-    fn format(change: &FunctionChange) -> u32 {
-        match &change.kind {
-            FunctionChangeKind::Create { spec, .. } if spec.configuration.is_extended() => LAYERS_FORMAT,
-            FunctionChangeKind::UpdateConfiguration(update) if update.layers.is_some() => LAYERS_FORMAT,
-            _ => 0,
-        }
-    }
+    stator_catalog::section_vtable!();
 }
 
 /// Adds a function from a backup under a new id. `uploaded_ms` is the time at which the first upload of its code
@@ -134,7 +115,7 @@ fn last_version_description(function: &Function) -> Option<&String> {
 stator_format::first_version!(1, Mappings => "catalog's event source mappings");
 
 impl Section for Mappings {
-    const NUMBER: u8 = number::MAPPINGS;
+    const NUMBER: u8 = 101;
     type Change = MappingChange;
     type Outcome = Arc<Mapping>;
     type Refusal = Unused;
@@ -147,17 +128,7 @@ impl Section for Mappings {
         catalog.section_mut::<Mappings>().change(change, table.as_deref(), at)
     }
 
-    fn format(change: &MappingChange) -> u32 {
-        match change {
-            MappingChange::ChangeTags { .. } => MAPPING_TAGS_FORMAT,
-            MappingChange::Create { settings, .. } | MappingChange::Update { settings, .. }
-                if matches!(settings.on_failure, Some(Destination::QueueOrTopic(_))) =>
-            {
-                MESSAGES_FORMAT
-            }
-            _ => 0,
-        }
-    }
+    stator_catalog::section_vtable!();
 
     fn streams_in_use(&self) -> Vec<TableId> {
         self.iter().map(|mapping| mapping.table).collect()

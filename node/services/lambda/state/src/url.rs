@@ -12,8 +12,6 @@ use stator_catalog::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format with function URLs.
-pub const URLS_FORMAT: u32 = stator_catalog::APIS_FORMAT;
 /// Maximum estimated size of all function URLs. It fits 8,192 without CORS settings.
 const URLS_BYTES_MAX: usize = 2 << 20;
 /// Estimated size of a URL without its CORS settings.
@@ -186,9 +184,7 @@ impl Section for FunctionUrls {
         Ok(Outcome::Done)
     }
 
-    fn format(_change: &UrlChange) -> u32 {
-        URLS_FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(FunctionUrls: UrlChange => Change);

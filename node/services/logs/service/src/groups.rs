@@ -12,10 +12,6 @@ use stator_logs_api::{
     operation::{changed_tags, check_new_group},
 };
 
-/// The cluster format that tags and deletion protection need. An older node would drop them when it changes a group's
-/// retention, and would delete a protected group.
-const TAGS_FORMAT: u32 = 7;
-
 impl Logs {
     pub(crate) async fn create_group(&self, input: CreateLogGroupRequest, deadline: Deadline) -> Result<(), LogsError> {
         check_new_group(&input)?;
@@ -32,7 +28,6 @@ impl Logs {
             retention_days: None,
             is_protected: input.deletion_protection_enabled.unwrap_or_default(),
         };
-        self.check_format(&group, &tags)?;
         self.store.add_group(&group, &tags, deadline).await?.then_some(()).ok_or_else(LogsError::group_exists)
     }
 
@@ -100,20 +95,9 @@ impl Logs {
     ) -> Result<(), LogsError> {
         loop {
             let updated = update(self.store.stored_group(name, deadline).await?.ok_or_else(LogsError::no_such_group)?)?;
-            self.check_format(&updated.group, &updated.tags)?;
             if self.store.change_group(&updated, deadline).await? {
                 return Ok(());
             }
         }
-    }
-
-    fn check_format(&self, group: &Group, tags: &Tags) -> Result<(), LogsError> {
-        if (group.is_protected || !tags.is_empty()) && self.tables.catalog().format() < TAGS_FORMAT {
-            return Err(LogsError::invalid(
-                "Some nodes run an older release that does not support tags or deletion protection for log groups: \
-                 upgrade them first",
-            ));
-        }
-        Ok(())
     }
 }

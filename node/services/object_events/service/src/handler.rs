@@ -182,8 +182,9 @@ impl From<PollError> for ErrorResponse {
         let text = error.to_string();
         match error {
             PollError::Listing(ListingError::Store(ObjectError::NoSuchBucket(_))) => no_such_bucket(&text),
-            PollError::Listing(ListingError::Store(ObjectError::Denied(_)) | ListingError::TooLarge(_))
-            | PollError::Messages(MessagesError::Unsupported) => invalid_argument(text),
+            PollError::Listing(ListingError::Store(ObjectError::Denied(_)) | ListingError::TooLarge(_)) => {
+                invalid_argument(text)
+            }
             PollError::Messages(
                 MessagesError::Throttled(_) | MessagesError::Refused(Refusal::Full | Refusal::QuotaExceeded),
             ) => Error::Throttled(text).into(),

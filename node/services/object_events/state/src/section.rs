@@ -3,7 +3,7 @@
 use crate::Configuration;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
     section::{self, Event, Section, Unused},
 };
 use stator_messages::EntityId;
@@ -180,9 +180,7 @@ impl Section for NotifyingBuckets {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &BucketChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         if let Event::Cloned(_) = event {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use stator_aws::arn::Owner;
 use stator_catalog::{
-    Catalog, MESSAGES_FORMAT, Outcome, Stamp,
+    Catalog, Outcome, Stamp,
     section::{Event, Section},
     testing,
 };
@@ -147,7 +147,6 @@ fn record_has_the_encoded_key_and_the_sequencer_of_its_store_or_its_message() {
 #[test]
 fn bucket_gets_a_new_entity_when_polling_starts_or_stops_and_a_clone_turns_it_off() {
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
     let mut random = 0;
     let mut change = |catalog: &mut Catalog, update| {
         random += 1;
@@ -170,7 +169,6 @@ fn bucket_gets_a_new_entity_when_polling_starts_or_stops_and_a_clone_turns_it_of
 #[test]
 fn conditional_change_is_refused_if_the_rules_have_changed() {
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
     let rules = Arc::new(Configuration { rules: Vec::new(), sends_to_eventbridge: true });
     for (expected, new, outcome) in [
         (Arc::default(), rules.clone(), Ok(Outcome::Done)),

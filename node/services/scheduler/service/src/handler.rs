@@ -169,7 +169,7 @@ impl From<StoreError> for ErrorResponse {
             StoreError::Group(refusal) => return refused(refusal.into()),
             StoreError::Exists(_) | StoreError::Messages(MessagesError::Refused(Refusal::Conflict)) => errors::CONFLICT,
             StoreError::NotFound(_) => errors::RESOURCE_NOT_FOUND,
-            StoreError::Invalid(_) | StoreError::Messages(MessagesError::Unsupported) => errors::VALIDATION,
+            StoreError::Invalid(_) => errors::VALIDATION,
             StoreError::Messages(MessagesError::Refused(Refusal::Full | Refusal::QuotaExceeded)) => {
                 errors::SERVICE_QUOTA_EXCEEDED
             }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
     section::{Section, Unused},
 };
 use std::{
@@ -177,9 +177,7 @@ impl Section for Groups {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &GroupChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(Groups: GroupChange => Change);

@@ -6,7 +6,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, ResourcePolicy, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
     section::{Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -121,9 +121,7 @@ impl Section for Topics {
         Ok(Outcome::Done)
     }
 
-    fn format(_: &TopicChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         let change: fn(&mut Topic) = match event {

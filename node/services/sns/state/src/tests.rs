@@ -1,7 +1,7 @@
 use crate::*;
 use proptest::prelude::*;
 use stator_catalog::{
-    Catalog, MESSAGES_FORMAT, Outcome, Secret, Stamp,
+    Catalog, Outcome, Secret, Stamp,
     section::{Event, Section},
     testing,
 };
@@ -10,7 +10,6 @@ const TOPIC: Id = Id(1);
 
 fn with_topic() -> Catalog {
     let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
     testing::done(&mut catalog, TopicChange::Create(Box::new(Topic::new(TOPIC, "t"))).into());
     catalog
 }

@@ -10,7 +10,7 @@ pub use queue::*;
 
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, MESSAGES_FORMAT, Outcome, ResourcePolicy, Stamp,
+    Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
     section::{self, Section, Unused},
 };
 use stator_messages::{DeadLetter, EntityId, Settings};
@@ -163,9 +163,7 @@ impl Section for Queues {
         })
     }
 
-    fn format(_: &QueueChange) -> u32 {
-        MESSAGES_FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 fn create(mut queue: Queue, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, QueueRefusal> {

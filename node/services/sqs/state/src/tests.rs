@@ -2,9 +2,7 @@ use super::*;
 use stator_catalog::testing::{self, check_change, done, refused};
 
 fn catalog() -> Catalog {
-    let mut catalog = testing::cluster(1);
-    testing::set_format(&mut catalog, MESSAGES_FORMAT);
-    catalog
+    testing::cluster(1)
 }
 
 fn create(queue: Queue) -> Change {
@@ -100,8 +98,8 @@ fn encodings_are_stable() {
     let entity = [1, 128, 128, 128, 128, 128, 128, 128, 128, 3, 1];
     let bytes = [&[1, b'a'][..], &entity, &[1, 2, 2, 30, 0, 128, 140, 21, 0, 128, 128, 64], &[0; 9]].concat();
     assert_eq!(stator_format::encode(&Queues::from(vec![Arc::new(queue.clone())]), 0), [&[1, 1], &*bytes].concat());
-    let change = [&[43, 130, bytes.len() as u8 + 1, 0], &*bytes].concat();
-    check_change(create(queue), &change, (true, MESSAGES_FORMAT));
+    let change = [&[37, 130, bytes.len() as u8 + 1, 0], &*bytes].concat();
+    check_change(create(queue), &change, true);
     let dead_letter = Some(DeadLetterInfo { source: "a".to_owned(), receives: 3 });
     assert_eq!(
         Route { destination: "d".to_owned(), dead_letter, entity: None }.encode(),

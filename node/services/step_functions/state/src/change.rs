@@ -4,7 +4,7 @@ use crate::{
     Activity, Configuration, DefinitionText, Logging, Machine, Revision, SECTION_BYTES_MAX, TAGS_MAX, Tags, Workflows,
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, WORKFLOWS_FORMAT, section::Section};
+use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, section::Section};
 use std::sync::Arc;
 
 /// The name of a resource that has tags.
@@ -232,9 +232,7 @@ impl Section for Workflows {
         })
     }
 
-    fn format(_: &WorkflowChange) -> u32 {
-        WORKFLOWS_FORMAT
-    }
+    stator_catalog::section_vtable!();
 }
 
 stator_catalog::section_from!(Workflows: WorkflowChange => Change);

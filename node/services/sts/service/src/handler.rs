@@ -59,13 +59,6 @@ impl Handler for Sts {
         let body = &call.admitted()?.body.bytes;
         let operation = request.operation.clone()?;
         let parameters = Parameters::parse(call.head.uri.query().unwrap_or_default(), body)?;
-        if operation != Operation::GetCallerIdentity && call.gateway.tables.catalog().format() < stator_iam::FORMAT {
-            let name = operation.name();
-            return Err(Error::validation(format!(
-                "Some nodes run an older release that does not support {name}. Upgrade all nodes first."
-            ))
-            .into());
-        }
         let envelope = operation.envelope(call.id.as_str());
         let body = match operation {
             Operation::AssumeRole => {

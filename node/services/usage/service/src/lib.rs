@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use prost::Message;
 use records::Records;
-use stator_catalog::{Catalog, MESSAGES_FORMAT, SystemTable};
+use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Handler, Network, Service};
 use stator_item::NodeId;
@@ -153,15 +153,12 @@ impl Usage {
         }
     }
 
-    /// Stores the records that have changed. They stay in memory while the cluster's format lacks the system table.
+    /// Stores the records that have changed.
     async fn write(&self, timeout: Duration) -> Result<(), String> {
         let deadline = self.node.deadline(timeout);
         let lock = self.node.environment().timeout(timeout, self.writing.lock()).await;
         let _writing = lock.ok_or("an earlier write has not finished")?;
         self.sample();
-        if self.node.catalog().format() < MESSAGES_FORMAT {
-            return Ok(());
-        }
         let pending = self.records.lock().pending();
         for (record, version) in pending {
             store::put(&self.node, &record, deadline).await?;

@@ -5,7 +5,7 @@
 
 use crate::periods::expiry_ms;
 use prost::Message;
-use stator_catalog::{MESSAGES_FORMAT, SystemTable};
+use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline, Node};
 use stator_expression::RangeCondition;
 use stator_item::{Item, Number, TableId, Value};
@@ -14,7 +14,7 @@ use stator_system_tables::SystemItems;
 use std::{ops::Range, sync::Arc};
 use tonic::Status;
 
-pub(crate) const TABLE: SystemTable = SystemTable::declare("stator:usage", true, true, MESSAGES_FORMAT);
+pub(crate) const TABLE: SystemTable = SystemTable::declare("stator:usage", true, true);
 const RECORD: &str = "record";
 const PAGE_ITEMS_MAX: u64 = 1_000;
 

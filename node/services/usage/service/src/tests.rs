@@ -6,12 +6,12 @@ use crate::{
     store,
 };
 use prometheus_client::registry::Registry;
-use stator_catalog::{BillingSpec, Catalog, Change, MESSAGES_FORMAT, SystemTable, TableSpec, TableStatus};
+use stator_catalog::{BillingSpec, Catalog, Change, SystemTable, TableSpec, TableStatus};
 use stator_cluster::Consistency;
 use stator_commands::items::{Delete, WriteOptions};
 use stator_item::{Key, KeyPart, NodeId, Token};
 use stator_proto::usage::{GetUsageRequest, Period, Prices};
-use stator_testkit::{TestClock, simulate};
+use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ struct Cluster {
 
 impl Cluster {
     /// Starts three nodes, and creates the table `orders`.
-    async fn start(format: u32) -> Cluster {
-        let nodes = TestNodes::start_with(3, TestClock::new(), format, |_, _| ()).await;
+    async fn start() -> Cluster {
+        let nodes = TestNodes::start(3, |_, _| ()).await;
         let mut cluster = Cluster { nodes, usage: BTreeMap::new() };
         (1..=3).for_each(|id| cluster.start_usage(id));
         let table = Box::new(TableSpec::plain("orders", "id", BillingSpec::OnDemand { throughput: None }));
@@ -94,7 +94,7 @@ fn rows<const N: usize>(rows: [(&str, u64); N]) -> Vec<(String, u64)> {
 #[test]
 fn requests_are_counted_once_while_pending_and_stored_and_after_a_crash() {
     simulate(1, async {
-        let mut cluster = Cluster::start(MESSAGES_FORMAT).await;
+        let mut cluster = Cluster::start().await;
         cluster.write(20).await;
         cluster.usage[&3].record_invocation("resize", false, 128);
         assert_eq!(cluster.totals().await, rows([("orders", 20), ("resize", 1)]));
@@ -119,7 +119,7 @@ fn requests_are_counted_once_while_pending_and_stored_and_after_a_crash() {
 #[test]
 fn idle_cluster_writes_nothing() {
     simulate(2, async {
-        let cluster = Cluster::start(MESSAGES_FORMAT).await;
+        let cluster = Cluster::start().await;
         tokio::time::sleep(2 * INTERVAL).await;
         assert!(cluster.totals().await.is_empty() && !cluster.has_usage_table());
         cluster.write(8).await;
@@ -135,7 +135,7 @@ fn idle_cluster_writes_nothing() {
 #[test]
 fn deleted_table_keeps_its_usage() {
     simulate(3, async {
-        let cluster = Cluster::start(MESSAGES_FORMAT).await;
+        let cluster = Cluster::start().await;
         cluster.write(8).await;
         cluster.change(Change::DeleteTable { name: "orders".to_owned() }).await;
         wait_until("the deletion", async || cluster.nodes.node(1).catalog().table("orders").is_none()).await;
@@ -145,19 +145,9 @@ fn deleted_table_keeps_its_usage() {
 }
 
 #[test]
-fn cluster_with_an_older_format_reports_from_memory() {
-    simulate(4, async {
-        let cluster = Cluster::start(MESSAGES_FORMAT - 1).await;
-        cluster.write(8).await;
-        tokio::time::sleep(2 * INTERVAL).await;
-        assert_eq!((cluster.totals().await, cluster.has_usage_table()), (rows([("orders", 8)]), false));
-    });
-}
-
-#[test]
 fn report_selects_stored_hours_and_days_which_have_a_time_to_live() {
     simulate(5, async {
-        let cluster = Cluster::start(MESSAGES_FORMAT).await;
+        let cluster = Cluster::start().await;
         let (node, usage) = (cluster.nodes.node(1), &cluster.usage[&1]);
         let today_ms = node.environment().clock.wall_ms() / DAY_MS * DAY_MS;
         let (resource, hours_ago) = ((Default::default(), "t".to_owned()), |hours: u64| today_ms - hours * HOUR_MS);

@@ -1,7 +1,6 @@
-//! Scenarios with two regions of one node each. Each scenario needs a non-default cluster format version or
-//! anti-entropy interval.
+//! Scenarios with two regions of one node each, which need a non-default anti-entropy interval.
 
-use super::{FIRST, INITIAL_ITEMS, NAMES, Regions, SYNC_TIME};
+use super::{FIRST, NAMES, Regions, SYNC_TIME};
 use crate::{
     client::{POLL_INTERVAL, POLLS_MAX},
     cluster::Cluster,
@@ -9,13 +8,11 @@ use crate::{
     network::{NetworkConditions, SimulatedNetwork},
     regions::{anti_entropy::passes, region_site},
     run::runtime,
-    scenarios::{ScenarioResult, api_client::number, consumers::with_partitions},
+    scenarios::{ScenarioResult, consumers::with_partitions},
     world::World,
 };
-use serde_json::Value as Json;
 use stator_assembly::AllSettings;
-use stator_catalog::anti_entropy::{ANTI_ENTROPY_FORMAT, Pass};
-use stator_format::CLUSTER_FORMAT;
+use stator_catalog::anti_entropy::Pass;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -34,7 +31,6 @@ async fn set_up(regions: &Regions) -> Result<(), String> {
 
 fn run_two_regions(
     seed: u64,
-    format: u32,
     settings: &AllSettings,
     scenario: impl AsyncFnOnce(&Regions) -> Result<(), String>,
 ) -> ScenarioResult {
@@ -46,7 +42,6 @@ fn run_two_regions(
             let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
             let cluster =
                 Cluster::at_site(region_site(region, &links), world, network, settings.clone(), Duration::from_secs(5));
-            cluster.set_format(format);
             clusters.push(cluster);
         }
         let regions = Regions { clusters, links };
@@ -95,7 +90,7 @@ pub(crate) fn startup_pass(seed: u64) -> ScenarioResult {
     let mut settings = with_partitions(1);
     settings.global_tables.anti_entropy.interval = Duration::from_secs(3_600);
     settings.global_tables.anti_entropy.pass_at_startup = true;
-    run_two_regions(seed, CLUSTER_FORMAT, &settings, async |regions| {
+    run_two_regions(seed, &settings, async |regions| {
         let cluster = &regions.clusters[0];
         let before = await_pass(cluster, 1).await?.number;
         sleep(SYNC_TIME).await;
@@ -106,37 +101,5 @@ pub(crate) fn startup_pass(seed: u64) -> ScenarioResult {
         cluster.start(FIRST).await?;
         let pass = await_pass(cluster, before + 1).await?;
         check_metrics(cluster, &pass)
-    })
-}
-
-pub(crate) fn tombstones_in_old_format(seed: u64) -> ScenarioResult {
-    let mut settings = with_partitions(1);
-    settings.global_tables.tombstones_poll_interval = Duration::from_secs(1);
-    run_two_regions(seed, ANTI_ENTROPY_FORMAT - 1, &settings, async |regions| {
-        regions.cut(0, 1);
-        regions.put(1, "before-1", number(1)).await?;
-        // Wait longer than the skew between the regions' clocks, so that the delete wins.
-        sleep(SYNC_TIME).await;
-        regions.delete(0, "before-1").await?;
-        sleep(SYNC_TIME).await;
-        if regions.rows(0)? != INITIAL_ITEMS {
-            return Err("a tombstone was dropped before the other region had it".to_owned());
-        }
-        regions.links.heal_all();
-        // Write again, to advance each region's replication watermark (the time up to which it has sent all writes). A
-        // region must not drop the tombstone before these writes are delivered.
-        for value in 0..POLLS_MAX {
-            regions.put(0, "before-0", number(value)).await?;
-            regions.put(1, "before-2", number(value)).await?;
-            if [regions.rows(0)?, regions.rows(1)?] == [INITIAL_ITEMS - 1; 2] {
-                return regions.await_value(0..2, "before-1", Json::Null).await;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Err(format!(
-            "the tombstone was not dropped: of {INITIAL_ITEMS} rows, {} and {} are left",
-            regions.rows(0)?,
-            regions.rows(1)?
-        ))
     })
 }

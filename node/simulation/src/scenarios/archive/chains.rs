@@ -2,7 +2,7 @@
 //! the next.
 
 use super::fixture::{
-    ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_fixture, with_fixture_in_format,
+    ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_custom_fixture, with_fixture,
 };
 use crate::{
     archive::FELL_BEHIND,
@@ -16,10 +16,7 @@ use serde_json::json;
 use stator_archive::Folder;
 use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
-use stator_catalog::{
-    SCALE_OUT_FORMAT,
-    archive::{ArchiveChange, BackupState, ChainChange, ChainState, DAY_MS},
-};
+use stator_catalog::archive::{ArchiveChange, BackupState, ChainChange, ChainState, DAY_MS};
 use stator_dynamodb_api::Operation as Api;
 use stator_workloads::{
     Answer,
@@ -107,10 +104,11 @@ pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
     /// The maximum number of restores that run concurrently. The scenario starts this many, so that one more has to
     /// wait.
     const OTHERS: usize = 4;
-    // Only restores through the Raft log wait in that queue, so two of three seeds use the format before builds.
-    let format = SCALE_OUT_FORMAT - u32::from(!seed.is_multiple_of(3));
+    // Only restores through the Raft log wait in that queue, so two of three seeds use them.
+    let mut all = AllSettings::default();
+    all.cluster.loads_through_log = !seed.is_multiple_of(3);
     let settings = Settings { chain_segments_max: 12, ..small_settings() };
-    with_fixture_in_format(seed, (AllSettings::default(), format), settings, async |fixture| {
+    with_custom_fixture(seed, all, settings, async |fixture| {
         fixture.enable_pitr().await?;
         // Stall the uploads of backup chain manifests, so that both the restores and the next chain have to wait.
         fixture.stores.inject_faults(|call| call.key.ends_with("/chain.json").then_some(StoreFault::Stalled));

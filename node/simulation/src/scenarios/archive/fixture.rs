@@ -16,7 +16,6 @@ use serde_json::Value as Json;
 use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
 use stator_catalog::{Catalog, archive::Chain};
-use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
 use stator_workloads::{
     Answer, Consistency, Failure, Item, Operation, Outcome, PageSource,
@@ -81,21 +80,8 @@ pub fn with_custom_fixture(
     settings: Settings,
     scenario: impl AsyncFnOnce(&mut ArchiveFixture<'_>) -> StepResult,
 ) -> ScenarioResult {
-    with_fixture_in_format(seed, (all, CLUSTER_FORMAT), settings, scenario)
-}
-
-/// Like [`with_custom_fixture`], in a cluster of the given format.
-pub fn with_fixture_in_format(
-    seed: u64,
-    (all, format): (AllSettings, u32),
-    settings: Settings,
-    scenario: impl AsyncFnOnce(&mut ArchiveFixture<'_>) -> StepResult,
-) -> ScenarioResult {
     let setup = ArchiveSetup { settings, is_encrypted: seed.is_multiple_of(2) };
-    let prepare = |cluster: &Cluster| {
-        *cluster.stores.setup.lock() = setup;
-        cluster.set_format(format);
-    };
+    let prepare = |cluster: &Cluster| *cluster.stores.setup.lock() = setup;
     run_prepared_scenario(&TABLE_NODES, seed, all, prepare, async |ctx| {
         let stores = ctx.cluster.stores.clone();
         let mut fixture = ArchiveFixture { ctx, stores, items: Items::new(), avoided: None, write_count: 0 };

@@ -1,6 +1,6 @@
 //! Scenarios that restore a table into partitions whose boundaries lie within the files of its backup.
 
-use super::fixture::{ArchiveFixture, KEYS, StepResult, ensure, small_settings, with_fixture_in_format};
+use super::fixture::{ArchiveFixture, KEYS, StepResult, ensure, small_settings, with_custom_fixture, with_fixture};
 use crate::scenarios::{
     ScenarioResult,
     api_client::{attributes, create_test_table, keys, number, request_ok},
@@ -9,10 +9,7 @@ use crate::scenarios::{
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
-use stator_catalog::{
-    SCALE_OUT_FORMAT,
-    archive::{RestoreSource, restored_spec},
-};
+use stator_catalog::archive::{RestoreSource, restored_spec};
 use stator_commands::archive::DescribeArchive;
 use stator_dynamodb_api::Operation as Api;
 use stator_item::{KeyPart, Token};
@@ -64,7 +61,7 @@ async fn restore(fixture: &ArchiveFixture<'_>) -> StepResult {
 }
 
 pub(crate) fn repartitioned_build(seed: u64) -> ScenarioResult {
-    with_fixture_in_format(seed, (AllSettings::default(), SCALE_OUT_FORMAT), settings(), async |fixture| {
+    with_fixture(seed, settings(), async |fixture| {
         back_up(fixture).await?;
         restore(fixture).await
     })
@@ -74,7 +71,8 @@ pub(crate) fn overloaded_restore(seed: u64) -> ScenarioResult {
     // A restore through the Raft log sends several batches at once, of which this queue accepts only one.
     let mut all = AllSettings::default();
     all.replica.mailbox_commands_max = 1;
-    with_fixture_in_format(seed, (all, SCALE_OUT_FORMAT - 1), settings(), async |fixture| {
+    all.cluster.loads_through_log = true;
+    with_custom_fixture(seed, all, settings(), async |fixture| {
         back_up(fixture).await?;
         restore(fixture).await
     })

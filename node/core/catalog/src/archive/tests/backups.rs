@@ -45,11 +45,11 @@ fn backup_is_changed_only_if_its_current_state_allows_the_change() {
         let with = |state| Some(Backup { state, ..backup.clone() });
         for (change, valid_states, expected) in [
             (
-                BackupChange::Barrier(point_in_time),
+                BackupChange::BarrierOn(backup.chain, point_in_time),
                 0..1,
                 Some(Backup { point_in_time: Some(point_in_time), ..backup.clone() }),
             ),
-            (BackupChange::Stored, 0..1, with(Available)),
+            (BackupChange::StoredOn(backup.chain), 0..0, None),
             (BackupChange::Delete, 0..3, with(Deleted)),
             (BackupChange::Expire { now_ms: 99 }, 0..0, None),
             (BackupChange::Expire { now_ms: 100 }, 0..3, with(Deleted)),
@@ -66,6 +66,9 @@ fn backup_is_changed_only_if_its_current_state_allows_the_change() {
             }
             assert_eq!(fixture.step(change.clone()), ignored, "{change:?} in state {:?}", backup.state);
         }
+        let stored = if state_index == 0 { Outcome::Done } else { Outcome::Unchanged };
+        assert_eq!(fixture.store(backup.id), Ok(stored));
+        assert_eq!(fixture.catalog.archive.backups[&backup.id].state == Available, state_index < 2);
     }
 }
 
@@ -79,7 +82,7 @@ fn create_backup_assigns_a_unique_id_and_keeps_the_first_point_in_time_reported(
     assert!(id == JobId { created_ms: fixture.now_ms, number: 7 } && twin > id);
     let points_in_time = [1, 2].map(|at_ms| PointInTime { at_ms, ..PointInTime::default() });
     for point_in_time in points_in_time {
-        fixture.step(ArchiveChange::Backup(id, BackupChange::Barrier(point_in_time))).unwrap();
+        fixture.barrier(id, point_in_time).unwrap();
     }
     let (name, chain, point_in_time) = ("daily".into(), fixture.catalog.archive.last_chain, Some(points_in_time[0]));
     let expected = Backup { id, name, kind: User, table, chain, state: Creating, point_in_time, expires_ms: None };
@@ -190,7 +193,7 @@ fn after_a_schedule_change_the_next_backup_is_due_one_interval_after_the_last() 
     );
     let backup = &fixture.catalog.archive.backups[&id];
     assert_eq!((backup.kind, backup.expires_ms, id.number), (Scheduled, Some(last_ms + 1_500), 1));
-    fixture.step(ArchiveChange::Backup(id, BackupChange::Stored)).unwrap();
+    fixture.store(id).unwrap();
     fixture.now_ms += 10;
     assert_eq!(fixture.schedule(Some((2_000, 3_000))), Outcome::Done);
     assert_eq!(

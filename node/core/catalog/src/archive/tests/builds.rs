@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    MembershipProposal, PartitionDescription, Recover, Role, SCALE_OUT_FORMAT,
+    MembershipProposal, PartitionDescription, Recover, Role,
     loading::{Build, BuildChange, NewTable, builds, is_building, is_loading},
     recovery::Survivor,
     step::tests::samples::plain_index,
@@ -10,9 +10,8 @@ use crate::{
 use stator_item::{NodeId, PartitionId};
 
 /// Starts a restore into six partitions, in a cluster of `nodes` nodes of which `avoid` do not respond.
-fn restoring(nodes: u64, format: u32, avoid: &[u64]) -> Fixture {
+fn restoring(nodes: u64, avoid: &[u64]) -> Fixture {
     let mut fixture = Fixture { catalog: cluster(nodes), table: TableId(0), now_ms: DAY_MS };
-    fixture.catalog.format = format;
     let mut start = Change::from(restores::start_change(restores::manifest(), "copy", 0));
     let avoid = avoid.iter().copied().map(NodeId).collect();
     *start.new_table().unwrap() = NewTable { partitions: Some(6), avoid, ..spec("copy").into() };
@@ -27,7 +26,6 @@ impl Fixture {
 
     fn build(&mut self, change: BuildChange) -> bool {
         let change = Change::from(ArchiveChange::Restore(RestoreChange::Build { table: self.table, change }));
-        assert_eq!(change.format(), SCALE_OUT_FORMAT);
         self.step(change) == Ok(Outcome::Done)
     }
 
@@ -53,7 +51,7 @@ impl Fixture {
 #[test]
 fn restore_spreads_single_voters_over_the_responsive_nodes() {
     for (nodes, avoid, expected) in [(1, &[][..], [1; 6]), (2, &[2][..], [1; 6]), (4, &[2][..], [1, 1, 3, 3, 4, 4])] {
-        let fixture = restoring(nodes, SCALE_OUT_FORMAT, avoid);
+        let fixture = restoring(nodes, avoid);
         let partitions = fixture.partitions();
         assert!(partitions.iter().all(|partition| is_building(&fixture.catalog, partition.id)));
         let mut builders: Vec<_> = partitions.iter().flat_map(|one| &one.members).map(|one| one.node.0).collect();
@@ -63,16 +61,15 @@ fn restore_spreads_single_voters_over_the_responsive_nodes() {
 }
 
 #[test]
-fn restore_has_no_builds_in_an_older_format_or_with_fewer_than_three_responsive_nodes() {
-    for fixture in [restoring(3, SCALE_OUT_FORMAT - 1, &[]), restoring(3, SCALE_OUT_FORMAT, &[2])] {
-        assert_eq!(builds(&fixture.catalog, fixture.table), None);
-        assert!(fixture.partitions().iter().all(|partition| partition.members.len() == 3));
-    }
+fn restore_has_no_builds_with_fewer_than_three_responsive_nodes() {
+    let fixture = restoring(3, &[2]);
+    assert_eq!(builds(&fixture.catalog, fixture.table), None);
+    assert!(fixture.partitions().iter().all(|partition| partition.members.len() == 3));
 }
 
 #[test]
 fn restore_finishes_only_after_every_partition_was_built_and_then_replicated() {
-    let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+    let mut fixture = restoring(3, &[]);
     for partition in fixture.partitions() {
         assert!(fixture.report(partition.id, 2, false) && !fixture.report(partition.id, 1, false));
         assert_eq!(fixture.replicate(&partition), Err(CatalogRefusal::BadPlan(partition.id)));
@@ -87,7 +84,7 @@ fn restore_finishes_only_after_every_partition_was_built_and_then_replicated() {
 
 #[test]
 fn replaced_partition_is_built_again_under_a_new_id_and_ignores_its_former_builder() {
-    let mut fixture = restoring(4, SCALE_OUT_FORMAT, &[]);
+    let mut fixture = restoring(4, &[]);
     let former = fixture.partitions().remove(0);
     let replace = BuildChange::Replace { partition: former.id, avoid: vec![former.members[0].node] };
     assert!(fixture.report(former.id, 3, true) && fixture.build(replace.clone()));
@@ -100,7 +97,7 @@ fn replaced_partition_is_built_again_under_a_new_id_and_ignores_its_former_build
 #[test]
 fn restore_keeps_only_finished_partitions_when_a_dead_node_or_a_recovery_ends_its_builds() {
     for is_recovery in [false, true] {
-        let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+        let mut fixture = restoring(3, &[]);
         let before = fixture.partitions();
         assert!(fixture.report(before[0].id, 3, true) && fixture.report(before[1].id, 3, true));
         fixture.replicate(&before[0]).unwrap();
@@ -121,7 +118,7 @@ fn restore_keeps_only_finished_partitions_when_a_dead_node_or_a_recovery_ends_it
 
 #[test]
 fn failed_restore_has_no_builds_and_no_partition_with_a_single_voter() {
-    let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+    let mut fixture = restoring(3, &[]);
     fixture.step(ArchiveChange::Restore(RestoreChange::Fail { table: fixture.table, reason: "gone".into() })).unwrap();
     assert_eq!(fixture.partitions().iter().map(|partition| partition.members.len()).collect::<Vec<_>>(), [3; 6]);
     assert_eq!(builds(&fixture.catalog, fixture.table), None);
@@ -130,7 +127,7 @@ fn failed_restore_has_no_builds_and_no_partition_with_a_single_voter() {
 #[test]
 fn recovery_fails_only_the_restore_whose_table_or_index_has_a_recovered_partition() {
     for (is_index, has_survivor) in [(false, false), (false, true), (true, false), (true, true)] {
-        let mut fixture = restoring(3, SCALE_OUT_FORMAT, &[]);
+        let mut fixture = restoring(3, &[]);
         let mut start = Change::from(restores::start_change(restores::manifest(), "indexed", 0));
         start.new_table().unwrap().spec.global_indexes.push(plain_index("by", None));
         let Ok(Outcome::Table(table)) = fixture.step(start) else { panic!("the restore should start") };

@@ -143,7 +143,7 @@ fn backup_cannot_be_deleted_while_a_table_is_being_restored_from_it() {
     let mut fixture = Fixture::new();
     let backups = [0; 3].map(|_| fixture.backup(daily()));
     for backup in backups {
-        fixture.step(ArchiveChange::Backup(backup, BackupChange::Stored)).unwrap();
+        fixture.store(backup).unwrap();
     }
     start_restore(&mut fixture, RestoreSource::Backup(backups[0]), "first");
     start_restore(&mut fixture, RestoreSource::Backup(backups[1]), "second");

@@ -1,17 +1,10 @@
-//! Tests of the archive's protection against wrong clocks, and of the other archive rules added in cluster formats 5
-//! and 6.
+//! Tests of the archive's protection against wrong clocks and against the loss of backups.
 
 use super::*;
 use crate::{ResourcePolicyChange, loading::NewTable};
 use stator_item::NodeId;
 
 const HOUR_MS: u64 = DAY_MS / 24;
-
-fn upgraded() -> Fixture {
-    let mut fixture = Fixture::new();
-    fixture.catalog.format = SAFEGUARDS_FORMAT;
-    fixture
-}
 
 impl Fixture {
     fn clock(&mut self, change: ClockChange) -> bool {
@@ -37,9 +30,8 @@ impl Fixture {
 
     fn stored_backup(&mut self, change: ArchiveChange, at_ms: u64) -> JobId {
         let id = self.backup(change);
-        self.step(ArchiveChange::Backup(id, BackupChange::Barrier(PointInTime { at_ms, ..PointInTime::default() })))
-            .unwrap();
-        self.step(ArchiveChange::Backup(id, BackupChange::Stored)).unwrap();
+        self.barrier(id, PointInTime { at_ms, ..PointInTime::default() }).unwrap();
+        self.store(id).unwrap();
         id
     }
 
@@ -47,8 +39,8 @@ impl Fixture {
     fn delete_table(&mut self) -> JobId {
         self.step(Change::DeleteTable { name: "music".into() }).unwrap();
         let id = JobId { created_ms: self.now_ms, number: 0 };
-        self.step(ArchiveChange::Backup(id, BackupChange::Barrier(PointInTime::default()))).unwrap();
-        self.step(ArchiveChange::Backup(id, BackupChange::Stored)).unwrap();
+        self.barrier(id, PointInTime::default()).unwrap();
+        self.store(id).unwrap();
         self.step(Change::TableDeleted { id: self.table }).unwrap();
         id
     }
@@ -85,7 +77,7 @@ fn correcting_forward_clock_jump_makes_times_since_the_jump_unrestorable() {
     // Run two cases: the wall clock is corrected before, or after, the clock that decides backup expiry has followed
     // the jump.
     for wrong_for_ms in [HOUR_MS / 2, 8 * HOUR_MS] {
-        let mut fixture = upgraded();
+        let mut fixture = Fixture::new();
         fixture.set_recovery_days(Some(35));
         fixture.open_latest_chain();
         fixture.advance(HOUR_MS, 0);
@@ -113,7 +105,7 @@ fn setting_the_clock_back_blocks_restores_to_times_since_the_matching_forward_ju
         (&[1, -1, -1], None),
     ];
     for (jumps, expected) in cases {
-        let mut fixture = upgraded();
+        let mut fixture = Fixture::new();
         fixture.set_recovery_days(Some(35));
         fixture.open_latest_chain();
         let mut jumped_ms = Vec::new();
@@ -129,7 +121,7 @@ fn setting_the_clock_back_blocks_restores_to_times_since_the_matching_forward_ju
 
 #[test]
 fn a_clock_that_is_behind_does_not_shorten_retention() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(35));
     let (chain, right_ms) = (fixture.open_latest_chain(), fixture.now_ms);
     let (from, to) = (RetentionClock::default(), RetentionClock { now_ms: right_ms, ..RetentionClock::default() });
@@ -148,7 +140,7 @@ fn a_clock_that_is_behind_does_not_shorten_retention() {
 
 #[test]
 fn schedule_continues_after_a_backup_taken_while_the_clock_was_ahead() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     let (right_ms, wrong_ms) = (fixture.now_ms, fixture.now_ms + 40 * DAY_MS);
     let due = || ArchiveChange::ScheduledBackup { table: "music".into(), number: 1 };
     fixture
@@ -167,7 +159,7 @@ fn schedule_continues_after_a_backup_taken_while_the_clock_was_ahead() {
 
 #[test]
 fn overlapping_periods_of_clock_skew_are_merged_and_at_most_16_are_kept() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(35));
     let (table, base) = (fixture.table, fixture.now_ms);
     fixture.open_latest_chain();
@@ -190,7 +182,7 @@ fn overlapping_periods_of_clock_skew_are_merged_and_at_most_16_are_kept() {
 
 #[test]
 fn future_write_timestamp_is_reported_as_clock_skew_unless_already_recorded() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     let (now_ms, ahead_ms) = (fixture.now_ms, fixture.now_ms + HOUR_MS);
     let is_new =
         |fixture: &Fixture, timestamp_ms, now_ms| is_new_skew(&fixture.catalog, fixture.table, timestamp_ms, now_ms);
@@ -206,7 +198,7 @@ fn future_write_timestamp_is_reported_as_clock_skew_unless_already_recorded() {
 
 #[test]
 fn missing_file_in_an_older_backup_chain_moves_the_earliest_restorable_time_past_it() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(35));
     let (started_ms, first) = (fixture.now_ms, fixture.open_latest_chain());
     fixture.now_ms += DAY_MS;
@@ -221,7 +213,7 @@ fn missing_file_in_an_older_backup_chain_moves_the_earliest_restorable_time_past
 
 #[test]
 fn damaged_backup_of_a_deleted_table_is_retried_even_after_a_clock_was_set_back() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     fixture.inventory().last_chain = ChainId(999 * DAY_MS);
     fixture.set_recovery_days(Some(35));
     let mut chain = fixture.open_latest_chain();
@@ -237,7 +229,7 @@ fn damaged_backup_of_a_deleted_table_is_retried_even_after_a_clock_was_set_back(
 
 #[test]
 fn retried_final_backup_ignores_progress_reports_from_the_failed_attempt() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(35));
     let broken = fixture.open_latest_chain();
     fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
@@ -246,7 +238,7 @@ fn retried_final_backup_ignores_progress_reports_from_the_failed_attempt() {
     assert!(fixture.chain(broken, ChainChange::Break { reason: "away".into() }));
     let current = fixture.open_latest_chain();
     for (change, outcome) in [
-        (BackupChange::Stored, Outcome::Unchanged),
+        (BackupChange::StoredOn(current), Outcome::Unchanged),
         (BackupChange::BarrierOn(broken, point_in_time), Outcome::Unchanged),
         (BackupChange::BarrierOn(current, point_in_time), Outcome::Done),
         (BackupChange::StoredOn(broken), Outcome::Unchanged),
@@ -255,41 +247,29 @@ fn retried_final_backup_ignores_progress_reports_from_the_failed_attempt() {
         assert_eq!(fixture.step(ArchiveChange::Backup(id, change.clone())), Ok(outcome), "{change:?}");
     }
     assert_eq!(fixture.catalog.archive.backups[&id].state, BackupState::Available);
-    for change in [BackupChange::BarrierOn(current, point_in_time), BackupChange::StoredOn(current)] {
-        assert_eq!(Change::from(ArchiveChange::Backup(id, change)).format(), SAFEGUARDS_FORMAT);
-    }
 }
 
 #[test]
 fn backups_of_deleted_tables_do_not_count_towards_the_limit() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     let id = fixture.backup(daily());
     let system = Arc::new(Backup { kind: BackupKind::System, ..Backup::clone(&fixture.catalog.archive.backups[&id]) });
     let copies = (0..BACKUPS_MAX as u64).map(|created_ms| (JobId { created_ms, number: 0 }, system.clone()));
     fixture.inventory().backups.extend(copies);
     assert!(step_at(&mut fixture.catalog, daily(), fixture.now_ms).is_ok());
-    fixture.catalog.format = SAFEGUARDS_FORMAT - 1;
-    assert!(
-        step_at(&mut fixture.catalog, daily(), fixture.now_ms).is_err(),
-        "before format 5 the backup must be refused, as older nodes would refuse it"
-    );
 }
 
 #[test]
 fn resource_policy_of_a_deleted_table_is_kept_while_the_table_has_backups() {
-    for (format, is_kept) in [(SAFEGUARDS_FORMAT, true), (SAFEGUARDS_FORMAT - 1, false)] {
-        let mut fixture = Fixture::new();
-        fixture.catalog.format = format;
-        let put =
-            ResourcePolicyChange { table: "music".into(), stream: None, expected: None, document: Some("{}".into()) };
-        fixture.step(Change::ResourcePolicy(Box::new(put))).unwrap();
-        fixture.set_recovery_days(Some(1));
-        fixture.open_latest_chain();
-        let last = fixture.delete_table();
-        assert_eq!(fixture.catalog.resource_policies().get(fixture.table, None).is_some(), is_kept);
-        fixture.step(ArchiveChange::Backup(last, BackupChange::Expire { now_ms: u64::MAX })).unwrap();
-        assert!(fixture.catalog.resource_policies().is_empty());
-    }
+    let mut fixture = Fixture::new();
+    let put = ResourcePolicyChange { table: "music".into(), stream: None, expected: None, document: Some("{}".into()) };
+    fixture.step(Change::ResourcePolicy(Box::new(put))).unwrap();
+    fixture.set_recovery_days(Some(1));
+    fixture.open_latest_chain();
+    let last = fixture.delete_table();
+    assert!(fixture.catalog.resource_policies().get(fixture.table, None).is_some());
+    fixture.step(ArchiveChange::Backup(last, BackupChange::Expire { now_ms: u64::MAX })).unwrap();
+    assert!(fixture.catalog.resource_policies().is_empty());
 }
 
 #[test]
@@ -299,7 +279,7 @@ fn restored_table_has_at_least_as_many_partitions_as_its_source() {
         (1, Some(3), Some(2), Some(3)),
         (1, Some(3), Some(8), Some(8)),
         (3, Some(9), None, Some(9)),
-        // A new on-demand table has four partitions by default, which is more than the source has.
+        // A new on-demand table has one partition by default, like the source.
         (3, Some(1), None, None),
         (3, None, Some(2), Some(2)),
     ] {
@@ -311,9 +291,8 @@ fn restored_table_has_at_least_as_many_partitions_as_its_source() {
 
 #[test]
 fn new_backup_session_of_a_node_replaces_its_previous_session_in_the_catalog() {
-    let mut fixture = upgraded();
+    let mut fixture = Fixture::new();
     let session = |node, id| ArchiveChange::Session { node: NodeId(node), id };
-    assert_eq!(Change::from(session(1, 7)).format(), SAFEGUARDS_FORMAT);
     for (node, id) in [(1, 7), (1, 8), (99, 9)] {
         fixture.step(session(node, id)).unwrap();
     }
@@ -323,7 +302,6 @@ fn new_backup_session_of_a_node_replaces_its_previous_session_in_the_catalog() {
 #[test]
 fn changing_schedule_retention_can_only_postpone_the_expiry_of_existing_backups() {
     let mut fixture = Fixture::new();
-    fixture.catalog.format = KEEP_BACKUPS_FORMAT;
     let keep = |days: u64| ArchiveChange::Schedule {
         table: "music".into(),
         interval_and_retention_ms: Some((DAY_MS, days * DAY_MS)),
@@ -338,31 +316,25 @@ fn changing_schedule_retention_can_only_postpone_the_expiry_of_existing_backups(
 
 #[test]
 fn final_backup_of_a_deleted_table_is_still_retried_after_many_failures() {
-    for (format, is_waiting) in [(KEEP_BACKUPS_FORMAT, true), (SAFEGUARDS_FORMAT, false)] {
-        let mut fixture = Fixture::new();
-        fixture.catalog.format = format;
-        fixture.set_recovery_days(Some(1));
-        fixture.open_latest_chain();
-        fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
-        let last = JobId { created_ms: fixture.now_ms, number: 0 };
-        for _ in 0..=LAST_BACKUP_ATTEMPTS_MAX {
-            fixture.chain(fixture.catalog.archive.backups[&last].chain, ChainChange::Damaged { reason: "lost".into() });
-        }
-        assert_eq!(fixture.catalog.archive.has_active_chain(fixture.table), is_waiting);
+    let mut fixture = Fixture::new();
+    fixture.set_recovery_days(Some(1));
+    fixture.open_latest_chain();
+    fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
+    let last = JobId { created_ms: fixture.now_ms, number: 0 };
+    for _ in 0..=LAST_BACKUP_ATTEMPTS_MAX {
+        fixture.chain(fixture.catalog.archive.backups[&last].chain, ChainChange::Damaged { reason: "lost".into() });
     }
+    assert!(fixture.catalog.archive.has_active_chain(fixture.table));
 }
 
 #[test]
 fn final_backup_completed_after_long_outage_does_not_expire_immediately() {
     let mut fixture = Fixture::new();
-    fixture.catalog.format = KEEP_BACKUPS_FORMAT;
     fixture.set_recovery_days(Some(1));
     fixture.open_latest_chain();
     fixture.step(Change::DeleteTable { name: "music".into() }).unwrap();
     let last = JobId { created_ms: fixture.now_ms, number: 0 };
     fixture.now_ms += 40 * DAY_MS;
-    for change in [BackupChange::Barrier(PointInTime::default()), BackupChange::Stored] {
-        fixture.step(ArchiveChange::Backup(last, change)).unwrap();
-    }
+    fixture.store(last).unwrap();
     assert_eq!(fixture.catalog.archive.backups[&last].expires_ms, Some(fixture.now_ms + 34 * DAY_MS));
 }

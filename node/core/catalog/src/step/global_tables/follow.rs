@@ -15,7 +15,7 @@ use crate::{
             billing_spec,
         },
     },
-    placement::{ReplicaPlacer, initial_throughput},
+    placement::{ReplicaPlacer, requested_throughput},
     step::{
         global_indexes, scaling,
         table_update::{max_throughput, provisioned},
@@ -23,14 +23,6 @@ use crate::{
     },
 };
 use stator_item::{NodeId, TableId};
-
-/// First cluster format version in which a table postpones index settings received from another region until it has
-/// switched to the billing mode that those settings are for. The rule depends on the format version because all catalog
-/// replicas must apply a change identically.
-const INDEXES_WAIT_FORMAT: u32 = 4;
-/// First cluster format version in which changing a per-region override reapplies only the overridden setting. Earlier
-/// versions reapply all settings.
-const SEPARATE_OVERRIDES_FORMAT: u32 = 6;
 
 /// The result of one step of applying table settings that were changed in other regions.
 pub(crate) struct Step {
@@ -110,13 +102,13 @@ pub(crate) fn next_step(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Op
             Ok(true) if billing_waits && matches!(value, SettingValue::Index(Some(_))) => {}
             Ok(true) => {
                 step.adopted.insert(name.clone(), version);
-                if let Some((_, overrides)) = own.filter(|_| catalog.format >= SEPARATE_OVERRIDES_FORMAT) {
+                if let Some((_, overrides)) = own {
                     step.overrides.copy_from(overrides, name);
                 }
             }
             Ok(false) => {}
             Err(refused) => {
-                billing_waits |= *name == SettingName::Billing && catalog.format >= INDEXES_WAIT_FORMAT;
+                billing_waits |= *name == SettingName::Billing;
                 refusal = Some(refused);
             }
         }
@@ -139,15 +131,11 @@ fn pending_settings<'s>(
     own: Option<(SettingVersion, &ReplicaSettings)>,
     applied: &ReplicaSettings,
 ) -> Vec<(&'s SettingName, SettingVersion, SettingValue)> {
-    let is_separate = catalog.format >= SEPARATE_OVERRIDES_FORMAT;
     let mut pending = Vec::new();
     for (name, setting) in settings.0.iter().filter(|(name, _)| !matches!(name, SettingName::Replica(_))) {
         let adopted =
             catalog.replication.adopted_settings.get(&table.id).and_then(|adopted| adopted.get(name)).copied();
-        let version = match own {
-            Some((own_version, _)) if !is_separate => own_version.max(setting.version),
-            _ => setting.version,
-        };
+        let version = setting.version;
         let value = || match own {
             Some((_, overrides)) => setting.value.clone().with_overrides(name, overrides),
             None => setting.value.clone(),
@@ -156,10 +144,7 @@ fn pending_settings<'s>(
             pending.push((name, version, value()));
             continue;
         };
-        let Some((own_version, overrides)) = own.filter(|_| is_separate) else { continue };
-        // Earlier cluster formats recorded only the version of an applied per-region override, and not its value.
-        let was_applied_earlier = adopted == own_version && own_version != setting.version;
-        if overrides.differs(applied, name) && !was_applied_earlier {
+        if own.is_some_and(|(_, overrides)| overrides.differs(applied, name)) {
             // Keep the table's current write capacity, because auto scaling may have changed it in this region.
             pending.push((name, adopted, value().reads_only(name, table)));
         }
@@ -179,9 +164,7 @@ impl Step {
     ) -> Result<bool, CatalogRefusal> {
         let table = &mut self.table;
         match (name, value) {
-            (_, SettingValue::Billing { billing, warm }) => {
-                adopt_billing(table, *billing, *warm, catalog.format, at).map(|()| true)
-            }
+            (_, SettingValue::Billing { billing, warm }) => adopt_billing(table, *billing, *warm, at).map(|()| true),
             (_, SettingValue::Class(class)) => {
                 if table.class != *class {
                     (table.class, table.class_changed_ms) = (*class, Some(at.now_ms));
@@ -211,19 +194,19 @@ impl Step {
     }
 
     fn adopt_index(&mut self, catalog: &Catalog, spec: &GlobalIndexSpec) -> Result<bool, CatalogRefusal> {
-        let (mut table, spec) = (self.table.clone(), adapt_to_billing_mode(spec, &self.table, catalog.format));
+        let (mut table, spec) = (self.table.clone(), adapt_to_billing_mode(spec, &self.table));
         let Some(position) = table.global_indexes.iter().position(|index| index.name == spec.name) else {
             if !table.global_indexes.iter().all(GlobalIndex::is_queryable) {
                 return Ok(false);
             }
             let id = TableId(catalog.last_ids.table.0 + 1);
-            global_indexes::add(&mut table, id, spec, catalog.quotas(), catalog.format)?;
-            let peak = |index: &GlobalIndex| initial_throughput(&index.billing, index.warm_throughput, catalog.format);
+            global_indexes::add(&mut table, id, spec, catalog.quotas())?;
+            let peak = |index: &GlobalIndex| requested_throughput(&index.billing, index.warm_throughput);
             self.new_index = table.global_indexes.last().map(|index| (id, peak(index)));
             self.table = table;
             return Ok(true);
         };
-        let (billing, warm) = global_indexes::initial_billing(&table, &spec, catalog.quotas(), catalog.format)?;
+        let (billing, warm) = global_indexes::initial_billing(&table, &spec, catalog.quotas())?;
         let index = &mut table.global_indexes[position];
         let is_same = (&index.hash, &index.range, &index.vector) == (&spec.hash, &spec.range, &spec.vector)
             && index.projection == spec.projection;
@@ -250,7 +233,6 @@ fn adopt_billing(
     table: &mut TableDescription,
     billing: BillingSpec,
     warm: Throughput,
-    format: u32,
     at: &Stamp,
 ) -> Result<(), CatalogRefusal> {
     if matches!(billing, BillingSpec::Provisioned { .. }) && table.vector_indexes().next().is_some() {
@@ -265,7 +247,7 @@ fn adopt_billing(
         BillingSpec::OnDemand { throughput } => {
             table.billing = Billing::OnDemand { throughput };
             for index in table.global_indexes.iter_mut().filter(|_| !was_on_demand) {
-                global_indexes::set_billing_mode(index, None, format);
+                global_indexes::set_billing_mode(index, None);
             }
             table.on_demand_since_ms = if was_on_demand { table.on_demand_since_ms } else { Some(at.now_ms) };
         }
@@ -274,7 +256,7 @@ fn adopt_billing(
             // Give the indexes the table's throughput for now. Each index gets its real throughput when its own
             // replicated setting is applied.
             for index in table.global_indexes.iter_mut().filter(|_| was_on_demand) {
-                global_indexes::set_billing_mode(index, Some(throughput), format);
+                global_indexes::set_billing_mode(index, Some(throughput));
             }
         }
     }
@@ -315,7 +297,7 @@ fn delete_index(table: &mut TableDescription, name: &str) -> bool {
 
 /// Adapts the capacity of another region's index to this table's billing mode. The two can differ if one region changed
 /// the billing mode while another changed the index.
-fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription, format: u32) -> GlobalIndexSpec {
+fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription) -> GlobalIndexSpec {
     let requested = &spec.capacity;
     let (minimum, capacity) = match &table.billing {
         Billing::OnDemand { .. } => (ON_DEMAND_WARM, CapacityUpdate { throughput: None, ..*requested }),
@@ -325,7 +307,7 @@ fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription, forma
             (throughput, CapacityUpdate { throughput: Some(throughput), ..no_limits })
         }
     };
-    let warm = max_throughput(requested.warm_throughput(), minimum.warm_min(format));
+    let warm = max_throughput(requested.warm_throughput(), minimum.warm_min());
     let warm =
         CapacityUpdate { warm_read_units: Some(warm.read_units), warm_write_units: Some(warm.write_units), ..capacity };
     GlobalIndexSpec { capacity: warm, ..spec.clone() }

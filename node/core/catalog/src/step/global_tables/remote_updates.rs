@@ -4,18 +4,11 @@
 use super::{detach_from_group, record_former_replica, replica_exists_message};
 use crate::{
     Catalog, CatalogRefusal, GlobalTable, Outcome, ReplicaStatus, Stamp, TableDescription, TableStatus,
-    global_table::{REPLICA_DELETION_FORMAT, is_backfilling, settings::spec},
+    global_table::{is_backfilling, settings::spec},
     step::done_if,
 };
 use stator_item::{NodeId, RegionId, TableId};
 use std::sync::Arc;
-
-/// First cluster format in which a new replica cannot become ACTIVE while its table is still CREATING. The rule is
-/// gated by format because all catalog replicas must apply a change identically.
-const ACTIVE_AFTER_CREATION_FORMAT: u32 = 4;
-/// From this cluster format on, a new replica of a global table needs a stream to become ACTIVE. If it has none, it
-/// waits for a table description that has one.
-const STREAM_REQUIRED_FORMAT: u32 = 5;
 
 /// Merges another region's state of a global table into the table that this region already has.
 pub(super) fn merge(
@@ -70,10 +63,7 @@ pub(super) fn merge(
 fn record_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable, own: RegionId) -> bool {
     let never_served = catalog.replication.cancelled_replicas.remove(&table) || is_backfilling(catalog, table);
     let is_deleted = merged.is_deleting(own) || merged.has_status(own, &ReplicaStatus::Gone);
-    never_served
-        && is_deleted
-        && catalog.format >= REPLICA_DELETION_FORMAT
-        && catalog.replication.cancelled_replicas.insert(table)
+    never_served && is_deleted && catalog.replication.cancelled_replicas.insert(table)
 }
 
 /// Enables the stream of a new replica, and returns whether the replica may become ACTIVE. The stream is off during the
@@ -81,9 +71,6 @@ fn record_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTab
 fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescription, at: &Stamp) -> bool {
     let Some(description) = catalog.tables.get(&table) else { return true };
     let view = theirs.stream().map(|stream| stream.view);
-    if view.is_none() && catalog.format < STREAM_REQUIRED_FORMAT {
-        return true;
-    }
     let mut description = TableDescription::clone(description);
     if description.status == TableStatus::Active && description.stream().is_none() {
         // The new replica's stream needs the view type of the source table's stream. The received description
@@ -101,9 +88,7 @@ fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescriptio
     }
     // The initial copy of an empty table from another region can finish before any local partition has reported that it
     // is ready.
-    let is_still_creating =
-        description.status == TableStatus::Creating && catalog.format >= ACTIVE_AFTER_CREATION_FORMAT;
-    description.status != TableStatus::Updating && !is_still_creating
+    !matches!(description.status, TableStatus::Creating | TableStatus::Updating)
 }
 
 /// Handles another region's update for a global table that has no table in this region. Creates the table if the update

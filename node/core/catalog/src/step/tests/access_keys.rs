@@ -1,6 +1,6 @@
 //! Tests creating access keys, copying them from another region, and the limit on their number.
 
-use super::{regions::linkable, *};
+use super::*;
 
 fn key(id: &str, secret: &str) -> AccessKey {
     let (id, secret, description) = (id.into(), Secret(secret.into()), "a test's".into());
@@ -13,7 +13,7 @@ fn copy(keys: &[AccessKey]) -> Change {
 
 #[test]
 fn creating_or_copying_an_existing_access_key_leaves_it_unchanged() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     done(&mut catalog, new_key("a", "s"));
     let set = |disabled| Change::SetAccessKeyDisabled { id: "a".into(), disabled };
     done(&mut catalog, set(true));
@@ -30,7 +30,7 @@ fn creating_or_copying_an_existing_access_key_leaves_it_unchanged() {
 
 #[test]
 fn adding_an_access_key_that_already_exists_does_not_count_against_the_key_limit() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let keys: Vec<_> = (0..=ACCESS_KEYS_MAX).map(|number| key(&number.to_string(), "s")).collect();
     done(&mut catalog, copy(&keys[2..]));
     assert_eq!(refused(&mut catalog, copy(&keys)), RegionRefusal::AccessKeysMax { max: ACCESS_KEYS_MAX }.into());

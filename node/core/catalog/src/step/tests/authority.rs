@@ -1,7 +1,7 @@
 //! Tests the step-by-step rotation of the cluster's certificate authority (CA).
 
 use super::{
-    regions::{link, linkable, region, unlink},
+    regions::{link, region, unlink},
     *,
 };
 
@@ -41,9 +41,9 @@ fn trusted_and_signing(catalog: &Catalog) -> (String, &str) {
 
 /// Returns a three-node cluster that supports CA rotation and has already rotated to the CA named "old".
 fn rotatable_cluster() -> Catalog {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     for number in 2..=3 {
-        done(&mut catalog, Change::AddNode { node: NodeInfo { format: 2, ..node(number, 1) }, token: None });
+        done(&mut catalog, Change::AddNode { node: node(number, 1), token: None });
     }
     done(&mut catalog, rotate("old"));
     for _ in 0..3 {
@@ -124,7 +124,7 @@ fn ca_rotation_waits_for_new_nodes_but_not_for_removed_nodes() {
         let change = node_ack(&catalog, node);
         done(&mut catalog, change);
     }
-    done(&mut catalog, Change::AddNode { node: NodeInfo { format: 2, ..node(4, 1) }, token: None });
+    done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
     assert_eq!(awaited(&catalog), [3, 4]);
     let change = node_ack(&catalog, 4);
     done(&mut catalog, change);
@@ -174,13 +174,6 @@ fn switch_to_the_new_ca_revokes_unused_tokens_for_joining_nodes_and_linking_regi
     done(&mut catalog, change);
     assert_eq!(catalog.join_tokens().len(), 0);
     assert!(eu.may_copy_keys(&catalog, 1_999) && !unused.admits(&catalog, eu.cluster_id, 1_999));
-}
-
-#[test]
-fn ca_rotation_is_rejected_while_nodes_run_an_older_release() {
-    let mut catalog = cluster(1);
-    assert_eq!(refused(&mut catalog, rotate("new")), CaRefusal::OldNodes.into());
-    assert!(CaChange::check_format(&catalog).is_err() && CaChange::check_format(&linkable()).is_ok());
 }
 
 #[test]

@@ -7,8 +7,8 @@ fn restore() -> Change {
     samples::start_restore(spec("t").into())
 }
 
-/// Returns sample changes, each with whether it must be deduplicated and the first cluster format that supports it.
-fn kinds() -> Vec<(Change, bool, u32)> {
+/// Returns sample changes, each with whether it must be deduplicated.
+fn kinds() -> Vec<(Change, bool)> {
     let (table, partition) = (|| "t".to_owned(), PartitionId::CATALOG);
     let proposal = MembershipProposal { partition, epoch: 1, keep: Vec::new(), add: Vec::new() };
     let recover = Recover { lost: BTreeSet::new(), groups: BTreeMap::new(), known_revision: 0 };
@@ -16,26 +16,25 @@ fn kinds() -> Vec<(Change, bool, u32)> {
     let protect = GlobalTableChange::ProtectReplica { table: table(), enabled: true };
     let accelerate = AcceleratorChange::Accelerate { table: table(), acceleration: Acceleration::default() };
     vec![
-        (Change::ChangeTimeToLive { table: table(), attribute: "a".into(), enabled: true, at_any_time: true }, true, 0),
-        (Change::PlanMembers(proposal), true, 0),
-        (Change::ReversePlan { partition, epoch: 1 }, false, 4),
-        (Change::DropPlan { partition, epoch: 1 }, false, 0),
-        (Change::Recover(Box::new(recover)), true, 0),
-        (Change::ResourcePolicy(Box::new(policy)), true, 0),
-        (Change::GlobalTable(Box::new(protect)), true, 0),
-        (Change::Accelerator(accelerate), false, 2),
-        (Change::Accelerator(AcceleratorChange::ClearAttributeLists(TableId(1))), false, 5),
-        (ArchiveChange::CreateBackup { table: table(), name: "b".into(), number: 1 }.into(), true, 4),
-        (ArchiveChange::Claim(1).into(), false, 4),
-        (restore(), true, 4),
+        (Change::ChangeTimeToLive { table: table(), attribute: "a".into(), enabled: true, at_any_time: true }, true),
+        (Change::PlanMembers(proposal), true),
+        (Change::ReversePlan { partition, epoch: 1 }, false),
+        (Change::Recover(Box::new(recover)), true),
+        (Change::ResourcePolicy(Box::new(policy)), true),
+        (Change::GlobalTable(Box::new(protect)), true),
+        (Change::Accelerator(accelerate), false),
+        (Change::Accelerator(AcceleratorChange::ClearAttributeLists(TableId(1))), false),
+        (ArchiveChange::CreateBackup { table: table(), name: "b".into(), number: 1 }.into(), true),
+        (ArchiveChange::Claim(1).into(), false),
+        (restore(), true),
     ]
 }
 
 #[test]
-fn each_catalog_change_has_the_expected_deduplication_rule_and_minimum_format_version() {
-    for (mut change, only_once, format) in kinds() {
+fn each_catalog_change_has_the_expected_deduplication_rule() {
+    for (mut change, only_once) in kinds() {
         let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
-        assert_eq!((is_once, change.format()), (only_once, format), "{change:?}");
+        assert_eq!(is_once, only_once, "{change:?}");
         assert_eq!(change.new_table().is_some(), change == restore(), "{change:?}");
     }
 }
@@ -59,7 +58,7 @@ fn decoding_a_catalog_snapshot_with_an_unknown_section_fails() {
     let bytes = cluster(1).encode();
     let mut sections: Vec<(u8, Vec<u8>)> =
         postcard::from_bytes(&bytes[1..]).expect("a list of sections follows the version byte");
-    assert_eq!(sections.len(), 3, "expected sections for the cluster, its node and the catalog partition");
+    assert_eq!(sections.len(), 4, "expected the cluster, its node, the catalog partition and the history hash");
     sections.push((200, Vec::new()));
     let newer = [&bytes[..1], &postcard::to_allocvec(&sections).expect("the sections can be encoded")].concat();
     assert!(matches!(Catalog::decode(&newer), Err(FormatError::UnknownVersion { version: 200, .. })));
@@ -79,7 +78,6 @@ fn created_access_key_is_stored_with_all_its_fields() {
 #[test]
 fn retried_request_to_clear_dax_attribute_lists_does_not_delete_lists_created_since() {
     let mut catalog = cluster(1);
-    catalog.format = 5;
     let table = SystemTable::AttributeLists;
     let id = |catalog: &Catalog| catalog.system_table(table).map(|table| table.id);
     done(&mut catalog, Change::CreateSystemTable { table, avoid: Vec::new() });
@@ -94,8 +92,8 @@ fn retried_request_to_clear_dax_attribute_lists_does_not_delete_lists_created_si
 }
 
 #[test]
-fn catalog_snapshot_with_a_cache_node_and_no_dax_clusters_has_a_stable_encoding() {
+fn catalog_snapshot_with_a_cache_node_has_a_stable_encoding() {
     let mut catalog = Catalog::default();
     catalog.membership.accelerators.insert(NodeId(9));
-    samples::check_snapshot(&catalog, 15, &[1, 0, 1, 9, 0, 0, 0, 0]);
+    samples::check_snapshot(&catalog, 15, &[1, 0, 1, 9]);
 }

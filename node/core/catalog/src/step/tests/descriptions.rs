@@ -76,7 +76,7 @@ fn new_table_description_has_all_requested_settings() {
     assert_eq!(catalog.resource_policies().get(id, None).map(|policy| &*policy.document), Some("policy"));
     assert_eq!(
         [1, 2, 3].map(|id| partition_nodes(&catalog, TableId(id)).len()),
-        [5, 6, 4],
+        [5, 6, 1],
         "the table and each index are partitioned by their own warm throughput"
     );
 }
@@ -156,7 +156,7 @@ fn update_of_on_demand_table_changes_only_the_specified_fields() {
     check_effects(non_default_spec(), effects);
     let provision: Effect = (
         |request| (request.billing_mode, request.throughput) = (Some(BillingMode::Provisioned), Some(units(5, 5_000))),
-        |table| (table.billing, table.warm_throughput) = (provisioned(units(5, 5_000)), units(12_000, 5_000)),
+        |table| (table.billing, table.warm_throughput) = (provisioned(units(5, 5_000)), ON_DEMAND_WARM),
     );
     check_effects(spec("t"), &[provision]);
 }
@@ -268,15 +268,12 @@ fn create_table_and_update_table_reject_invalid_or_over_quota_settings() {
 fn system_tables_are_created_once_and_hidden_from_clients() {
     let mut catalog = cluster(4);
     let create = |table| Change::CreateSystemTable { table, avoid: vec![NodeId(2)] };
-    assert!(matches!(refused(&mut catalog, create(SystemTable::AttributeLists)), CatalogRefusal::Invalid(_)));
-    for (table, format, has_range, expires) in [
-        (SystemTable::FunctionCode, 1, true, false),
-        (SystemTable::FunctionEvents, 1, true, false),
-        (SystemTable::RequestTokens, 1, false, true),
-        (SystemTable::FunctionLogs, 1, true, true),
-        (SystemTable::AttributeLists, 2, false, false),
+    for (table, has_range, expires) in [
+        (SystemTable::FunctionCode, true, false),
+        (SystemTable::RequestTokens, false, true),
+        (SystemTable::FunctionLogs, true, true),
+        (SystemTable::AttributeLists, false, false),
     ] {
-        catalog.format = format;
         let Outcome::Table(created) = done(&mut catalog, create(table)) else { panic!("{table:?} was not created") };
         assert_eq!((catalog.system_table(table), catalog.table(table.name())), (Some(&created), None));
         let range = has_range.then(|| attribute(SystemTable::RANGE, KeyType::String));

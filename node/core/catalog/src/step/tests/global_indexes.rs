@@ -279,11 +279,9 @@ fn switch_to_provisioned_mode_requires_throughput_for_each_index() {
     };
     assert!(refused(&mut catalog, provision(&[("a", 7)])).to_string().ends_with("specified for index: b"));
     done(&mut catalog, provision(&[("b", 13_000), ("a", 7)]));
-    for (index, (read, warm)) in
-        description_of_t(&catalog).global_indexes.into_iter().zip([(7, 12_000), (13_000, 13_000)])
-    {
+    for (index, read) in description_of_t(&catalog).global_indexes.into_iter().zip([7, 13_000]) {
         let billing = crate::step::table_update::provisioned(units(read, 1));
-        assert_eq!((index.billing, index.warm_throughput), (billing, units(warm, 4_000)));
+        assert_eq!((index.billing, index.warm_throughput), (billing, ON_DEMAND_WARM));
     }
 }
 

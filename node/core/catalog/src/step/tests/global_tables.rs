@@ -25,7 +25,7 @@ fn region(name: &str, others: &[&str]) -> Catalog {
         account_id: "000000000000".into(),
         authority: Secret(bytes::Bytes::from_static(b"ca")),
     };
-    done(&mut catalog, Change::InitCluster { identity, node: NodeInfo { format: 4, ..node(1, 1) } });
+    done(&mut catalog, Change::InitCluster { identity, node: node(1, 1) });
     for other in others {
         let (cluster_id, id) = (id(other), RegionId::of_cluster(id(other)));
         let (name, ca_pem) = ((*other).to_owned(), String::new());
@@ -486,8 +486,4 @@ fn invalid_or_conflicting_replica_requests_are_rejected() {
     done(&mut catalog, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut catalog);
     assert_eq!(refused(&mut catalog, replica_request(ReplicaAction::Delete, "away")), CatalogRefusal::ReplicasBusy);
-
-    let mut old = cluster(1);
-    create_table(&mut old, spec("t"));
-    assert!(refused(&mut old, replica_request(create_action(), "away")).to_string().contains("an older release"));
 }

@@ -12,6 +12,13 @@ fn partitions_of(catalog: &Catalog, table: TableId) -> Vec<Arc<PartitionDescript
     catalog.partitions().filter(|partition| partition.table == table).cloned().collect()
 }
 
+/// Creates a table that has four partitions, as does each of its global indexes.
+fn create_partitioned(catalog: &mut Catalog, table: TableSpec) -> TableId {
+    let create = Change::CreateTable { table: Box::new(table), partitions: Some(4), tables_max: None, avoid: vec![] };
+    let Outcome::Table(table) = done(catalog, create) else { panic!("expected a table") };
+    table.id
+}
+
 /// Returns a recovery entry that restarts the partition's Raft group from its replica on node 1.
 fn survives(partition: &PartitionDescription, written_ms: u64) -> (PartitionId, Option<Survivor>) {
     let member = *partition
@@ -28,7 +35,9 @@ fn recover(groups: impl IntoIterator<Item = (PartitionId, Option<Survivor>)>, kn
 
 #[test]
 fn recovery_restarts_raft_groups_from_surviving_replicas_and_records_possible_data_loss() {
-    let (mut catalog, table) = global_indexes::indexed();
+    let (mut catalog, global_indexes) = (cluster(3), vec![global_indexes::index("a", "a", KeyType::String)]);
+    let table = create_partitioned(&mut catalog, TableSpec { global_indexes, ..spec("t") });
+    ready(&mut catalog, table);
     let description = catalog.table("t").expect("the table exists").clone();
     let (own, of_index) = (partitions_of(&catalog, table), partitions_of(&catalog, description.global_indexes[0].id));
     let groups = [survives(&own[0], 7), survives(&own[1], 5), (own[2].id, None), (of_index[0].id, None)];
@@ -87,16 +96,13 @@ fn decommission_requires_a_live_majority_in_every_raft_group_on_the_node() {
 }
 
 #[test]
-fn new_table_in_a_two_node_cluster_gets_its_voter_on_the_live_node_from_format_3_on() {
-    for (format, voter) in [(2, 1), (3, 2), (4, 2)] {
-        let mut catalog = cluster(2);
-        catalog.format = format;
-        let (table, avoid) = (Box::new(spec("t")), vec![NodeId(1)]);
-        done(&mut catalog, Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid });
-        let partitions = partitions_of(&catalog, catalog.table("t").expect("the table was created").id);
-        let voters = partitions[0].members.iter().filter(|member| member.role == Role::Voter);
-        assert_eq!(voters.map(|member| member.node).collect::<Vec<_>>(), [NodeId(voter)], "in format {format}");
-    }
+fn new_table_in_a_two_node_cluster_gets_its_voter_on_the_live_node() {
+    let mut catalog = cluster(2);
+    let (table, avoid) = (Box::new(spec("t")), vec![NodeId(1)]);
+    done(&mut catalog, Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid });
+    let partitions = partitions_of(&catalog, catalog.table("t").expect("the table was created").id);
+    let voters = partitions[0].members.iter().filter(|member| member.role == Role::Voter);
+    assert_eq!(voters.map(|member| member.node).collect::<Vec<_>>(), [NodeId(2)]);
 }
 
 #[test]
@@ -127,7 +133,7 @@ fn recovery_from_quorum_loss_makes_the_surviving_replica_the_only_voter() {
 #[test]
 fn recovery_records_data_loss_per_table() {
     let (mut catalog, table) = cluster_with(descriptions::non_default_spec());
-    let (new, spared) = (create_table(&mut catalog, spec("new")), create_table(&mut catalog, spec("spared")));
+    let (new, spared) = (create_partitioned(&mut catalog, spec("new")), create_table(&mut catalog, spec("spared")));
     ready(&mut catalog, spared);
     let (replicas, settings, lost) = Default::default();
     catalog.replication.global_tables.insert(new, Arc::new(GlobalTable { group: 1, replicas, settings, lost }));

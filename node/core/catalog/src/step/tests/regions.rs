@@ -5,13 +5,6 @@ use crate::global_table::settings::SharedSettings;
 use stator_item::RegionId;
 use std::sync::Arc;
 
-/// Returns the catalog of a single-node cluster in us-east-1 whose format supports regions.
-pub(super) fn linkable() -> Catalog {
-    let mut catalog = cluster(1);
-    done(&mut catalog, Change::UpdateNode { id: NodeId(1), node: NodeInfo { format: 2, ..node(1, 2) } });
-    catalog
-}
-
 pub(super) fn region(number: u32, name: &str) -> LinkedRegion {
     let cluster_id = u128::from(number) << 96;
     LinkedRegion {
@@ -51,7 +44,7 @@ fn names(catalog: &Catalog) -> Vec<&str> {
 
 #[test]
 fn link_adds_all_listed_regions_except_the_local_one() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
     let own = LinkedRegion { cluster_id: 7, ..region(0, "us-east-1") };
     assert_eq!(done(&mut catalog, link(&[eu.clone(), ap.clone(), own])), Outcome::Done);
@@ -67,7 +60,7 @@ fn link_adds_all_listed_regions_except_the_local_one() {
 
 #[test]
 fn link_rejects_conflicting_or_malformed_region_identities() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let own = LinkedRegion { cluster_id: 7, ..region(0, "eu-west-1") };
     assert_eq!(refusal(&mut catalog, link(&[own])), RegionRefusal::SameCluster);
     let same_name = RegionRefusal::SameName("us-east-1".into());
@@ -92,7 +85,7 @@ fn link_rejects_conflicting_or_malformed_region_identities() {
 
 #[test]
 fn region_ca_is_replaced_only_by_an_update_from_that_region() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let (first, second) = ("1\n-----END CERTIFICATE-----\n", "2\n-----END CERTIFICATE-----\n");
     let eu = LinkedRegion { ca_pem: first.into(), ..region(1, "eu-west-1") };
     done(&mut catalog, link(std::slice::from_ref(&eu)));
@@ -123,13 +116,6 @@ fn eu_with_cas(names: &str) -> LinkedRegion {
     LinkedRegion { ca_pem, ..region(1, "eu") }
 }
 
-fn linkable_in_format(format: u32) -> Catalog {
-    let mut catalog = cluster(1);
-    done(&mut catalog, Change::UpdateNode { id: NodeId(1), node: NodeInfo { format, ..node(1, 2) } });
-    assert_eq!(catalog.format(), format);
-    catalog
-}
-
 /// Adds a token, and returns the two origins of a direct link.
 fn direct_origins(catalog: &mut Catalog) -> [LinkOrigin; 2] {
     let token = RegionTokenHash([1; 32]);
@@ -138,13 +124,9 @@ fn direct_origins(catalog: &mut Catalog) -> [LinkOrigin; 2] {
 }
 
 #[test]
-fn direct_link_is_refused_from_format_9_if_the_region_was_announced_with_an_extra_ca() {
+fn direct_link_is_refused_if_the_region_was_announced_with_an_extra_ca() {
     let (announced, real) = ([eu_with_cas("ax")], [eu_with_cas("a")]);
-    let mut catalog = linkable_in_format(8);
-    done(&mut catalog, link_by(LinkOrigin::Region, &announced));
-    assert_eq!(done(&mut catalog, link(&real)), Outcome::Unchanged);
-
-    let mut catalog = linkable_in_format(9);
+    let mut catalog = cluster(1);
     done(&mut catalog, link_by(LinkOrigin::Region, &announced));
     for by in direct_origins(&mut catalog) {
         assert_eq!(refusal(&mut catalog, link_by(by, &real)), RegionRefusal::CaMismatch("eu".into()));
@@ -159,7 +141,7 @@ fn direct_link_is_refused_from_format_9_if_the_region_was_announced_with_an_extr
 
 #[test]
 fn link_of_any_origin_adds_no_ca_to_a_linked_region() {
-    let (mut catalog, real) = (linkable_in_format(9), eu_with_cas("a"));
+    let (mut catalog, real) = (cluster(1), eu_with_cas("a"));
     done(&mut catalog, link(std::slice::from_ref(&real)));
     let forged = LinkedRegion { contacts: vec!["new:1".into()], ca_version: 7, ..eu_with_cas("ax") };
     for by in [LinkOrigin::Region].into_iter().chain(direct_origins(&mut catalog)) {
@@ -171,29 +153,22 @@ fn link_of_any_origin_adds_no_ca_to_a_linked_region() {
 
 #[test]
 fn number_of_linked_regions_is_limited() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let all: Vec<LinkedRegion> = (1..=33).map(|number| region(number, &format!("region-{number}"))).collect();
     assert_eq!(refusal(&mut catalog, link(&all)), RegionRefusal::RegionsMax { max: REGIONS_MAX });
     done(&mut catalog, link(&all[..REGIONS_MAX]));
 }
 
 #[test]
-fn link_is_rejected_while_nodes_run_an_older_release() {
-    let mut catalog = cluster(1);
-    assert_eq!(refusal(&mut catalog, link(&[region(1, "eu-west-1")])), RegionRefusal::OldNodes);
-    assert!(RegionChange::check_format(&catalog).is_err() && RegionChange::check_format(&linkable()).is_ok());
-}
-
-#[test]
 fn token_for_linking_regions_works_for_only_one_cluster_and_is_not_a_node_join_token() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let token = RegionTokenHash([1; 32]);
     let add = Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys: false }));
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
     let link_with_token = |region: &LinkedRegion| link_by(LinkOrigin::Token(token), std::slice::from_ref(region));
     assert_eq!(refusal(&mut catalog, link_with_token(&eu)), RegionRefusal::BadToken);
     done(&mut catalog, add.clone());
-    let join = Change::AddNode { node: NodeInfo { format: 2, ..node(2, 1) }, token: Some(JoinTokenHash(token.0)) };
+    let join = Change::AddNode { node: node(2, 1), token: Some(JoinTokenHash(token.0)) };
     assert_eq!(refused(&mut catalog, join), CatalogRefusal::BadJoinToken);
     assert_eq!(
         catalog.step(link_with_token(&eu), &Stamp { now_ms: 2_000 }),
@@ -217,7 +192,7 @@ fn region_may_copy_access_keys_only_if_its_token_allows_it() {
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
     let token = RegionTokenHash([1; 32]);
     let linked = |with_keys| {
-        let mut catalog = linkable();
+        let mut catalog = cluster(1);
         done(&mut catalog, Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys })));
         done(&mut catalog, link_by(LinkOrigin::Token(token), std::slice::from_ref(&eu)));
         done(&mut catalog, link(std::slice::from_ref(&ap)));
@@ -236,7 +211,7 @@ fn region_may_copy_access_keys_only_if_its_token_allows_it() {
 
 #[test]
 fn copying_access_keys_does_not_overwrite_existing_keys() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let key = |id: &str, secret: &str, disabled| AccessKey {
         id: id.into(),
         secret: Secret(secret.into()),
@@ -254,7 +229,6 @@ fn copying_access_keys_does_not_overwrite_existing_keys() {
     done(&mut catalog, create("same"));
     done(&mut catalog, create("other"));
     let keys = vec![key("same", "here", true), key("other", "there", false), key("new", "there", true)];
-    assert_eq!(catalog.access_keys().conflicting_ids(&keys), ["other"]);
     let copy = |keys: &[AccessKey]| Change::Region(Box::new(RegionChange::CopyAccessKeys(keys.to_vec())));
     assert_eq!(done(&mut catalog, copy(&keys)), Outcome::Done);
     assert_eq!(done(&mut catalog, copy(&keys)), Outcome::Unchanged);
@@ -270,7 +244,7 @@ fn copying_access_keys_does_not_overwrite_existing_keys() {
 
 #[test]
 fn outdated_report_from_another_region_does_not_link_an_unlinked_region_again() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let eu = region(1, "eu-west-1");
     let reported_link =
         |linked_ms| link_by(LinkOrigin::Region, &[LinkedRegion { linked_ms, ..region(1, "eu-west-1") }]);
@@ -288,7 +262,7 @@ fn outdated_report_from_another_region_does_not_link_an_unlinked_region_again() 
 
 #[test]
 fn region_with_table_replicas_cannot_be_unlinked() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let eu = region(1, "eu-west-1");
     done(&mut catalog, link(std::slice::from_ref(&eu)));
     let table = create_table(&mut catalog, spec("t"));
@@ -308,7 +282,7 @@ fn region_with_table_replicas_cannot_be_unlinked() {
 
 #[test]
 fn limit_on_tokens_for_linking_regions_counts_only_unexpired_ones() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let add = |number| {
         let token = RegionTokenHash([number; 32]);
         Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys: false }))
@@ -321,7 +295,7 @@ fn limit_on_tokens_for_linking_regions_counts_only_unexpired_ones() {
 
 #[test]
 fn was_linked_is_true_only_for_a_region_that_was_unlinked_and_not_linked_again() {
-    let (mut catalog, eu) = (linkable(), region(1, "eu-west-1"));
+    let (mut catalog, eu) = (cluster(1), region(1, "eu-west-1"));
     let linked = || link(std::slice::from_ref(&eu));
     for (change, was_linked) in [(linked(), false), (unlink(&eu), true), (linked(), false)] {
         done(&mut catalog, change);
@@ -341,18 +315,18 @@ fn linking_a_region_rejects_a_name_id_certificate_or_address_just_beyond_its_lim
     ];
     for edit in edits {
         let [valid, invalid] = [0, 1].map(|over| link(&[edited(region(1, "eu"), |region| edit(region, over))]));
-        done(&mut linkable(), valid);
-        assert!(matches!(refusal(&mut linkable(), invalid), RegionRefusal::Malformed(_)));
+        done(&mut cluster(1), valid);
+        assert!(matches!(refusal(&mut cluster(1), invalid), RegionRefusal::Malformed(_)));
     }
     assert!(
-        matches!(refusal(&mut linkable(), link(&[region(0, "eu")])), RegionRefusal::SameId(..)),
+        matches!(refusal(&mut cluster(1), link(&[region(0, "eu")])), RegionRefusal::SameId(..)),
         "the id equals the local region's id"
     );
 }
 
 #[test]
 fn linking_an_already_linked_region_changes_only_its_contact_addresses() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     let eu = |contacts: std::ops::Range<u8>, linked_ms| LinkedRegion {
         contacts: contacts.map(|number| number.to_string()).collect(),
         linked_ms,
@@ -373,7 +347,7 @@ fn linking_an_already_linked_region_changes_only_its_contact_addresses() {
 
 #[test]
 fn token_for_linking_regions_is_bound_to_the_cluster_that_presented_it() {
-    let (mut catalog, eu, ap) = (linkable(), region(1, "eu"), region(2, "ap"));
+    let (mut catalog, eu, ap) = (cluster(1), region(1, "eu"), region(2, "ap"));
     let tokens = [1, 2, 3].map(|byte| RegionTokenHash([byte; 32]));
     for token in tokens {
         let add = RegionChange::AddToken { token, expires_ms: 2_000, with_keys: true };
@@ -391,14 +365,14 @@ fn token_for_linking_regions_is_bound_to_the_cluster_that_presented_it() {
 #[test]
 fn relinking_a_region_with_a_different_ca_fails_even_if_both_pem_files_end_in_a_newline() {
     let eu = |text| LinkedRegion { ca_pem: format!("{text}\n-----END CERTIFICATE-----\n"), ..region(1, "eu") };
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     done(&mut catalog, link(&[eu("one")]));
     assert_eq!(refusal(&mut catalog, link(&[eu("other")])), RegionRefusal::CaMismatch("eu".into()));
 }
 
 #[test]
 fn full_list_of_unlinked_regions_evicts_its_oldest_entry() {
-    let mut catalog = linkable();
+    let mut catalog = cluster(1);
     for number in 1..=1_001 {
         let region = region(number, &format!("r{number}"));
         fill_up(&mut catalog, [link(std::slice::from_ref(&region))]);

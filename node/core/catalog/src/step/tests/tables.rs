@@ -9,7 +9,7 @@ fn table_status_follows_the_lifecycle_from_creation_to_deletion() {
     let table = catalog.table("t").expect("the table was created").clone();
     assert_eq!((table.id, table.status, table.version), (id, TableStatus::Creating, 1));
     assert_eq!((table.created_ms, table.on_demand_since_ms), (1_000, Some(1_000)));
-    assert_eq!(catalog.routing().partitions(id).count(), 4);
+    assert_eq!(catalog.routing().partitions(id).count(), 1);
 
     assert_eq!(refused(&mut catalog, create(spec("t"))), CatalogRefusal::TableExists("t".into()));
     let delete = || Change::DeleteTable { name: "t".into() };
@@ -51,7 +51,7 @@ fn initial_partition_count_follows_throughput_unless_overridden() {
     let provisioned = |read, write| BillingSpec::Provisioned { throughput: units(read, write) };
     let on_demand = BillingSpec::OnDemand { throughput: None };
     for (nodes_count, billing, warm, setting, expected) in [
-        (3, on_demand, units(0, 0), None, 4),
+        (3, on_demand, units(0, 0), None, 1),
         (1, on_demand, units(0, 0), None, 1),
         (1, on_demand, units(0, 0), Some(8), 8),
         (3, on_demand, units(0, 0), Some(0), 1),
@@ -214,7 +214,6 @@ fn new_table_has_one_partition_unless_its_capacity_asks_for_more() {
         (warm(units(12_000, 16_000)), 16),
     ] {
         let mut catalog = cluster(3);
-        samples::set_format(&mut catalog, SCALE_OUT_FORMAT);
         let id = create_table(&mut catalog, table.clone());
         assert_eq!(catalog.routing().partitions(id).count(), expected, "{table:?}");
     }

@@ -4,8 +4,8 @@ use super::*;
 
 const WARM: Throughput = Throughput { read_units: 15_000, write_units: 4_000 };
 
-/// Returns a three-node cluster with `format`, and a provisioned table `t` whose index `a` has the same settings.
-fn with_table(format: u32, throughput: Throughput, warm: Option<Throughput>) -> (Catalog, TableId) {
+/// Returns a three-node cluster with a provisioned table `t` whose index `a` has the same settings.
+fn with_table(throughput: Throughput, warm: Option<Throughput>) -> (Catalog, TableId) {
     let mut index = global_indexes::index("a", "a", KeyType::String);
     index.capacity = CapacityUpdate {
         throughput: Some(throughput),
@@ -15,7 +15,6 @@ fn with_table(format: u32, throughput: Throughput, warm: Option<Throughput>) -> 
     };
     let (billing, warm_throughput) = (BillingSpec::Provisioned { throughput }, warm.unwrap_or_default());
     let mut catalog = cluster(3);
-    catalog.format = format;
     let id =
         create_table(&mut catalog, TableSpec { billing, warm_throughput, global_indexes: vec![index], ..spec("t") });
     ready(&mut catalog, id);
@@ -28,24 +27,22 @@ fn warm_of_table_and_index(catalog: &Catalog) -> [Throughput; 2] {
 }
 
 #[test]
-fn capacity_increase_raises_warm_throughput_only_up_to_the_on_demand_default_from_format_7() {
-    for (format, warm, capacity, expected) in [
-        (STABLE_WARM_FORMAT, Some(WARM), units(20_000, 5_000), WARM),
-        (STABLE_WARM_FORMAT, None, units(30, 5_000), units(30, 4_000)),
-        (STABLE_WARM_FORMAT - 1, Some(WARM), units(20_000, 5_000), units(20_000, 5_000)),
-    ] {
-        let (mut catalog, _) = with_table(format, units(10, 10), warm);
+fn capacity_increase_raises_warm_throughput_only_up_to_the_on_demand_default() {
+    for (warm, capacity, expected) in
+        [(Some(WARM), units(20_000, 5_000), WARM), (None, units(30, 5_000), units(30, 4_000))]
+    {
+        let (mut catalog, _) = with_table(units(10, 10), warm);
         let throughput = Some(capacity);
         let indexes = vec![descriptions::index_update("a", |request| request.throughput = throughput)];
         done(&mut catalog, update("t", TableUpdate { throughput, indexes, ..TableUpdate::default() }));
-        assert_eq!(warm_of_table_and_index(&catalog), [expected; 2], "format {format}, {warm:?}");
+        assert_eq!(warm_of_table_and_index(&catalog), [expected; 2], "{warm:?}");
     }
 }
 
 #[test]
 fn new_table_keeps_a_warm_throughput_below_its_capacity_and_is_partitioned_by_the_capacity() {
     for (warm, expected) in [(Some(WARM), WARM), (None, units(21_000, 10))] {
-        let (catalog, id) = with_table(STABLE_WARM_FORMAT, units(21_000, 10), warm);
+        let (catalog, id) = with_table(units(21_000, 10), warm);
         assert_eq!(warm_of_table_and_index(&catalog), [expected; 2]);
         let index = description_of_t(&catalog).global_indexes[0].id;
         assert_eq!([id, index].map(|id| partition_nodes(&catalog, id).len()), [7, 7]);
@@ -54,7 +51,7 @@ fn new_table_keeps_a_warm_throughput_below_its_capacity_and_is_partitioned_by_th
 
 #[test]
 fn auto_scaling_does_not_raise_a_requested_warm_throughput() {
-    let (mut catalog, _) = with_table(STABLE_WARM_FORMAT, units(10, 10), Some(WARM));
+    let (mut catalog, _) = with_table(units(10, 10), Some(WARM));
     let resource = ScalingResource { table: "t".into(), index: None, capacity_kind: CapacityKind::Read };
     let dimension = catalog.dimension(&resource).expect("the table exists");
     let (min, max, tags) = (Some(1), Some(30_000), BTreeMap::new());

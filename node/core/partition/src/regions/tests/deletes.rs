@@ -3,13 +3,13 @@
 use super::{helpers::*, *};
 use crate::{
     test_helpers::{
-        ask, assert_needs_table, changes_nothing, is_invalid, middle_of_three, own_rows, row_key_of, send_write,
-        send_writes, write_all, write_at,
+        ask, changes_nothing, is_invalid, middle_of_three, own_rows, row_key_of, send_write, send_writes, write_all,
+        write_at,
     },
     testing::{PARTITION, Replica},
 };
-use stator_commands::{Close, regions::OldTombstones};
-use stator_rows::tombstones;
+use stator_commands::Close;
+use stator_rows::{ReadRow, tombstones};
 
 fn range(first: u64, last: u64) -> TokenRange {
     TokenRange { first: Token(first), last: Token(last) }
@@ -27,8 +27,13 @@ fn advance_watermarks(leader: &mut Leader, ms: u64) {
     }
 }
 
+/// Returns the row keys of the tombstones that are no longer needed.
 fn old(leader: &Leader) -> Vec<Bytes> {
-    ask(leader, ReadOldTombstones { after: Bytes::new() }).row_keys
+    let Replica { state, store, .. } = &leader.replica;
+    let needed_from_ms = state.parts.regions.needed_from_ms(state.tokens());
+    let mut row_keys = own_rows(&leader.replica, TOMBSTONES);
+    row_keys.retain(|key| tombstones::version(&store.get(key).unwrap().unwrap()).unwrap().wall_ms < needed_from_ms);
+    row_keys
 }
 
 /// Returns a partition with one tombstone, written at 2,000 ms.
@@ -105,22 +110,18 @@ fn recording_replication_progress_for_a_key_range_drops_the_records_of_its_subra
 }
 
 #[test]
-fn old_tombstones_of_a_partition_are_found_and_dropped_in_pages() {
+fn old_tombstones_of_a_partition_are_dropped_in_pages() {
     let mut leader = middle_of_three(&table(false, false), |leader| {
         join(leader);
         write_all(leader, (0..1_800).map(|a| format!("delete a={a}")));
     });
     let all = own_rows(&leader.replica, TOMBSTONES);
     advance_watermarks(&mut leader, 2_000);
-    let first = ask(&leader, ReadOldTombstones { after: Bytes::new() });
-    let second = ask(&leader, ReadOldTombstones { after: first.next.expect("the first page should be full") });
-    assert_eq!(([&first.row_keys[..], &second.row_keys].concat(), second.next), (all.clone(), None));
-    assert!(is_invalid(&mut leader, DropTombstones { row_keys: all[..=first.row_keys.len()].to_vec() }));
-    send_write(&mut leader, DropTombstones { row_keys: first.row_keys });
-    assert_eq!(own_rows(&leader.replica, TOMBSTONES), second.row_keys);
+    assert!(is_invalid(&mut leader, DropTombstones { row_keys: all[..513].to_vec() }));
+    send_write(&mut leader, DropTombstones { row_keys: all[..512].to_vec() });
+    assert_eq!(own_rows(&leader.replica, TOMBSTONES), all[512..]);
     send_write(&mut leader, replicate_to(2, &[], &[]));
     assert_eq!(rows(&mut leader.replica).len(), 1_800 - all.len(), "tombstones of adjacent partitions should remain");
-    assert_needs_table(ReadOldTombstones { after: Bytes::new() });
 }
 
 #[test]
@@ -145,17 +146,6 @@ fn dropping_tombstones_after_table_deletion_is_refused() {
     let drop = DropTombstones { row_keys: old(&leader) };
     leader.evaluate(&Close.into());
     assert_eq!(leader.write(&drop.into()), Err(Refusal::NoSuchTable));
-}
-
-#[test]
-fn tombstone_read_returns_a_resume_key_at_its_scan_limit() {
-    let mut leader = with_tombstone();
-    advance_watermarks(&mut leader, 1_500);
-    let (row_key, stored) = rows(&mut leader.replica).pop_first().expect("the partition should have a tombstone");
-    let numbered = |number: u16| [&row_key[..], &number.to_be_bytes()].concat();
-    rows(&mut leader.replica).extend((1..20_100).map(|number| (numbered(number), stored.clone())));
-    let expected = OldTombstones { row_keys: Vec::new(), next: Some(numbered(20_000).into()) };
-    assert_eq!(ask(&leader, ReadOldTombstones { after: Bytes::new() }), expected);
 }
 
 #[test]

@@ -60,7 +60,6 @@ fn minimum_timestamp_of_new_writes_advances_with_the_slowest_clock_of_any_region
         rows: &leader.replica.store,
         stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
         row_bytes_max: usize::MAX,
-        cluster_format: stator_catalog::SCALE_OUT_FORMAT,
     };
     let behind = evaluate(&call, &base, Now { wall_ms: 9_000, regions_ms: Some(50_000), node: 1 }).unwrap();
     assert!(behind.effects.unwrap().parts.contains(&PartChange::Regions(RegionsChange::AdvanceVersionFloor(9_000))));

@@ -2,17 +2,13 @@
 
 use super::*;
 use crate::{
-    Base, Now, evaluate,
     pack::ENTRY_BYTES_MAX,
-    parts::PartChange,
     test_helpers::{padded, send_write},
     testing::{
         features::key_of,
         successors::{key_in_quarter, merge, split},
     },
-    transactions::TransactionChange,
 };
-use stator_catalog::SCALE_OUT_FORMAT;
 
 const MIDDLE: Token = Token(1 << 63);
 
@@ -41,28 +37,6 @@ fn split_gives_a_request_token_only_to_the_owner_of_the_first_item_and_merge_kee
     assert_eq!(tokens_of(&merged), ["left", "right", "decided"]);
     assert!(matches!(merged.write(&one(&[&in_right, &in_left], request("right", 2))), Ok(Reply::Repeated(_))));
     assert_eq!(split(&mut merged, MIDDLE).each_ref().map(tokens_of), [vec!["left", "decided"], vec!["right"]]);
-}
-
-#[test]
-fn request_token_has_no_home_below_format_8_and_goes_to_both_successors() {
-    let (mut source, [in_left, _]) = (Leader::of(table(false, false)), puts());
-    let command = one(&[&in_left], request("left", 1));
-    let base = Base {
-        state: &source.replica.state,
-        overlay: &source.overlay,
-        rows: &source.replica.store,
-        stream_quota_bytes: 1,
-        row_bytes_max: usize::MAX,
-        cluster_format: SCALE_OUT_FORMAT - 1,
-    };
-    let call = Call { id: CommandId(99), start_ts: id(1).start_ts, attempt: Attempt::First, command: &command };
-    let evaluated = evaluate(&call, &base, Now { wall_ms: 1_000, regions_ms: None, node: 1 }).unwrap();
-    let effects = evaluated.effects.unwrap();
-    assert!(matches!(effects.parts[..], [PartChange::Transactions(TransactionChange::Remember { .. })]));
-    source.pack.add(effects, evaluated.timestamp, &mut source.overlay);
-    let entry = source.propose().unwrap();
-    source.commit(&entry);
-    assert_eq!(split(&mut source, MIDDLE).each_ref().map(tokens_of), [["left"], ["left"]]);
 }
 
 #[test]

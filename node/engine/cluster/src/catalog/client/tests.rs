@@ -15,7 +15,10 @@ fn catalog_change_with_lost_response_is_applied_once() {
         let made = node.change(create(spec("t"), 1), node.deadline(LONG_TIMEOUT)).await.unwrap();
         assert_eq!(made, Outcome::Table(node.catalog().table("t").unwrap().clone()));
         let again = node.change(create(spec("t"), 1), node.deadline(LONG_TIMEOUT)).await;
-        assert!(matches!(again, Err(ChangeError::Refused(CatalogRefusal::TableExists(_)))), "{again:?}");
+        assert!(
+            matches!(again, Err(ChangeError::Refused(stator_catalog::CatalogRefusal::TableExists(_)))),
+            "{again:?}"
+        );
     });
 }
 
@@ -102,20 +105,6 @@ fn quiescent_catalog_group_accepts_a_change_and_timestamps_it_with_cluster_time(
         cluster.admit(&[4]).await;
         assert!(cluster.catalog().node(NodeId(4)).unwrap().joined_ms.abs_diff(started_ms) < 500);
     });
-}
-
-#[test]
-fn catalog_change_unreadable_by_older_nodes_is_rejected() {
-    for (format, is_accepted) in [(3, false), (4, true)] {
-        run_test(async |cluster| {
-            cluster.format = format;
-            cluster.add(&[1]).await;
-            let node = cluster.node(1);
-            let changed =
-                node.change(Change::ReversePlan { partition: CATALOG, epoch: 1 }, node.deadline(LONG_TIMEOUT)).await;
-            assert_eq!(changed.is_ok(), is_accepted, "{changed:?}");
-        });
-    }
 }
 
 #[test]

@@ -29,20 +29,12 @@ async fn counts_of(cluster: &TestCluster, change: Change) -> [u64; 3] {
 }
 
 #[test]
-fn node_receives_only_the_change_from_format_8_and_the_whole_catalog_before() {
-    for (format, expected) in [(SCALE_OUT_FORMAT, [1, 0, 0]), (SCALE_OUT_FORMAT - 1, [0, 1, 0])] {
-        run_test(async |cluster| {
-            cluster.format = format;
-            cluster.add(&[1, 2]).await;
-            assert_eq!(counts_of(cluster, create_key("large", 1 << 20)).await, expected);
-            assert_eq!(counts_of(cluster, create_key("small", 1)).await, expected);
-            let is_new = |call: Call| {
-                matches!(call.payload, Payload::Catalog(Message::WatchChanges { .. } | Message::CatalogPiece { .. }))
-                    .then_some(())
-            };
-            assert_eq!(cluster.network.take(is_new).is_empty(), format < SCALE_OUT_FORMAT);
-        });
-    }
+fn node_with_a_copy_of_the_catalog_receives_only_the_change() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        assert_eq!(counts_of(cluster, create_key("large", 1 << 20)).await, [1, 0, 0]);
+        assert_eq!(counts_of(cluster, create_key("small", 1)).await, [1, 0, 0]);
+    });
 }
 
 #[test]

@@ -106,16 +106,15 @@ fn deleting_the_oldest_segment_records_the_next_one_as_oldest() {
     assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
 }
 
-/// Earlier releases create and delete segments without creating or updating the marker files.
+/// A crash can leave a marker file outdated or missing.
 #[test]
 fn opening_the_log_repairs_the_files_that_mark_its_oldest_and_newest_segments() {
     for outdated in ["newest-00000002", "no-marker"] {
         let directory = three_segments();
         let path = directory.path();
         fs::rename(path.join("newest-00000003"), path.join(outdated)).expect("renamed");
-        fs::remove_file(path.join(FIRST)).expect("removed");
         assert_eq!(open(path).state(QUIET).last, Some(9));
-        assert!(path.join("oldest-00000002").exists() && path.join("newest-00000004").exists(), "{outdated}");
+        assert!(path.join("oldest-00000001").exists() && path.join("newest-00000004").exists(), "{outdated}");
     }
 }
 

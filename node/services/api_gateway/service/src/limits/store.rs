@@ -1,7 +1,6 @@
 //! The system table with the shared state of throttles and quotas. An item is a set of named counters with a version.
 
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use stator_api_gateway_state::FORMAT;
 use stator_catalog::SystemTable;
 use stator_cluster::Deadline;
 use stator_environment::Environment;
@@ -11,7 +10,7 @@ use stator_system_tables::{SystemItems, number};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 
-pub(super) const TABLE: SystemTable = SystemTable::declare("stator:api-limits", true, true, FORMAT);
+pub(super) const TABLE: SystemTable = SystemTable::declare("stator:api-limits", true, true);
 /// The time to live of an item, and the number of daily counters in it.
 pub(super) const RETENTION_DAYS: u64 = 124;
 pub(super) const DAY_MS: u64 = 86_400_000;

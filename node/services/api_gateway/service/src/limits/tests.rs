@@ -2,9 +2,9 @@
 
 use super::{store::DAY_MS, *};
 use futures::future::join_all;
-use stator_api_gateway_state::{ApiChange, FORMAT, Quota, QuotaPeriod, RouteSettings, Transaction, Write};
+use stator_api_gateway_state::{ApiChange, Quota, QuotaPeriod, RouteSettings, Transaction, Write};
 use stator_api_gateway_v1_api::generated::GetUsageRequest;
-use stator_catalog::{Catalog, Change, NodeInfo, TableDescription, testing};
+use stator_catalog::{Catalog, Change, TableDescription, testing};
 use stator_cluster::{Deadline, Tables};
 use stator_commands::{Refusal, Reply};
 use stator_environment::Environment;
@@ -81,9 +81,9 @@ fn assert_near(actual: usize, expected: usize) {
 fn run(plan: UsagePlan, test: impl AsyncFnOnce(Cluster)) {
     stator_api_gateway_state::register();
     simulate(1, async {
-        let fake = FakeCluster::with_partitions(Arc::<SlowPartitions>::default(), FORMAT);
+        let fake = FakeCluster::with_partitions(Arc::<SlowPartitions>::default());
         for number in 2..=3 {
-            let node = NodeInfo { format: FORMAT, ..testing::node(number, 1) };
+            let node = testing::node(number, 1);
             fake.step_at(Change::AddNode { node, token: None }, 1_000).unwrap();
         }
         let route =

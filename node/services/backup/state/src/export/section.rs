@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
     archive::ChainId,
-    section::{Event, Section, number},
+    section::{Event, Section},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -93,7 +93,7 @@ fn start(
 stator_format::first_version!(1, Exports => "catalog's exports");
 
 impl Section for Exports {
-    const NUMBER: u8 = number::EXPORTS;
+    const NUMBER: u8 = 106;
     type Change = ExportChange;
     type Outcome = Arc<Export>;
     type Refusal = ExportRefusal;
@@ -107,9 +107,7 @@ impl Section for Exports {
         }
     }
 
-    fn format(_change: &ExportChange) -> u32 {
-        4
-    }
+    stator_catalog::section_vtable!();
 
     fn needs_once(_change: &ExportChange) -> bool {
         false

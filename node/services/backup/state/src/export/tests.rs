@@ -2,8 +2,8 @@ use super::*;
 use crate::BackupCatalog;
 use stator_catalog::{
     Change, Outcome,
-    archive::{ArchiveChange, ChainChange, ClockChange, DAY_MS, SAFEGUARDS_FORMAT, needed_chains},
-    testing::{cluster, create, description_mut, set_format, spec, step_at},
+    archive::{ArchiveChange, ChainChange, ClockChange, DAY_MS, needed_chains},
+    testing::{cluster, create, description_mut, spec, step_at},
 };
 
 const CREATED_MS: u64 = 100 * DAY_MS;
@@ -285,7 +285,6 @@ fn object_keys_consist_of_prefix_export_folder_and_name() {
 #[test]
 fn export_is_rejected_if_clocks_were_skewed_at_the_requested_point_in_time() {
     let mut fixture = Fixture::new();
-    set_format(&mut fixture.catalog, SAFEGUARDS_FORMAT);
     let (base, id) = (fixture.now_ms, JobId { created_ms: fixture.now_ms + 100, number: 0 });
     let table = fixture.catalog.table("music").unwrap().id;
     for change in [

@@ -5,7 +5,7 @@ use crate::{BackupCatalog, JOB_ABORTED};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, IndexStatus, JobId, Outcome, Stamp, TableStatus,
-    section::{Event, Section, Unused, number},
+    section::{Event, Section, Unused},
 };
 
 /// Maximum number of concurrent bulk operations per performance tier (DynamoDB's quota).
@@ -93,7 +93,7 @@ stator_catalog::section_from!(BulkOperations: BulkChange => Change);
 stator_format::first_version!(1, BulkOperations => "catalog's bulk operations");
 
 impl Section for BulkOperations {
-    const NUMBER: u8 = number::BULK;
+    const NUMBER: u8 = 108;
     type Change = BulkChange;
     type Outcome = Unused;
     type Refusal = Unused;
@@ -114,9 +114,7 @@ impl Section for BulkOperations {
         }
     }
 
-    fn format(_change: &BulkChange) -> u32 {
-        4
-    }
+    stator_catalog::section_vtable!();
 
     fn needs_once(change: &BulkChange) -> bool {
         !matches!(change, BulkChange::Step(..))

@@ -320,7 +320,6 @@ fn cluster_recovery_fails_only_imports_that_have_not_read_all_their_input() {
 #[test]
 fn replacing_a_built_partition_restarts_the_import_and_supersedes_its_worker() {
     let mut catalog = cluster(4);
-    set_format(&mut catalog, SCALE_OUT_FORMAT);
     let id = started(&mut catalog, import("a", "music"));
     let checkpoint = |number| {
         let progress = Progress { number, items: 5, ..Progress::default() };

@@ -5,10 +5,7 @@ use super::{POLL_INTERVAL, Writer};
 use crate::{files, messages};
 use stator_backup_service::ArchiveError;
 use stator_catalog::{Catalog, SystemTable};
-use stator_cluster_backup_state::{
-    file,
-    schedules::{Lines, ScheduleFiles},
-};
+use stator_cluster_backup_state::schedules::{Lines, ScheduleFiles};
 use stator_environment::ObjectError;
 use stator_scheduler_service::{StoreError, list_schedules};
 use std::{
@@ -111,7 +108,7 @@ impl Writer {
         self.archive.check_writable().await?;
         let content = files::blocking(environment, &key, move || Ok(lines.compress())).await?;
         *bytes += content.len() as u64;
-        self.put(&key, (file::EVENTS_VERSION, content.into()), BTreeSet::new()).await?;
+        self.put(&key, content.into(), BTreeSet::new()).await?;
         Ok(key)
     }
 }

@@ -22,7 +22,7 @@ impl Fixture {
             account_id: "000000000000".into(),
             authority: Secret(bytes::Bytes::from_static(b"ca")),
         };
-        let node = NodeInfo { directory: 1, start_counter: 1, format: 2, zone: "b".into(), ..NodeInfo::default() };
+        let node = NodeInfo { directory: 1, start_counter: 1, format: 1, zone: "b".into(), ..NodeInfo::default() };
         catalog
             .step(Change::InitCluster { identity, node }, &Stamp { now_ms: 7_000 })
             .expect("the cluster should initialize");
@@ -296,7 +296,7 @@ fn x_amz_target_header_must_have_the_service_prefix_and_name_a_dax_operation() {
 fn discovery_endpoint_with_tls_uses_the_certificate_host_name() {
     let mut fixture = Fixture::with_nodes(1);
     let client_address = "db.example:8000".to_owned();
-    let node = NodeInfo { directory: 1, start_counter: 2, format: 2, client_address, ..NodeInfo::default() };
+    let node = NodeInfo { directory: 1, start_counter: 2, format: 1, client_address, ..NodeInfo::default() };
     fixture
         .catalog
         .step(Change::UpdateNode { id: NodeId(1), node }, &Stamp { now_ms: 7_000 })

@@ -21,8 +21,7 @@ impl From<CatalogRefusal> for ApiError {
             CatalogRefusal::LimitExceeded(text) => ApiError::LimitExceeded(text),
             CatalogRefusal::Invalid(text) => ApiError::Validation(text),
             // No DynamoDB API request can cause the following catalog errors.
-            CatalogRefusal::Function(_)
-            | CatalogRefusal::AlreadyInitialised
+            CatalogRefusal::AlreadyInitialised
             | CatalogRefusal::NotInitialised
             | CatalogRefusal::BadJoinToken
             | CatalogRefusal::JoinTokensMax { .. }
@@ -45,14 +44,11 @@ impl From<CatalogRefusal> for ApiError {
             // The following catalog errors belong to other services, whose API crates convert them before they reach a
             // client.
             | CatalogRefusal::Archive(_)
-            | CatalogRefusal::Export(_)
-            | CatalogRefusal::Import(_)
             | CatalogRefusal::NothingToScale(_)
             | CatalogRefusal::NoSuchTarget(_)
             | CatalogRefusal::NoSuchTargetNumber(_)
             | CatalogRefusal::NoSuchPolicy { .. }
             | CatalogRefusal::TooManyTags { .. }
-            | CatalogRefusal::Dax(_)
             | CatalogRefusal::Section(_)
             | CatalogRefusal::NoSuchMapping(_)
             | CatalogRefusal::MappingExists(_)

@@ -41,18 +41,8 @@ pub struct ExecuteStatement<'b> {
     body: &'b [u8],
     bound: BoundStatement,
     reading: SelectOptions,
-    /// The format of the request's `NextToken`, if it has one.
-    token: Option<TokenFormat>,
-}
-
-/// The version of a `NextToken`, with the table or global index that the token was issued for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum TokenFormat {
-    WithoutTable,
-    WithTable(TableId),
-    /// The token counts the branches of a WHERE clause. Nodes of cluster format 6 read such a clause in another order,
-    /// so each kind of node must reject the tokens of the other.
-    WithBranches(TableId),
+    /// The table or global index that the request's `NextToken` was issued for, if it has one.
+    token: Option<TableId>,
 }
 
 /// The work needed to execute a PartiQL statement.
@@ -69,7 +59,7 @@ pub enum Execution<'s> {
 pub struct StatementPages<'s> {
     selecting: SelectExecution<'s>,
     /// The format of the response's `NextToken`.
-    token: TokenFormat,
+    read_table: TableId,
 }
 
 impl<'b> ExecuteStatement<'b> {
@@ -110,17 +100,11 @@ impl<'b> ExecuteStatement<'b> {
             SelectReads::Scan(paging) => paging.table_id(table),
             SelectReads::Keys(reads) => reads.table_id(),
         };
-        if let Some(TokenFormat::WithTable(issued_for) | TokenFormat::WithBranches(issued_for)) = self.token
-            && issued_for != read_table
-        {
+        if self.token.is_some_and(|issued_for| issued_for != read_table) {
             let text = "Requested resource not found: the table or index of this NextToken was deleted";
             return Err(ApiError::ResourceNotFound(text.to_owned()));
         }
-        if self.token.is_some_and(|token| matches!(token, TokenFormat::WithBranches(_)) != selecting.has_branches) {
-            return Err(token_mismatch());
-        }
-        let format = if selecting.has_branches { TokenFormat::WithBranches } else { TokenFormat::WithTable };
-        Ok(Execution::Read(Box::new(StatementPages { selecting, token: format(read_table) })))
+        Ok(Execution::Read(Box::new(StatementPages { selecting, read_table })))
     }
 
     /// Writes the response body for a write statement.
@@ -166,23 +150,18 @@ impl<'b> ExecuteStatement<'b> {
         list.end();
         if let Some((range, key)) = pages.selecting.last_key(table) {
             object.member("LastEvaluatedKey").extend_from_slice(&key);
-            render::string(&self.encode_token(pages.token, range, &key)?, object.member("NextToken"));
+            render::string(&self.encode_token(pages.read_table, range, &key)?, object.member("NextToken"));
         }
         object.end();
         Ok(())
     }
 
-    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, the index of the key range in which
+    /// Encodes a `NextToken`: version, table id, statement digest, the index of the key range in which
     /// the page ended, and the last key as JSON.
-    fn encode_token(&self, format: TokenFormat, range: usize, key: &[u8]) -> Result<String, ApiError> {
-        let head = match format {
-            TokenFormat::WithoutTable => vec![TOKEN_WITHOUT_TABLE],
-            TokenFormat::WithTable(table) => [&[TOKEN_WITH_TABLE][..], &table.0.to_be_bytes()].concat(),
-            TokenFormat::WithBranches(table) => [&[TOKEN_WITH_BRANCHES][..], &table.0.to_be_bytes()].concat(),
-        };
+    fn encode_token(&self, table: TableId, range: usize, key: &[u8]) -> Result<String, ApiError> {
         let digest = digest(reader::read(self.body, &INPUT)?.members());
         let range = u32::try_from(range).unwrap_or(u32::MAX);
-        Ok(STANDARD.encode([&head[..], &digest, &range.to_be_bytes(), key].concat()))
+        Ok(STANDARD.encode([&[TOKEN_VERSION][..], &table.0.to_be_bytes(), &digest, &range.to_be_bytes(), key].concat()))
     }
 }
 
@@ -191,21 +170,10 @@ impl<'s> StatementPages<'s> {
     pub fn reads_mut(&mut self) -> &mut SelectReads<'s> {
         &mut self.selecting.reads
     }
-
-    /// Leaves the table id out of the `NextToken` if not every node can read it at this cluster format version.
-    pub fn set_cluster_format(&mut self, format: u32) {
-        if format < TOKEN_WITH_TABLE_FORMAT && !self.selecting.has_branches {
-            self.token = TokenFormat::WithoutTable;
-        }
-    }
 }
 
-/// Version byte of a `NextToken` that does not contain a table id.
-const TOKEN_WITHOUT_TABLE: u8 = 1;
-const TOKEN_WITH_TABLE: u8 = 2;
-const TOKEN_WITH_BRANCHES: u8 = 3;
-/// The first cluster format version in which all nodes can read [`TOKEN_WITH_TABLE`] tokens.
-const TOKEN_WITH_TABLE_FORMAT: u32 = 6;
+/// The first byte of a `NextToken`.
+const TOKEN_VERSION: u8 = 2;
 const DIGEST_BYTES: usize = 16;
 
 /// Hashes the statement text and its parameters. A `NextToken` is valid only for a request with the same hash.
@@ -225,23 +193,16 @@ fn digest(members: Members<'_>) -> [u8; DIGEST_BYTES] {
     hasher.finalize().first_chunk().copied().unwrap_or_default()
 }
 
-/// Decodes a `NextToken` into its format, the index of its key range and its last key. Fails if it is malformed or was
-/// issued for another statement.
-fn decode_token(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(TokenFormat, (usize, Item)), ApiError> {
+/// Decodes a `NextToken` into its table id, the index of its key range and its last key. Fails if it is malformed or
+/// was issued for another statement.
+fn decode_token(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(TableId, (usize, Item)), ApiError> {
     let read = || {
         let bytes = STANDARD.decode(token).ok()?;
-        let (version, rest) = bytes.split_first()?;
-        let table = rest.split_first_chunk::<8>().map(|(table, rest)| (TableId(u64::from_be_bytes(*table)), rest));
-        let (format, rest) = match (*version, table) {
-            (TOKEN_WITHOUT_TABLE, _) => (TokenFormat::WithoutTable, rest),
-            (TOKEN_WITH_TABLE, Some((table, rest))) => (TokenFormat::WithTable(table), rest),
-            (TOKEN_WITH_BRANCHES, Some((table, rest))) => (TokenFormat::WithBranches(table), rest),
-            _ => return None,
-        };
+        let (table, rest) = bytes.strip_prefix(&[TOKEN_VERSION])?.split_first_chunk::<8>()?;
         let (range, key) = rest.strip_prefix(digest)?.split_first_chunk::<4>()?;
         let json = Json::parse(key)?;
         let key = super::attributes::item(json.as_object()?).ok()?;
-        Some((format, (usize::try_from(u32::from_be_bytes(*range)).ok()?, key)))
+        Some((TableId(u64::from_be_bytes(*table)), (usize::try_from(u32::from_be_bytes(*range)).ok()?, key)))
     };
     read().ok_or_else(token_mismatch)
 }

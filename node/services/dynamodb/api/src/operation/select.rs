@@ -40,9 +40,6 @@ pub(super) struct SelectExecution<'s> {
     pub reads: SelectReads<'s>,
     /// The result columns, if they differ from the attributes that the reads return.
     reshaped: Option<Columns>,
-    /// Whether a partition key has several reads, or the partition keys come from separate OR branches. Such a SELECT
-    /// has its own `NextToken` format.
-    pub has_branches: bool,
 }
 
 impl<'s> SelectExecution<'s> {
@@ -96,14 +93,13 @@ impl<'s> SelectExecution<'s> {
             consistency: options.consistency,
             capacity: options.capacity,
         };
-        let (reads, has_branches) = match plan.access {
-            Access::Scan => (SelectReads::Scan(Box::new(scan(template, table, &view, options)?)), false),
+        let reads = match plan.access {
+            Access::Scan => SelectReads::Scan(Box::new(scan(template, table, &view, options)?)),
             Access::Keys(ranges) => {
-                let has_branches = !plan.lists_hash_keys || ranges.windows(2).any(|pair| pair[0].hash == pair[1].hash);
-                (SelectReads::Keys(Box::new(KeyReads::begin(ranges, template, table, view, options)?)), has_branches)
+                SelectReads::Keys(Box::new(KeyReads::begin(ranges, template, table, view, options)?))
             }
         };
-        Ok(SelectExecution { reads, reshaped: columns.filter(Columns::reshapes), has_branches })
+        Ok(SelectExecution { reads, reshaped: columns.filter(Columns::reshapes) })
     }
 
     /// Returns the encoded result rows of the page.

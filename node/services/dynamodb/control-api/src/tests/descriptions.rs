@@ -79,7 +79,7 @@ fn create_and_delete_table_responses_omit_some_table_description_fields() {
 }
 
 #[test]
-fn create_table_accepts_high_warm_throughput_below_capacity_only_from_format_7() {
+fn create_table_accepts_high_warm_throughput_below_capacity() {
     let create = |warm: u64| {
         let changes = json!({
             "BillingMode": "PROVISIONED",
@@ -89,9 +89,7 @@ fn create_table_accepts_high_warm_throughput_below_capacity_only_from_format_7()
         CreateTable::parse(with(plain(), changes).as_bytes())
     };
     assert!(create(11_999).is_err());
-    let request = create(12_000).expect("the request should be valid");
-    assert_eq!(request.check_format(7), Ok(()));
-    assert_eq!(request.check_format(6), create(11_999).map(drop));
+    assert!(create(12_000).is_ok());
 }
 
 #[test]

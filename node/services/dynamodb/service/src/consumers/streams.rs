@@ -11,7 +11,7 @@ use stator_cluster::{
     Node,
     health::{STREAM_QUOTA_WARN_PERCENT, stream_quota_bytes},
 };
-use stator_commands::{Refusal, TRIM_GAPS_FORMAT, TrimGaps, streams::MaintainStreams};
+use stator_commands::{Refusal, TrimGaps, streams::MaintainStreams};
 use stator_environment::{AgeClock, Register};
 use stator_item::PartitionId;
 use stator_partition::{
@@ -86,10 +86,7 @@ impl ShardMaintenance {
             if is_due && let Err(refusal) = self.roll_and_drop(&replica, command).await {
                 tracing::debug!(%partition, %refusal, "could not roll over or drop stream shards; will retry");
             }
-            if has_gaps
-                && self.node.catalog().format() >= TRIM_GAPS_FORMAT
-                && let Err(refusal) = replica.ask(TrimGaps).await
-            {
+            if has_gaps && let Err(refusal) = replica.ask(TrimGaps).await {
                 tracing::debug!(
                     %partition, %refusal,
                     "could not drop the change records written after a stream was disabled; will retry"

@@ -34,7 +34,6 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = CreateTable::parse(handler.body)?;
-    input.check_format(handler.gateway.tables.catalog().format())?;
     handler.check_owner(&input.table)?;
     authorize_creation(handler, &input)?;
     let requested = input.spec.clone();
@@ -61,7 +60,6 @@ fn authorize_creation(handler: &OperationHandler<'_>, input: &CreateTable) -> Re
         handler.call.authorize_with(action(name), &arn.as_str(), &keys)?;
     }
     let Some(policy) = &input.policy else { return Ok(()) };
-    resource_policies::check_format(handler, policy)?;
     resource_policies::check_lockout(handler, policy, &arn, tags, keys)
 }
 

@@ -38,10 +38,7 @@ pub(crate) async fn authorize(
 ) -> Result<(), ApiError> {
     let (rights, replica) = (Rights(handler.call), Replica { table, region: &update.region });
     let actions: &[&str] = match update.action {
-        ReplicaAction::Create(_) => {
-            authorize_creation(rights, &replica)?;
-            return check_policy_copying(handler, table).await;
-        }
+        ReplicaAction::Create(_) => return authorize_creation(rights, &replica),
         ReplicaAction::Update(_) => &["UpdateTable"],
         ReplicaAction::Delete => &["DeleteTable", "DeleteTableReplica"],
         ReplicaAction::Disassociate => return rights.check_table("DisassociateTableReplica", &table.name, None),
@@ -88,32 +85,4 @@ fn authorize_creation(rights: Rights<'_>, replica: &Replica<'_>) -> Result<(), A
     }
     rights.check_unrestricted(&["CreateTable", "CreateTableReplica"], replica)?;
     rights.check_copy(replica)
-}
-
-/// Refuses to add a replica to a table that has a resource policy, unless all active replicas run a release that copies
-/// policies. Any of them may activate the new replica, and an older release would do so without the policy.
-async fn check_policy_copying(handler: &OperationHandler<'_>, table: &TableDescription) -> Result<(), ApiError> {
-    let Some(links) = &handler.service.links else { return Ok(()) };
-    let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
-    let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
-    if catalog.resource_policies().get(table.id, None).is_none() {
-        return Ok(());
-    }
-    // Probe each region's release with an authorization request that lists no actions. It cannot be denied, so the
-    // response shows only whether the region supports such requests.
-    let principal = Principal::AccessKey(String::new());
-    let probe = ReplicaAccess { group: global.group, actions: Vec::new(), principal, address: None, is_secure: false };
-    for (region, replica) in &global.replicas {
-        if *region == own || replica.status != ReplicaStatus::Active {
-            continue;
-        }
-        if let Access::Unknown(reason) = links.authorize(*region, probe.clone()).await {
-            return Err(ApiError::Unavailable(format!(
-                "The table has a policy, and region {} does not confirm that it copies policies to new replicas: \
-                 {reason}. Retry when that region answers, and upgrade it if it runs an older release.",
-                replica.region
-            )));
-        }
-    }
-    Ok(())
 }

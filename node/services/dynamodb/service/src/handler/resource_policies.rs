@@ -16,7 +16,6 @@ type PolicyHolder = (Arc<TableDescription>, Option<StreamLabel>);
 pub(super) async fn put_resource_policy(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = PutResourcePolicy::parse(handler.body)?;
     let (table, stream) = policy_holder(handler, &input.resource).await?;
-    check_format(handler, &input.document.policy)?;
     if !input.is_confirmed {
         let owner = handler.gateway.owner()?;
         let resource = match stream {
@@ -27,17 +26,6 @@ pub(super) async fn put_resource_policy(handler: &mut OperationHandler<'_>) -> R
     }
     let change = input.change(&table.name, stream);
     change_policy(handler, change, (table, stream), |current| input.mismatch(current)).await
-}
-
-/// Rejects a policy that a node of the previous release could not enforce, while the cluster may have such a node.
-pub(super) fn check_format(handler: &OperationHandler<'_>, policy: &Policy) -> Result<(), ApiError> {
-    if policy.needs_iam_format() && handler.gateway.tables.catalog().format() < stator_iam::FORMAT {
-        return Err(ApiError::Validation(format!(
-            "The policy uses features that need cluster format {}. Upgrade all nodes and finalize the upgrade first",
-            stator_iam::FORMAT
-        )));
-    }
-    Ok(())
 }
 
 /// Rejects a new policy that would prevent the caller from replacing it later. `tags` are those of the resource,

@@ -62,7 +62,6 @@ async fn execute(
         }
         Execution::Read(mut pages) => {
             handler.call.classify(false);
-            pages.set_cluster_format(handler.gateway.tables.catalog().format());
             let (client, memory, deadline) = (handler.partition_client, &handler.call.reply_memory, handler.deadline);
             let read = input.consistency();
             match pages.reads_mut() {

@@ -4,7 +4,7 @@ use super::conflicts::key_json;
 use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status, text, unavailable};
 use stator_catalog::{
     Catalog, Outcome, TableDescription,
-    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, Resolution, TablePasses, is_replicated},
+    anti_entropy::{Pass, PassChange, Resolution, TablePasses, is_replicated},
 };
 use stator_cluster::Node;
 use stator_item::RegionId;
@@ -38,11 +38,6 @@ impl AntiEntropy {
             catalog.table(name).ok_or_else(|| Status::not_found(format!("table {name} does not exist")))?.clone();
         if !is_replicated(&catalog, table.id) {
             return Err(Status::failed_precondition(format!("{name} has no replica in another region")));
-        }
-        if catalog.format() < ANTI_ENTROPY_FORMAT {
-            return Err(Status::failed_precondition(
-                "some nodes of this region run an older release without anti-entropy: upgrade them first",
-            ));
         }
         let passes = catalog.anti_entropy.tables.get(&table.id).cloned().unwrap_or_default();
         Ok(GlobalTableView { catalog, table, passes })

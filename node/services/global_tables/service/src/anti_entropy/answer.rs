@@ -5,7 +5,7 @@ use super::{
     replicas::active_replicas,
 };
 use crate::messages::Answer;
-use stator_catalog::{SCALE_OUT_FORMAT, anti_entropy::PassChange, global_table};
+use stator_catalog::{anti_entropy::PassChange, global_table};
 use stator_changelog::SequenceNumber;
 use stator_cluster::{Consistency, Deadline, Node, PartitionOutcome};
 use stator_commands::{
@@ -133,10 +133,7 @@ impl TablePartitions<'_> {
         if outcomes.is_empty() {
             return Err(Refusal::NoSuchTable);
         }
-        let mut deliveries = Vec::new();
-        if catalog.format() >= SCALE_OUT_FORMAT {
-            deliveries.extend(Delivery::fingerprint(outcomes.iter().map(|one| one.partition)));
-        }
+        let mut deliveries = Vec::from(Delivery::fingerprint(outcomes.iter().map(|one| one.partition)));
         for PartitionOutcome { is_retired, outcome, .. } in outcomes {
             deliveries.push(if is_retired { retired_delivery(&outcome?) } else { delivery(&outcome?, others)? });
         }

@@ -1,5 +1,4 @@
-//! The requests and responses of an anti-entropy pass. Regions exchange them only if the cluster's format version is at
-//! least 5.
+//! The requests and responses of an anti-entropy pass.
 
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
@@ -40,8 +39,8 @@ pub enum Response {
     /// A lower bound for the version timestamps of future writes in any partition of the table, in milliseconds
     /// since 1970.
     Floor(u64),
-    /// The replication progress of each partition, including the retired ones, in a fixed order. From cluster format 8
-    /// the list begins with a fingerprint of the partitions.
+    /// The replication progress of each partition, including the retired ones, in a fixed order. The list begins with a
+    /// fingerprint of the partitions.
     Deliveries(Vec<Delivery>),
     Digest(Digest),
     Versions(Vec<Option<StoredVersion>>),
@@ -63,8 +62,8 @@ impl Delivery {
     /// Returns two entries that identify a list of partitions.
     ///
     /// The coordinator compares two responses by position, which is wrong if partitions were split or merged in
-    /// between. A coordinator of format 7 does not expect that. The entries hold a hash and its complement, so they
-    /// pass its check ([`are_delivered`]) only if both responses have the same hash.
+    /// between. The entries hold a hash and its complement, so they pass its check ([`are_delivered`]) only if both
+    /// responses have the same hash.
     pub(super) fn fingerprint(partitions: impl Iterator<Item = PartitionId>) -> [Delivery; 2] {
         // FNV-1a, over whole ids instead of bytes.
         let hash = partitions.fold(0xcbf2_9ce4_8422_2325_u64, |hash, id| (hash ^ id.0).wrapping_mul(0x0100_0000_01b3));

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
-use stator_catalog::{Catalog, ReplicaStatus, anti_entropy::ANTI_ENTROPY_FORMAT};
+use stator_catalog::{Catalog, ReplicaStatus};
 use stator_cluster::Node;
 use stator_commands::regions::anti_entropy::{
     Digest, KEYS_MAX, ReadDigest, ReadVersions, StoredVersion, digest_scheme,
@@ -39,9 +39,6 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns the id and name of each region with a replica of the table, the local region first. The error explains why
 /// the replicas cannot be compared now.
 pub(super) fn active_replicas(catalog: &Catalog, table: TableId) -> Result<Vec<(RegionId, String)>, String> {
-    if catalog.format() < ANTI_ENTROPY_FORMAT {
-        return Err("some of the region's nodes run an older release without anti-entropy. Upgrade them".to_owned());
-    }
     let global = catalog.regions().own().zip(catalog.regions().table(table));
     let (own, global) = global.ok_or("the table has no replica in another region")?;
     let regions = [own].into_iter().chain(global.partners(own));

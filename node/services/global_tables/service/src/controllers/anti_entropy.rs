@@ -6,7 +6,7 @@ use crate::anti_entropy::{Limits, PassError, RateLimit, continue_pass};
 use prometheus_client::registry::Registry;
 use stator_catalog::{
     Catalog,
-    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, TablePasses, is_replicated},
+    anti_entropy::{Pass, PassChange, TablePasses, is_replicated},
 };
 use stator_cluster::Node;
 use stator_item::TableId;
@@ -172,8 +172,7 @@ impl Job for Passes {
     type Error = PassError;
 
     fn due(&self, catalog: &Catalog) -> Vec<(TableId, u64)> {
-        let tables = catalog.regions().tables().filter(|_| catalog.format() >= ANTI_ENTROPY_FORMAT);
-        tables.filter_map(|(table, _)| Some((table, self.due_in(catalog, table)?))).collect()
+        catalog.regions().tables().filter_map(|(table, _)| Some((table, self.due_in(catalog, table)?))).collect()
     }
 
     async fn work(&self, &(table, number): &(TableId, u64)) -> Result<(), PassError> {

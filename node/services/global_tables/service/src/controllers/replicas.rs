@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::{
     Catalog, Change, GlobalTable, GlobalTableChange, ReplicaStatus, TableDescription, TableStatus,
-    global_table::{self, REPLICA_DELETION_FORMAT, is_disassociating, is_leaving},
+    global_table::{self, is_disassociating, is_leaving},
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::{Node, PartitionOutcome};
@@ -276,7 +276,7 @@ impl Replicas {
         if now < leaving.since + PROPAGATION_DELAY {
             return Ok(());
         }
-        if global.is_deleting(own) && self.node.catalog().format() >= REPLICA_DELETION_FORMAT {
+        if global.is_deleting(own) {
             let drained =
                 broadcast(&self.node, table, &FenceWrites::UntilReplicate { version: global.version() }).await?;
             if drained.contains(&Some(false)) {

@@ -81,7 +81,7 @@ fn cluster() -> Catalog {
 
 fn step(catalog: &mut Catalog, change: ChangeRequest, revision: u128) -> std::sync::Arc<stator_lambda_state::Function> {
     match catalog.step(Change::from(change.into_change(revision)), &Stamp { now_ms: 1_000 }) {
-        Ok(outcome @ Outcome::Function(_)) => outcome.get::<Functions>().unwrap().clone(),
+        Ok(outcome @ Outcome::Section(_)) => outcome.get::<Functions>().unwrap().clone(),
         other => panic!("{other:?}"),
     }
 }

@@ -4,7 +4,7 @@ use super::{Body, ControlCall, change_error};
 use crate::permissions::Protected;
 use bytes::Bytes;
 use stator_aws::model::ToJson;
-use stator_catalog::{Change, MESSAGES_FORMAT, Outcome};
+use stator_catalog::{Change, Outcome};
 use stator_functions::missing_runtime;
 use stator_lambda_api::{
     LambdaError,
@@ -14,7 +14,7 @@ use stator_lambda_api::{
     },
     package,
 };
-use stator_lambda_state::{Function, FunctionRefusal, Functions, LAYERS_FORMAT, LambdaCatalog};
+use stator_lambda_state::{Function, FunctionRefusal, Functions, LambdaCatalog};
 use std::sync::Arc;
 
 /// Maximum number of attempts to apply an update while other updates keep changing the function.
@@ -28,9 +28,7 @@ pub(super) fn concurrent_update_error() -> LambdaError {
 
 impl ControlCall<'_, '_> {
     pub(super) async fn create_function(&self) -> Body {
-        let mut input = CreateFunction::new(self.input()?, &self.owner)?;
-        // Do not reject an empty `Environment` during an upgrade, because it affects only responses.
-        input.spec.configuration.has_empty_environment &= self.functions.tables.catalog().format() >= LAYERS_FORMAT;
+        let input = CreateFunction::new(self.input()?, &self.owner)?;
         input.function.check(&self.owner)?;
         self.authorizer().authorize_creation(&input).await?;
         self.check_runtime(&input.spec.configuration.runtime).await?;
@@ -151,9 +149,6 @@ impl ControlCall<'_, '_> {
             None => refused("it names no resource of this cluster"),
             Some(receiver @ (Destination::Queue(_) | Destination::Topic(_) | Destination::Bus(_))) => {
                 let catalog = self.catalog().await;
-                if catalog.format() < MESSAGES_FORMAT {
-                    return refused("not all nodes support queues, topics and event buses. Upgrade them first");
-                }
                 Protected::receiver(&catalog, &self.owner, &receiver)
                     .map_or_else(|| refused("it does not exist"), |_| Ok(()))
             }
@@ -175,8 +170,7 @@ impl ControlCall<'_, '_> {
     /// Validates a zip file on the blocking thread pool, so that other requests are not delayed. Returns its unpacked
     /// size in bytes.
     pub(super) async fn check_package(&self, zip: Bytes) -> Result<u64, LambdaError> {
-        let allows_links = self.functions.tables.catalog().format() >= LAYERS_FORMAT;
-        let checked = self.functions.environment.blocking(move || package::check(&zip, allows_links)).await;
+        let checked = self.functions.environment.blocking(move || package::check(&zip)).await;
         checked.unwrap_or_else(|| Err(LambdaError::internal()))
     }
 }

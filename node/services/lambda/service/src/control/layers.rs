@@ -12,7 +12,7 @@ use stator_lambda_api::{
     operation::*,
 };
 use stator_lambda_state::{
-    FunctionLayer, FunctionVersion, LAYERS_FORMAT, LambdaCatalog, LayerChange, LayerVersion, Layers, resolve_layers,
+    FunctionLayer, FunctionVersion, LambdaCatalog, LayerChange, LayerVersion, Layers, resolve_layers,
 };
 
 impl ControlCall<'_, '_> {
@@ -79,14 +79,12 @@ impl ControlCall<'_, '_> {
     }
 
     pub(super) async fn update_configuration(&self) -> Body {
-        let mut request = update_configuration(self.input()?, &self.owner)?;
+        let request = update_configuration(self.input()?, &self.owner)?;
         self.authorizer().authorize_layers(request.layers().unwrap_or_default())?;
         if let Some(role) = request.role() {
             self.authorizer().authorize_role(&request.function.name, role).await?;
         }
         match request.layers() {
-            // Clients send an empty list with other updates, which must keep working during a rolling upgrade.
-            Some([]) if self.catalog().await.format() < LAYERS_FORMAT => request.keep_layers(),
             None | Some([]) => {}
             Some(layers) => return self.update_layers(&request, layers).await,
         }

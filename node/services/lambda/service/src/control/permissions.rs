@@ -77,11 +77,8 @@ impl Authorizer<'_, '_> {
         if self.call.identity()?.is_none() {
             return Ok(());
         }
-        // Do not fall back to this node's catalog, whose older format would let any role through.
+        // Do not fall back to this node's catalog, which may lack a change of the role's trust policy.
         let catalog = self.functions.tables.fresh(self.deadline).await.ok_or_else(no_leader)?;
-        if catalog.format() < stator_iam::FORMAT {
-            return Ok(());
-        }
         let catalog = self.adopt(catalog).await?;
         // An adopted role is also known by the ARNs that functions used for it, even those of another account.
         let role = catalog.section::<Iam>().role_with_arn(role).map_or(role, |known| known.meta.arn.as_str());
@@ -114,8 +111,7 @@ impl Authorizer<'_, '_> {
         if self.call.identity()?.is_none() {
             return Ok(None);
         }
-        Ok(Some(self.functions.tables.newest(self.deadline).await)
-            .filter(|catalog| catalog.format() >= stator_iam::FORMAT))
+        Ok(Some(self.functions.tables.newest(self.deadline).await))
     }
 
     /// Checks that the function's role may write to the destinations that a change sets.

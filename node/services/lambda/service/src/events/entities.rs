@@ -129,7 +129,7 @@ impl EventHandler {
             tracing::warn!(message = stored.delivery.message, "cannot decode a queued event; it stays in the queue");
             return Action::Reschedule(DueTime::After(self.functions.settings.wait_max().as_millis() as u64));
         };
-        match (EventProcessor { functions: &self.functions, targets: Some(targets) }).process(&queued, attempts).await {
+        match (EventProcessor { functions: &self.functions, targets }).process(&queued, attempts).await {
             Some(Retry(delay, attempts)) => {
                 Action::Retry(DueTime::After(delay.as_millis() as u64), encode_attempts(attempts))
             }

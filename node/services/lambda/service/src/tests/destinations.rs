@@ -163,7 +163,7 @@ fn record_that_exceeds_the_limit_of_its_queue_or_topic_is_sent_without_its_paylo
 fn result_reaches_its_destination_function_while_the_quota_refuses_clients() {
     simulate(7, async {
         let messages = stator_messaging::Settings { quota_bytes: 1_000_000, ..Default::default() };
-        let cluster = Cluster::start_with(1, stator_format::CLUSTER_FORMAT, messages).await;
+        let cluster = Cluster::start_with(1, messages).await;
         cluster.create("g", None).await;
         cluster.on_success("f", &arn("lambda", "function:g")).await;
         let id = cluster.event("f", "\"<slow>\"").await;

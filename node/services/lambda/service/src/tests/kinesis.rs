@@ -202,7 +202,7 @@ fn mapping_goes_on_from_its_positions_when_the_partition_of_its_shards_splits() 
 fn mapping_passes_a_resharding_while_the_quota_is_used_up() {
     simulate(12, async {
         let messages = stator_messaging::Settings { quota_bytes: 100_000, ..Default::default() };
-        let cluster = Cluster::start_with(1, stator_format::CLUSTER_FORMAT, messages).await;
+        let cluster = Cluster::start_with(1, messages).await;
         let stream = TestStream::create(&cluster, "s", 7, 1).await;
         stream.put(["parent"]).await;
         stream.update(StreamUpdate::SetShardCount(2)).await;

@@ -104,7 +104,7 @@ fn function_update_with_wrong_expected_revision_is_rejected() {
         Change::from(change)
     };
     assert_eq!(function_refusal(&mut catalog, with(7)), FunctionRefusal::RevisionMismatch);
-    assert!(matches!(done(&mut catalog, with(1)), Outcome::Function(_)));
+    assert!(matches!(done(&mut catalog, with(1)), Outcome::Section(_)));
 }
 
 #[test]
@@ -193,13 +193,13 @@ fn system_table_for_client_request_tokens_is_created_with_ttl_enabled() {
 }
 
 #[test]
-fn function_logs_table_has_ttl_but_function_events_table_does_not() {
+fn function_logs_table_has_ttl_but_messages_table_does_not() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionLogs, avoid: Vec::new() });
-    done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionEvents, avoid: Vec::new() });
+    done(&mut catalog, Change::CreateSystemTable { table: SystemTable::MESSAGES, avoid: Vec::new() });
     let attribute = |table| catalog.system_table(table).expect("the system table exists").expiry_attribute();
     assert_eq!(attribute(SystemTable::FunctionLogs), Some(SystemTable::EXPIRES));
-    assert_eq!(attribute(SystemTable::FunctionEvents), None);
+    assert_eq!(attribute(SystemTable::MESSAGES), None);
 }
 
 #[test]
@@ -273,13 +273,4 @@ fn estimated_function_size_is_close_to_its_encoded_size() {
             "case {case}: estimated {estimated} bytes, but encoded to {encoded}"
         );
     }
-}
-
-#[test]
-fn system_table_creation_is_rejected_until_all_nodes_support_it() {
-    let create_change = Change::CreateSystemTable { table: SystemTable::AttributeLists, avoid: Vec::new() };
-    assert!(matches!(refused(&mut cluster(1), create_change.clone()), CatalogRefusal::Invalid(_)));
-    let mut catalog = cluster(1);
-    set_format(&mut catalog, 2);
-    done(&mut catalog, create_change);
 }

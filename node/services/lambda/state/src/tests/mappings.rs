@@ -280,8 +280,8 @@ fn resetting_cluster_identity_disables_event_source_mappings_and_deletes_queued_
         done(&mut catalog, create.into());
     }
     done(&mut catalog, mapping_change(MappingChange::Ready { id: MappingId(1), version: 1 }));
-    let create_queue = || Change::CreateSystemTable { table: SystemTable::FunctionEvents, avoid: Vec::new() };
-    let queue = |catalog: &Catalog| catalog.system_table(SystemTable::FunctionEvents).unwrap().id;
+    let create_queue = || Change::CreateSystemTable { table: SystemTable::MESSAGES, avoid: Vec::new() };
+    let queue = |catalog: &Catalog| catalog.system_table(SystemTable::MESSAGES).unwrap().id;
     done(&mut catalog, create_queue());
     let first_queue = queue(&catalog);
 
@@ -325,8 +325,6 @@ fn changing_tags_of_a_mapping_keeps_its_state_and_enforces_the_limit() {
     let (mut catalog, table) = table_with_stream();
     let tags = |keys: std::ops::Range<usize>| keys.map(|key| (key.to_string(), String::new())).collect();
     let change = |set, remove| mapping_change(MappingChange::ChangeTags { id: ID, set, remove });
-    assert_eq!(change(tags(0..1), Vec::new()).format(), 7);
-    set_format(&mut catalog, 7);
     assert_eq!(refused(&mut catalog, change(tags(0..1), Vec::new())), CatalogRefusal::NoSuchMapping(ID));
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     let mapping = |catalog: &Catalog| Mapping::clone(catalog.mappings().get(ID).expect("the mapping exists"));
@@ -335,24 +333,4 @@ fn changing_tags_of_a_mapping_keeps_its_state_and_enforces_the_limit() {
     refused(&mut catalog, change(tags(50..51), Vec::new()));
     done(&mut catalog, change(BTreeMap::new(), vec!["0".to_owned()]));
     assert_eq!(mapping(&catalog), Mapping { tags: tags(1..50), ..before });
-}
-
-#[test]
-fn mapping_that_was_created_with_too_many_tags_can_lose_tags_but_gain_none() {
-    let (mut catalog, table) = table_with_stream();
-    let tags = |keys: std::ops::Range<usize>| keys.map(|key| (key.to_string(), String::new())).collect();
-    let create = MappingChange::Create {
-        id: ID,
-        table: table.id,
-        stream: table.streams[0].label,
-        starting: StartingPosition::Latest,
-        settings: MappingSettings::new(FUNCTION.to_owned()),
-        enabled: true,
-        tags: tags(0..60),
-    };
-    done(&mut catalog, mapping_change(create));
-    set_format(&mut catalog, 7);
-    let change = |set, remove| mapping_change(MappingChange::ChangeTags { id: ID, set, remove });
-    done(&mut catalog, change(BTreeMap::new(), vec!["0".to_owned()]));
-    refused(&mut catalog, change(tags(0..1), Vec::new()));
 }

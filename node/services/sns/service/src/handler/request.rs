@@ -136,7 +136,6 @@ pub(super) fn storage_error(error: MessagesError) -> QueryError {
             Error::Throttled("The topic is full, because its subscribers do not accept its messages.".to_owned()).into()
         }
         MessagesError::Refused(Refusal::QuotaExceeded) | MessagesError::Throttled(_) => Error::Throttled(text).into(),
-        MessagesError::Unsupported => QueryError(errors::INVALID_PARAMETER.response(text)),
         MessagesError::Refused(_) | MessagesError::Unavailable(_) => QueryError(errors::INTERNAL_ERROR.response(text)),
     }
 }

@@ -3,7 +3,7 @@
 use super::request::{Found, QueueResource, Request, action, failed, sentence};
 use crate::entity;
 use stator_aws::{Error, pagination};
-use stator_catalog::{Catalog, MESSAGES_FORMAT};
+use stator_catalog::Catalog;
 use stator_cluster::ChangeError;
 use stator_gateway::Keys;
 use stator_messages::{EntityId, Mode, Refusal};
@@ -88,9 +88,6 @@ pub(super) async fn create_queue(
         request.call.authorize_with(request.action, &QueueResource(&name, existing), &keys)?;
         if !tags.is_empty() {
             request.call.authorize_with(action(Operation::TagQueue), &QueueResource(&name, existing), &keys)?;
-        }
-        if catalog.format() < MESSAGES_FORMAT {
-            return Err(failed(MessagesError::Unsupported));
         }
         let mut queue = Queue::new(&name, request.messages.environment.random.next_u128(), request.now_ms());
         attributes::set_initial(&owner, &mut queue, &given)?;

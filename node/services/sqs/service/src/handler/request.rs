@@ -73,7 +73,6 @@ pub(super) fn failed(error: MessagesError) -> SqsError {
         MessagesError::Refused(Refusal::QuotaExceeded) => SqsError::new(errors::OVER_LIMIT, sentence(&error)),
         MessagesError::Refused(Refusal::NoSuchEntity) => SqsError::no_such_queue(),
         MessagesError::Refused(Refusal::StaleSettings { .. } | Refusal::Conflict) => Error::unavailable().into(),
-        MessagesError::Unsupported => SqsError::new(errors::UNSUPPORTED_OPERATION, sentence(&error)),
         MessagesError::Throttled(_) => SqsError::new(errors::REQUEST_THROTTLED, sentence(&error)),
         MessagesError::Refused(Refusal::Invalid(_)) | MessagesError::Unavailable(_) => {
             Error::Internal(sentence(&error)).into()

@@ -84,9 +84,7 @@ impl Error {
 impl From<MessagesError> for Error {
     fn from(error: MessagesError) -> Error {
         match error {
-            MessagesError::Refused(Refusal::Invalid(_)) | MessagesError::Unsupported => {
-                Error::Validation(error.to_string())
-            }
+            MessagesError::Refused(Refusal::Invalid(_)) => Error::Validation(error.to_string()),
             MessagesError::Refused(_) | MessagesError::Throttled(_) => Error::Throttled(error.to_string()),
             MessagesError::Unavailable(_) => Error::Unavailable(error.to_string()),
         }

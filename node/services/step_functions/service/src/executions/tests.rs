@@ -121,27 +121,26 @@ struct Cluster {
 
 struct Options {
     nodes: u64,
-    format: u32,
     settings: Settings,
     messaging: stator_messaging::Settings,
 }
 
 fn options(nodes: u64) -> Options {
     let messaging = stator_messaging::Settings { policies_are_enforced: false, ..Default::default() };
-    Options { nodes, format: stator_format::CLUSTER_FORMAT, settings: Settings::default(), messaging }
+    Options { nodes, settings: Settings::default(), messaging }
 }
 
 fn run(nodes: u64, test: impl AsyncFnOnce(&mut Cluster)) {
     run_with(options(nodes), test);
 }
 
-fn run_with(Options { nodes, format, settings, messaging }: Options, test: impl AsyncFnOnce(&mut Cluster)) {
+fn run_with(Options { nodes, settings, messaging }: Options, test: impl AsyncFnOnce(&mut Cluster)) {
     stator_step_functions_state::register();
     stator_eventbridge_state::register();
     simulate(1, async {
         let world = Arc::<World>::default();
         let shared = world.clone();
-        let nodes = TestNodes::start_with(nodes, stator_testkit::TestClock::new(), format, move |jobs, registry| {
+        let nodes = TestNodes::start(nodes, move |jobs, registry| {
             // These jobs expire the items in the list of executions.
             stator_dynamodb_service::start_jobs(jobs, &Default::default(), registry);
             let mut messaging = Messaging::new(jobs, &messaging);

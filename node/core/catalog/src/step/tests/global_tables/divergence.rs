@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     anti_entropy::{Pass, TablePasses, UndecidedItem},
-    global_table::{REPLICA_DELETION_FORMAT, expires_by, is_split_from},
+    global_table::{expires_by, is_split_from},
 };
 use stator_item::{Key, KeyPart, Timestamp};
 use std::sync::Arc;
@@ -94,9 +94,8 @@ fn duplicate_region_name_error_suggests_the_regions_remove_command() {
 }
 
 /// Returns two regions. The first has requested the deletion of the second's replica during its initial copy.
-fn cancelled_replica(format: u32) -> (Catalog, Catalog) {
+fn cancelled_replica() -> (Catalog, Catalog) {
     let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
-    away.format = format;
     create_table(&mut home, spec("t"));
     mark_ready(&mut home);
     done(&mut home, replica_request(create_action(), "away"));
@@ -111,7 +110,7 @@ fn cancelled_replica(format: u32) -> (Catalog, Catalog) {
 #[test]
 fn replica_that_never_became_active_is_deleted_even_if_it_is_the_last_or_its_region_is_unlinked() {
     for (is_unlinked, receives_deletion_first) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (mut home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT);
+        let (mut home, mut away) = cancelled_replica();
         if receives_deletion_first {
             send_state(&home, &mut away);
         }
@@ -128,16 +127,8 @@ fn replica_that_never_became_active_is_deleted_even_if_it_is_the_last_or_its_reg
 }
 
 #[test]
-fn older_cluster_formats_do_not_record_that_a_replica_was_deleted_before_becoming_active() {
-    let (home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT - 1);
-    send_state(&home, &mut away);
-    assert!(away.replication.cancelled_replicas.is_empty());
-}
-
-#[test]
 fn active_replica_is_not_deleted_if_it_is_the_last_replica_of_its_global_table() {
     let (mut home, mut away) = two_regions();
-    away.format = REPLICA_DELETION_FORMAT;
     done(&mut home, replica_request(ReplicaAction::Delete, "away"));
     mark_ready(&mut home);
     send_state(&home, &mut away);

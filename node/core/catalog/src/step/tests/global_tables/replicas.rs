@@ -100,7 +100,7 @@ fn new_replica_copies_the_source_table_except_per_region_settings() {
         done(&mut home, change);
     }
     for number in 2..=4 {
-        done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
+        done(&mut away, Change::AddNode { node: node(number, 1), token: None });
     }
     let (description, partitions, avoid) = (Box::new(description_of_t(&home)), Some(2), vec![NodeId(2)]);
     let merge = GlobalTableChange::MergeReplicas { known: known(&home), description, partitions, avoid };
@@ -292,25 +292,20 @@ proptest! {
 
 #[test]
 fn new_replica_without_a_stream_ignores_another_regions_report_that_it_is_active() {
-    for (format, expected) in [(4, Active), (5, Creating)] {
-        let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
-        away.format = format;
-        create_table(&mut home, spec("t"));
-        mark_ready(&mut home);
-        done(&mut home, replica_request(create_action(), "away"));
-        mark_ready(&mut home);
-        share(&mut home, &mut away);
-        let mut answer = known(&home);
-        answer.replicas.get_mut(&own(&away)).expect("the region has a replica").status = Active;
-        let remote_update = merge_change(answer, &description_of_t(&away));
-        done(&mut away, remote_update.clone());
-        assert_eq!(status(&away, own(&away)), Some(expected.clone()), "the replica's table is still being created");
-        mark_ready(&mut away);
-        done(&mut away, remote_update);
-        assert_eq!(status(&away, own(&away)), Some(expected), "the replica's table has no stream");
-        if format == 5 {
-            complete_initial_copy(&mut home, &mut away);
-            assert_eq!(status(&away, own(&away)), Some(Active));
-        }
-    }
+    let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
+    create_table(&mut home, spec("t"));
+    mark_ready(&mut home);
+    done(&mut home, replica_request(create_action(), "away"));
+    mark_ready(&mut home);
+    share(&mut home, &mut away);
+    let mut answer = known(&home);
+    answer.replicas.get_mut(&own(&away)).expect("the region has a replica").status = Active;
+    let remote_update = merge_change(answer, &description_of_t(&away));
+    done(&mut away, remote_update.clone());
+    assert_eq!(status(&away, own(&away)), Some(Creating), "the replica's table is still being created");
+    mark_ready(&mut away);
+    done(&mut away, remote_update);
+    assert_eq!(status(&away, own(&away)), Some(Creating), "the replica's table has no stream");
+    complete_initial_copy(&mut home, &mut away);
+    assert_eq!(status(&away, own(&away)), Some(Active));
 }

@@ -325,22 +325,12 @@ fn replica_can_override_the_read_limit_of_an_index() {
 }
 
 #[test]
-fn index_from_an_on_demand_region_keeps_its_warm_throughput_from_format_7() {
+fn index_from_an_on_demand_region_keeps_its_warm_throughput() {
     let (mut home, mut away) = two_regions();
-    (home.format, away.format) = (STABLE_WARM_FORMAT, STABLE_WARM_FORMAT);
     done(&mut home, update("t", provisioned(20_000)));
     done(&mut away, update("t", create_index("i", KeyType::String)));
     converge(&mut home, &mut away);
     assert_eq!(description_of_t(&home).global_indexes[0].warm_throughput, ON_DEMAND_WARM);
-}
-
-#[test]
-fn index_from_an_on_demand_region_gets_warm_throughput_equal_to_the_provisioned_capacity() {
-    let (mut home, mut away) = two_regions();
-    done(&mut home, update("t", provisioned(20_000)));
-    done(&mut away, update("t", create_index("i", KeyType::String)));
-    converge(&mut home, &mut away);
-    assert_eq!(description_of_t(&home).global_indexes[0].warm_throughput, units(20_000, 20_000));
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn deleting_an_index_removes_its_auto_scaling_targets() {
 }
 
 #[test]
-fn write_auto_scaling_settings_are_replicated_to_other_regions_since_cluster_format_3() {
+fn write_auto_scaling_settings_are_replicated_to_other_regions() {
     let (mut catalog, table) = registered();
     make_global(&mut catalog, table, ReplicaStatus::Active);
     let recorded = |catalog: &Catalog| -> Vec<_> {
@@ -176,10 +176,7 @@ fn write_auto_scaling_settings_are_replicated_to_other_regions_since_cluster_for
     let shared = |catalog: &Catalog, table| -> Vec<_> {
         write_targets(catalog, table).map(|(index, of)| (index, of.number)).collect()
     };
-    catalog.format = 2;
     done(&mut catalog, register_for(resource(None, Write)));
-    assert_eq!((recorded(&catalog), shared(&catalog, table)), (vec![], vec![]));
-    catalog.format = 3;
     assert_eq!(
         (shared(&catalog, table), shared(&catalog, TableId(99))),
         (vec![(None, 2), (Some("i".into()), 4)], vec![])

@@ -6,9 +6,7 @@ use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
 use stator_catalog::{
     Catalog, JobId, Outcome, TableDescription,
-    archive::{
-        ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, SAFEGUARDS_FORMAT, is_backup_due,
-    },
+    archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, is_backup_due},
 };
 use stator_cluster::progress::{WorkId, WorkKind};
 use stator_commands::regions::FenceWrites;
@@ -84,7 +82,7 @@ impl Backups {
     /// with a stale catalog still routes writes to the table. Returns `NotYet` while a transaction is prepared, because
     /// that transaction could commit after the backup's time.
     async fn fence_deleted_table(&self, backup: &Backup) -> Result<(), ArchiveError> {
-        if backup.kind != BackupKind::System || self.0.node.catalog().format() < SAFEGUARDS_FORMAT {
+        if backup.kind != BackupKind::System {
             return Ok(());
         }
         let drained = self.0.archive.ask_all(backup.table.id, &FenceWrites::Permanently).await?;
@@ -107,23 +105,6 @@ impl Backups {
     }
 }
 
-/// Converts the catalog change to a form that all nodes can decode. Before cluster format version 5, a change cannot
-/// name the backup chain that it applies to. In that case this node checks the chain itself, and returns `None` if the
-/// backup now uses another chain.
-fn for_cluster_format(change: BackupChange, id: JobId, catalog: &Catalog) -> Option<BackupChange> {
-    if catalog.format() >= SAFEGUARDS_FORMAT {
-        return Some(change);
-    }
-    let current = catalog.archive.backups.get(&id)?.chain;
-    match change {
-        BackupChange::BarrierOn(chain, point_in_time) => {
-            (chain == current).then_some(BackupChange::Barrier(point_in_time))
-        }
-        BackupChange::StoredOn(chain) => (chain == current).then_some(BackupChange::Stored),
-        change => Some(change),
-    }
-}
-
 impl Job for Backups {
     const NAME: &'static str = "backups";
     const CONCURRENCY: usize = 1_024;
@@ -142,7 +123,6 @@ impl Job for Backups {
         let Some(backup) = catalog.archive.backups.get(&id) else { return Ok(()) };
         let Some(step) = self.step(backup, &catalog) else { return Ok(()) };
         let change = self.run_step(step, backup).await?;
-        let Some(change) = for_cluster_format(change, id, &self.0.node.catalog()) else { return Ok(()) };
         let outcome = self.0.archive.change(ArchiveChange::Backup(id, change)).await?;
         if let (Step::Store { .. }, Outcome::Done) = (step, outcome) {
             self.0.metrics.backups_completed.inc();

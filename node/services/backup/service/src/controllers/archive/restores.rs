@@ -4,7 +4,7 @@
 //! and its global indexes have caught up. Otherwise the table is deleted and the catalog records the reason.
 //!
 //! Normally each partition is built from files by its only voter ([`builder`], [`builds`]). The catalog leader writes
-//! the items through the Raft log instead if the cluster's format is older, or if too few nodes respond.
+//! the items through the Raft log instead if too few nodes respond.
 
 mod builder;
 mod builds;

@@ -4,7 +4,7 @@ use super::Shared;
 use crate::ArchiveError;
 use stator_catalog::{
     Catalog,
-    archive::{ArchiveChange, ClockChange, JUMP_TOLERANCE_MS, RetentionClock, SAFEGUARDS_FORMAT},
+    archive::{ArchiveChange, ClockChange, JUMP_TOLERANCE_MS, RetentionClock},
 };
 use stator_jobs::Job;
 use std::{sync::Arc, time::Duration};
@@ -43,7 +43,7 @@ impl Retention {
     /// If the backup expiry clock is due to be saved in the catalog, returns its new value and the uptime in
     /// milliseconds since the last save.
     fn next(&self, catalog: &Catalog) -> Option<(RetentionClock, u64)> {
-        if catalog.format() < SAFEGUARDS_FORMAT || catalog.archive.chains.is_empty() {
+        if catalog.archive.chains.is_empty() {
             return None;
         }
         let (saved, (next, uptime_ms)) = (catalog.archive_clocks.retention, self.0.retention_clock(catalog));

@@ -1,5 +1,5 @@
 //! Runs imports. The target table does not serve clients yet, so its partitions are [built](super::builds) from files.
-//! If the cluster's format is older, or too few nodes respond, the items go through the Raft log, many per command.
+//! If too few nodes respond, the items go through the Raft log, many per command.
 
 use super::{
     Shared,

@@ -204,31 +204,28 @@ fn select_projects_items_and_resumes_from_next_token() {
 }
 
 #[test]
-fn next_token_from_before_a_table_was_recreated_is_rejected_since_cluster_format_6() {
+fn next_token_from_before_a_table_was_recreated_is_rejected() {
     let (original, mut recreated) = (table(), table());
     recreated.id.0 += 100;
-    for (format, is_refused) in [(5, false), (6, true)] {
-        let first = body("SELECT * FROM music", r#","Limit":1"#);
-        let input = ExecuteStatement::parse(first.as_bytes()).expect("the request should be valid");
-        let Ok(Execution::Read(mut pages)) = input.execution(&original) else { panic!("expected a read") };
-        pages.set_cluster_format(format);
-        let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
-        let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
-        let SelectReads::Scan(paging) = pages.reads_mut() else { panic!("expected a scan") };
-        paging.absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
-        let mut out = Vec::new();
-        input.render_read(&table(), &pages, &mut out).expect("the response should render");
-        let out = String::from_utf8(out).expect("the response should be UTF-8");
-        let token = out
-            .split(r#""NextToken":""#)
-            .nth(1)
-            .and_then(|rest| rest.split('"').next())
-            .expect("the response should have a NextToken");
-        let next = body("SELECT * FROM music", &format!(r#","NextToken":"{token}""#));
-        let next = ExecuteStatement::parse(next.as_bytes()).expect("the request should be valid");
-        assert!(next.execution(&table()).is_ok());
-        assert_eq!(matches!(next.execution(&recreated), Err(crate::ApiError::ResourceNotFound(_))), is_refused);
-    }
+    let first = body("SELECT * FROM music", r#","Limit":1"#);
+    let input = ExecuteStatement::parse(first.as_bytes()).expect("the request should be valid");
+    let Ok(Execution::Read(mut pages)) = input.execution(&original) else { panic!("expected a read") };
+    let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
+    let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
+    let SelectReads::Scan(paging) = pages.reads_mut() else { panic!("expected a scan") };
+    paging.absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
+    let mut out = Vec::new();
+    input.render_read(&table(), &pages, &mut out).expect("the response should render");
+    let out = String::from_utf8(out).expect("the response should be UTF-8");
+    let token = out
+        .split(r#""NextToken":""#)
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .expect("the response should have a NextToken");
+    let next = body("SELECT * FROM music", &format!(r#","NextToken":"{token}""#));
+    let next = ExecuteStatement::parse(next.as_bytes()).expect("the request should be valid");
+    assert!(next.execution(&table()).is_ok());
+    assert!(matches!(next.execution(&recreated), Err(crate::ApiError::ResourceNotFound(_))));
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn change(catalog: &Catalog, body: &str) -> Result<MappingChange, LambdaError> {
 fn add_mapping(catalog: &mut Catalog, body: &str) -> Value {
     let change = change(catalog, body).expect("the request should be valid");
     match catalog.step(Change::from(change), &Stamp { now_ms: 2_000 }) {
-        Ok(outcome @ Outcome::Mapping(_)) => to_value(describe_mapping(outcome.get::<Mappings>().unwrap(), &owner())),
+        Ok(outcome @ Outcome::Section(_)) => to_value(describe_mapping(outcome.get::<Mappings>().unwrap(), &owner())),
         other => panic!("{other:?}"),
     }
 }

@@ -56,7 +56,6 @@ fn size_of_environment_variables_includes_json_punctuation_and_escapes() {
 #[test]
 fn empty_environment_is_described_until_an_update_sets_the_environment() {
     let mut catalog = cluster();
-    stator_catalog::testing::set_format(&mut catalog, stator_lambda_state::LAYERS_FORMAT);
     let mut environment_after = |change| {
         let function = step(&mut catalog, change, 1);
         to_value(VersionView::latest(&function).describe(&owner())).get("Environment").cloned()

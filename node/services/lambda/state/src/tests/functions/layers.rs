@@ -50,37 +50,28 @@ fn layers_and_functions_share_the_limit_on_code_size() {
 }
 
 #[test]
-fn empty_environment_needs_the_new_format_until_an_update_sets_the_environment() {
+fn empty_environment_is_kept_until_an_update_sets_the_environment() {
     let mut catalog = cluster(1);
-    set_format(&mut catalog, LAYERS_FORMAT);
     let configuration = FunctionConfiguration { environment: None, has_empty_environment: true, ..configuration() };
     let spec = Box::new(FunctionSpec { name: "f".into(), configuration, is_arm: false, tags: BTreeMap::new() });
     let kind = FunctionChangeKind::Create { spec, code: code(1, 10), publish: false, code_bytes_max: None };
     let create = change("f", 1, kind);
-    assert_eq!(create.format(), LAYERS_FORMAT);
     done(&mut catalog, create);
-    for (environment, version) in [(None, 2), (Some(Secret(BTreeMap::new())), 1)] {
+    for (environment, is_kept) in [(None, true), (Some(Secret(BTreeMap::new())), false)] {
         done(&mut catalog, update_with(FunctionUpdate { environment, ..Default::default() }));
-        assert_eq!(function(&catalog).latest.configuration.has_empty_environment, version == 2);
-        assert_eq!(stator_format::encode(catalog.functions(), 0)[0], version);
+        assert_eq!(function(&catalog).latest.configuration.has_empty_environment, is_kept);
     }
 }
 
 #[test]
-fn function_settings_keep_their_older_encoding_unless_they_use_new_fields() {
-    let update = |dead_letter: Option<&str>, layers, trailer: &[u8], format| {
-        let update = FunctionUpdate { dead_letter: dead_letter.map(str::to_owned), layers, ..Default::default() };
-        let bytes = [&[28, 1, b'f', 2][..], &[0; 10], trailer, &[2, 0]].concat();
-        check_change(update_with(update), &bytes, (true, format));
-    };
-    update(None, None, &[0], 0);
-    update(Some("d"), None, &[1, 1, b'd'], 0);
-    update(Some("d"), Some(Vec::new()), &[2, 1, 1, b'd', 1, 0], LAYERS_FORMAT);
+fn function_settings_have_a_stable_encoding() {
+    let update = FunctionUpdate { dead_letter: Some("d".into()), layers: Some(Vec::new()), ..Default::default() };
+    let bytes = [&[37, 100, 20, 1, b'f', 2][..], &[0; 10], &[1, 1, b'd', 1, 0], &[2, 0]].concat();
+    check_change(update_with(update), &bytes, true);
 
     let plain = FunctionConfiguration { runtime: "r".into(), role: "".into(), handler: "".into(), ..configuration() };
     let head: &[u8] = &[1, b'r', 0, 0, 0, 3, 128, 1, 128, 4, 0, 0, 0, 0, 0, 0];
-    check_encoding(plain.clone(), &[head, &[0]].concat());
-    check_encoding(FunctionConfiguration { has_empty_environment: true, ..plain }, &[head, &[2, 0, 0, 1]].concat());
+    check_encoding(FunctionConfiguration { has_empty_environment: true, ..plain }, &[head, &[0, 0, 1]].concat());
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn configuration_size_limit_rejects_growth_but_allows_shrinking() {
     for more in [describe("f", 11), publish(3), create_with("h", code(1, 10), false)] {
         assert!(matches!(function_refusal(&mut catalog, more), FunctionRefusal::ConfigurationsFull { .. }));
     }
-    // Make the function configurations exceed their total size limit, as if an earlier release had allowed more.
+    // Make the function configurations exceed their total size limit.
     let larger = catalog.section_mut::<Functions>().0.get_mut("g").expect("the function exists");
     std::sync::Arc::make_mut(larger).tags = numbered_tags(0..9, "");
     done(&mut catalog, change("f", 4, Kind::SetRecursion { allows_recursion: true }));

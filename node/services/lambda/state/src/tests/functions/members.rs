@@ -80,7 +80,6 @@ fn updating_any_one_configuration_field_keeps_the_others_and_allows_publishing_a
         |request, after| (request.dead_letter, after.dead_letter) = (Some(String::new()), None),
     ];
     let mut catalog = published();
-    set_format(&mut catalog, 5);
     let mut expected = FunctionVersion::clone(&function(&catalog).latest);
     for edit in edits {
         let mut request = FunctionUpdate::default();
@@ -102,7 +101,6 @@ fn set_description(description: &str) -> Change {
 #[test]
 fn publish_creates_a_new_version_if_the_function_description_changed_since_the_last_publish() {
     let mut catalog = published();
-    set_format(&mut catalog, 5);
     // Each case has the description of `$LATEST`, the description passed to PublishVersion, and the expected last
     // version number.
     for (latest, own, last_version) in [
@@ -122,21 +120,6 @@ fn publish_creates_a_new_version_if_the_function_description_changed_since_the_l
     }
     done(&mut catalog, change("f", 7, Kind::Delete { version: None }));
     assert!(catalog.section::<crate::sections::LatestDescriptions>().0.is_empty());
-}
-
-#[test]
-fn changed_description_alone_does_not_publish_a_new_function_version_in_cluster_format_4() {
-    let mut catalog = published();
-    set_format(&mut catalog, 4);
-    done(&mut catalog, set_description("a"));
-    assert_eq!(done(&mut catalog, publish(6)), Outcome::Unchanged);
-    done(&mut catalog, update_code(3, 7));
-    let description = Some("own".to_owned());
-    done(&mut catalog, change("f", 8, Kind::PublishVersion { sha256: None, description, code_bytes_max: None }));
-    assert!(
-        catalog.section::<crate::sections::LatestDescriptions>().0.is_empty(),
-        "older nodes cannot decode the `latest_descriptions` section"
-    );
 }
 
 #[test]
@@ -325,17 +308,14 @@ fn changing_recursion_concurrency_or_tags_leaves_other_fields_unchanged() {
 }
 
 #[test]
-fn first_permission_checks_the_revision_of_its_function_version_or_alias_from_format_7() {
-    let mut catalog = published();
-    for format in [6, 7] {
-        set_format(&mut catalog, format);
-        for (qualifier, present) in [("", 3), ("2", 5), ("a", 9)] {
-            for expected in [3, 5, 9] {
-                let (kind, expected_revision) = (add_permission(qualifier, "one"), Some(expected));
-                let change = FunctionChange { function: "f".into(), kind, revision: 30, expected_revision };
-                let outcome = step_at(&mut catalog.clone(), Change::from(change), 1_000);
-                assert_eq!(outcome.is_ok(), format < 7 || expected == present, "{format} {qualifier} {expected}");
-            }
+fn first_permission_checks_the_revision_of_its_function_version_or_alias() {
+    let catalog = published();
+    for (qualifier, present) in [("", 3), ("2", 5), ("a", 9)] {
+        for expected in [3, 5, 9] {
+            let (kind, expected_revision) = (add_permission(qualifier, "one"), Some(expected));
+            let change = FunctionChange { function: "f".into(), kind, revision: 30, expected_revision };
+            let outcome = step_at(&mut catalog.clone(), Change::from(change), 1_000);
+            assert_eq!(outcome.is_ok(), expected == present, "{qualifier} {expected}");
         }
     }
 }

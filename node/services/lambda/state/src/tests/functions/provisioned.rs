@@ -1,7 +1,6 @@
 //! Tests the validation and the status of provisioned concurrency.
 
 use super::*;
-use stator_catalog::NodeInfo;
 use stator_item::NodeId;
 
 fn configure(qualifier: &str, requested: Option<u32>) -> Change {
@@ -21,7 +20,6 @@ fn reserve(reserved: u32) -> Change {
 /// provisioned instances.
 fn provisioned_cluster(nodes: u64, requested: u32) -> Catalog {
     let mut catalog = cluster(nodes);
-    set_format(&mut catalog, LAYERS_FORMAT);
     let function = [create_with("f", code(1, 10), true), update_code(2, 2), publish(3), alias("live", Some(1), None)];
     for change in function.into_iter().chain([configure("live", Some(requested))]) {
         done(&mut catalog, change);
@@ -97,7 +95,7 @@ fn status_is_ready_only_while_current_reports_of_live_nodes_cover_the_request() 
     report(&mut catalog, 2, 2, None);
     assert_eq!(status(&catalog, &[1, 2]), (3, Ready));
     assert_eq!(status(&catalog, &[1]), (2, InProgress), "a dead node has no instances");
-    done(&mut catalog, Change::UpdateNode { id: NodeId(2), node: NodeInfo { format: LAYERS_FORMAT, ..node(2, 2) } });
+    done(&mut catalog, Change::UpdateNode { id: NodeId(2), node: node(2, 2) });
     assert_eq!(status(&catalog, &[1, 2]), (2, InProgress), "a restarted node has no instances");
     done(&mut catalog, move_alias(Some(2), None));
     assert_eq!(status(&catalog, &[1, 2]), (0, InProgress), "the instances run the previous version");

@@ -9,7 +9,6 @@ fn create_url(id: &str, alias: Option<&str>) -> Change {
 
 fn cluster_with_urls() -> Catalog {
     let mut catalog = cluster(1);
-    set_format(&mut catalog, URLS_FORMAT);
     done(&mut catalog, create_with("f", code(1, 10), true));
     for change in [alias("live", Some(1), None), create_url("a", None), create_url("b", Some("live"))] {
         done(&mut catalog, change);

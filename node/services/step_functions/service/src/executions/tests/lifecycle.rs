@@ -1,7 +1,6 @@
 //! Tests of retention, and of updates and deletions of state machines.
 
 use super::*;
-use stator_catalog::WORKFLOWS_FORMAT;
 use stator_step_functions_state::{ConfigurationUpdate, ResourceName};
 
 fn with_retention(seconds: u32) -> Options {
@@ -158,19 +157,5 @@ fn deletion_of_a_child_s_state_machine_fails_the_waiting_parent() {
         cluster.change(WorkflowChange::Delete(ResourceName::Machine("child".to_owned()))).await;
         let cause = cluster.closed(&machine, "e").await.failure.unwrap().cause.unwrap();
         assert!(cause.contains("has been deleted") && cause.contains("NOT_REDRIVABLE"), "{cause}");
-    });
-}
-
-#[test]
-fn cluster_with_an_older_node_gets_no_state_machine_and_no_entity() {
-    run_with(Options { format: WORKFLOWS_FORMAT - 1, ..options(1) }, async |cluster| {
-        let (configuration, tags) = (configuration(&chain([pass()])), Default::default());
-        let create = WorkflowChange::CreateMachine { name: "m".to_owned(), is_express: false, configuration, tags };
-        assert!(cluster.any().messages.tables.change(create.into(), cluster.by()).await.is_err());
-        let mut token = [0; 49];
-        token[..2].copy_from_slice(&[1, records::EXECUTION.number]);
-        let token = base64::Engine::encode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, token);
-        assert_eq!(cluster.any().send_task_heartbeat(&token, cluster.by()).await, Err(Error::TaskDoesNotExist));
-        assert_eq!(cluster.log_entries(), 0);
     });
 }

@@ -252,9 +252,9 @@ fn settings_from_another_region_show_the_time_at_which_they_were_applied_locally
 fn index_added_by_another_region_is_partitioned_by_local_settings_on_responsive_nodes() {
     let (_, mut away) = with_pending_settings(spec("t"), [global_indexes::add("i")]);
     for number in 2..=4 {
-        done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
+        done(&mut away, Change::AddNode { node: node(number, 1), token: None });
     }
-    for (partitions, count) in [(None, 4), (Some(2), 2)] {
+    for (partitions, count) in [(None, 1), (Some(2), 2)] {
         let (mut away, table, avoid) = (away.clone(), table_id(&away), vec![NodeId(2)]);
         done(&mut away, Change::GlobalTable(Box::new(GlobalTableChange::SyncSettings { table, partitions, avoid })));
         assert_eq!(

@@ -117,7 +117,6 @@ fn auto_scale(catalog: &mut Catalog, capacity_kind: CapacityKind, to: u64) {
 #[test]
 fn overriding_one_setting_for_a_region_does_not_reset_its_other_auto_scaled_capacities() {
     let (mut home, mut away) = two_regions_with(provisioned_with_indexes());
-    away.format = 6;
     converge(&mut home, &mut away);
     auto_scale(&mut away, CapacityKind::Write, 500);
     let class = |class| ReplicaSettings { reads: BTreeMap::new(), class: Some(class) };
