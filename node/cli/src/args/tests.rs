@@ -145,15 +145,6 @@ fn flag_overrides_settings_file_and_file_overrides_default() {
 }
 
 #[test]
-fn settings_file_accepts_old_name_of_renamed_setting() {
-    let directory = tempfile::tempdir().expect("create a temporary directory");
-    let config = file(directory.path(), "data = 'd'\nverify-every = '1m'\nfunctions-retry-wait = 7");
-    let settings = start(&format!("stator start --config {config}"));
-    assert_eq!(settings.anti_entropy.verify_interval.as_secs(), 60);
-    assert_eq!(settings.functions.functions_retry_delay, 7);
-}
-
-#[test]
 fn allow_origin_accepts_repeated_flags_and_comma_separated_list() {
     let directory = tempfile::tempdir().expect("create a temporary directory");
     let config = file(directory.path(), "data = 'd'\nallow-origin = 'https://a.example,http://b.example:80'");

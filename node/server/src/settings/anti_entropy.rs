@@ -14,7 +14,7 @@ const RATE_MIN: Size = Size(256 << 10);
 #[derive(Args, Debug)]
 pub struct AntiEntropy {
     /// Interval between comparisons of each global table across its regions; use the same value on all nodes
-    #[arg(long, alias = "verify-every", env = "STATOR_VERIFY_INTERVAL", default_value = "24h", value_name = "TIME")]
+    #[arg(long, env = "STATOR_VERIFY_INTERVAL", default_value = "24h", value_name = "TIME")]
     #[arg(help_heading = "Global tables", value_parser = positive_time)]
     pub verify_interval: Duration,
     /// Bytes per second that global table comparisons read in each region; use the same value on all nodes

@@ -17,7 +17,6 @@ pub struct FunctionSettings {
     /// Delay before the first retry of an event whose function failed; the second retry waits twice as long
     #[arg(
         long,
-        alias = "functions-retry-wait",
         env = "STATOR_FUNCTIONS_RETRY_DELAY",
         default_value = "60s",
         value_name = "TIME",
