@@ -103,5 +103,6 @@ const BLOCKING_THREADS_MAX: usize = 128;
 fn serving_runtime(threads: usize) -> Result<tokio::runtime::Runtime, ServerError> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("stator").enable_all();
+    builder.thread_stack_size(stator_server::runtimes::STACK_BYTES);
     builder.build().map_err(ServerError::io("cannot start the runtime"))
 }

@@ -122,7 +122,7 @@ fn state(node: &Node) -> &'static str {
 pub fn welcome(url: &str) {
     announce(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
     if cfg!(debug_assertions) {
-        announce("This is a debug build, several times slower than a release (`make release`)");
+        announce("This is a slow debug build, made for a first try. For the fast one, run `make install`");
     }
 }
 

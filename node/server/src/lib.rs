@@ -27,7 +27,7 @@ pub mod objects;
 mod open_files;
 mod reload;
 mod resources;
-mod runtimes;
+pub mod runtimes;
 mod sandbox_https;
 pub mod settings;
 pub mod shutdown;

@@ -14,6 +14,9 @@ const NICE_INCREMENT: i32 = 5;
 /// For the two jobs that convert bodies, and for resolving the names of upstream servers.
 const BLOCKING_THREADS_MAX: usize = 32;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The stack size of threads that serve requests. The parsers' depth limits are chosen for 2 MiB and optimised code,
+/// and unoptimised code has several times larger frames. Unused stack takes no memory.
+pub const STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 2 << 20 };
 
 thread_local! {
     static IS_PUBLIC_THREAD: Cell<bool> = const { Cell::new(false) };
@@ -59,6 +62,7 @@ impl PublicRuntime {
             .worker_threads(Handle::current().metrics().num_workers().div_ceil(2))
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("stator-web")
+            .thread_stack_size(STACK_BYTES)
             .on_thread_start(move || {
                 IS_PUBLIC_THREAD.set(true);
                 if let Err(error) = os::set_thread_nice(nice) {
