@@ -1,5 +1,6 @@
 //! Tests the Raft log against truncated files, flipped bits, full disks and idle replicas.
 
+mod contract;
 mod deferred;
 mod encrypted;
 mod failures;

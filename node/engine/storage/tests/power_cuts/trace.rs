@@ -46,7 +46,7 @@ pub fn record(test: &str, (variable, value): (&str, &str), trace: &Path) -> Vec<
     let mut strace = Command::new("strace");
     strace.args(["-f", "--seccomp-bpf", "-qq", "-xx", "-s", "1000000", "-e", "signal=none", "-e", TRACED, "-o"]);
     strace.arg(trace).arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]).env(variable, value);
-    let output = strace.output().expect("strace should be installed (see setup/debian-packages.txt)");
+    let output = strace.output().expect("strace should be installed (run `setup/tools test`)");
     assert!(output.status.success(), "the recorded process failed: {}", String::from_utf8_lossy(&output.stderr));
     parse(&fs::read_to_string(trace).unwrap())
 }

@@ -305,3 +305,6 @@ impl Drop for OpenTailGuard {
         self.0.dec();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,6 @@
 //! Tests how the instance pool starts, reuses and stops function instances.
 
-mod fixture;
-
-use fixture::{Fixture, TEST_TIMEOUT, namespaces_allowed, processes_with, response_of};
+use crate::fixture::{Fixture, TEST_TIMEOUT, namespaces_allowed, processes_with, response_of};
 use serde_json::json;
 use stator_environment::Clock;
 use stator_functions::{Deployment, Invocation, RunError, WaitOptions};
@@ -172,7 +170,7 @@ async fn functions_exit_when_the_server_is_killed() {
         return;
     }
     let mut server = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "helper_server_runs_a_function_until_killed"])
+        .args(["--ignored", "--exact", "pool::helper_server_runs_a_function_until_killed"])
         .spawn()
         .unwrap();
     for _ in 0..TEST_TIMEOUT.as_millis() / 20 {

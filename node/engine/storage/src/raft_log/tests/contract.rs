@@ -1,13 +1,13 @@
 //! Property test: the on-disk and in-memory Raft logs return the same results after random calls and restarts.
 
+use crate::{
+    FileLog, LogMetrics, Settings,
+    memory::{MemoryLog, SyncMode},
+};
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_environment::{DiskError, DoneCallback, RaftLog};
 use stator_item::ReplicaId;
-use stator_storage::{
-    FileLog, LogMetrics, Settings,
-    memory::{MemoryLog, SyncMode},
-};
 use std::sync::mpsc::channel;
 
 const REPLICAS: u64 = 3;

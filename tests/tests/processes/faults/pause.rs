@@ -1,6 +1,6 @@
 //! Tests a leader that is paused for longer than its lease and then resumes, unaware of the pause.
 
-use crate::{PADDING_BYTES, WRITERS};
+use super::{PADDING_BYTES, WRITERS};
 use aws_sdk_dynamodb::{Client, types::AttributeValue};
 use stator_tests::{Cluster, Ledger, TEST_TIMEOUT, client, is_slow_allowed, key, number, strong_get};
 use std::time::{Duration, Instant};

@@ -1,8 +1,6 @@
 //! Tests that the sandbox contains malicious or broken functions and reports their failures.
 
-mod fixture;
-
-use fixture::{Fixture, TEST_TIMEOUT, error_of, namespaces_allowed, processes_with, tail};
+use crate::fixture::{self, Fixture, TEST_TIMEOUT, error_of, namespaces_allowed, processes_with, tail};
 use serde_json::json;
 use stator_functions::Deployment;
 use std::{
@@ -125,13 +123,15 @@ async fn host_files_and_processes_are_hidden_from_functions() {
     }
     let fixture = Fixture::new();
     let code = "
-import os
+import os, sys
 def attempt(act):
     try:
         return str(act())
     except OSError as error:
         return type(error).__name__
 def handler(event, context):
+    # The path to the interpreter exists in the sandbox, even if it begins with /home.
+    interpreter = {prefix.split('/')[1] for prefix in (sys.prefix, sys.base_prefix)}
     # Where the machine's own /proc is partly covered, there is none.
     proc = os.path.exists('/proc/self/fd')
     return {
@@ -143,7 +143,7 @@ def handler(event, context):
         'write root': attempt(lambda: open('/evil', 'w')),
         'write dev': attempt(lambda: open('/dev/evil', 'w')),
         'environment of init': attempt(lambda: open('/proc/1/environ').read()),
-        'root': sorted(os.listdir('/')),
+        'root': sorted(set(os.listdir('/')) - interpreter),
         'processes': [pid for pid in os.listdir('/proc') if pid.isdigit()] if proc else None,
         'user': os.getuid(), 'host': os.uname().nodename,
         'descriptors': sorted(os.listdir('/proc/self/fd')) if proc else None,

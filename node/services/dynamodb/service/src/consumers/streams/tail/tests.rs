@@ -1,5 +1,6 @@
 //! Tests following (tailing) a table's stream against fake partitions: read-ahead, record order and resumption.
 
+use super::{READS_MAX, TAILS_MAX, Tail, TailDeps, TailError, TailFrom};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -10,7 +11,6 @@ use stator_commands::{
     Command, Refusal, Reply,
     streams::{FindRecord, ShardPosition, ShardRecords, StreamRecord},
 };
-use stator_dynamodb_service::tail::{READS_MAX, TAILS_MAX, Tail, TailDeps, TailError, TailFrom};
 use stator_environment::Environment;
 use stator_item::PartitionId;
 use stator_testkit_cluster::{FakeCluster, PartitionRequest, Partitions};
@@ -87,7 +87,7 @@ fn full_cluster() -> (Fixture, TailDeps) {
 
 fn cluster_with(logs: &[Log]) -> (Fixture, TailDeps) {
     let streams = Arc::<Streams>::default();
-    let cluster = Fixture { node: FakeCluster::with_partitions(streams.clone(), 1), streams };
+    let cluster = Fixture { node: FakeCluster::with_partitions(streams.clone()), streams };
     cluster.step(create("others", 1));
     cluster.step(create("things", logs.len() as u64));
     cluster.streams.logs.lock().extend(cluster.partitions_of("things").into_iter().zip(logs.iter().cloned()));

@@ -195,8 +195,8 @@ fn client_that_trickles_bytes_is_disconnected() {
 fn many_idle_connections_use_little_memory() {
     let count: u64 = if is_slow_allowed() { 10_000 } else { 1_000 };
     let limit = getrlimit(Resource::Nofile);
-    // The node inherits this limit on open files, so it applies to both the test and the node.
-    let files_max = limit.maximum.map_or(count + 500, |maximum| maximum.min(count + 500));
+    // Allow all the open files that the system does, because other tests may share this process.
+    let files_max = limit.maximum.unwrap_or(2 * count);
     setrlimit(Resource::Nofile, Rlimit { current: Some(files_max), maximum: limit.maximum })
         .expect("the soft limit does not exceed the hard limit");
     if files_max < count + 500 {

@@ -1,6 +1,6 @@
 //! Tests with torn files, corrupt files and full disks.
 
-use crate::{PADDING_BYTES, WRITERS};
+use super::{PADDING_BYTES, WRITERS};
 use stator_tests::{
     Cluster, Ledger, Network, SmallDisk, data_bytes, eventually, flip_byte, inside_namespace, newest_segment, stator,
     strong_get, table_files, zero_tail,
@@ -103,14 +103,14 @@ async fn second_process_cannot_use_the_same_directory_or_ports() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_on_a_follower_does_not_stop_other_nodes() {
-    if inside_namespace("disk::full_disk_on_a_follower_does_not_stop_other_nodes") {
+    if inside_namespace("faults::disk::full_disk_on_a_follower_does_not_stop_other_nodes") {
         full_disk(|cluster| (cluster.leader() + 1) % 3).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_is_full_is_replaced() {
-    if inside_namespace("disk::a_leader_whose_disk_is_full_is_replaced") {
+    if inside_namespace("faults::disk::a_leader_whose_disk_is_full_is_replaced") {
         full_disk(Cluster::leader).await;
     }
 }

@@ -1,6 +1,6 @@
 //! Tests in which one, two or all nodes are killed with `kill -9` during writes.
 
-use crate::{PADDING_BYTES, WRITERS};
+use super::{PADDING_BYTES, WRITERS};
 use stator_tests::{Cluster, Ledger, Node};
 use std::time::Duration;
 

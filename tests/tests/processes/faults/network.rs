@@ -1,6 +1,6 @@
 //! Tests with nodes in separate network namespaces: network partitions, and access by unauthenticated peers.
 
-use crate::{PADDING_BYTES, WRITERS};
+use super::{PADDING_BYTES, WRITERS};
 use stator_tests::{Cluster, Ledger, Network, TEST_TIMEOUT, inside_namespace, stator};
 use std::{
     fs,
@@ -11,7 +11,7 @@ use std::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_continue_when_the_leader_is_fully_or_one_way_isolated() {
-    if !inside_namespace("network::writes_continue_when_the_leader_is_fully_or_one_way_isolated") {
+    if !inside_namespace("faults::network::writes_continue_when_the_leader_is_fully_or_one_way_isolated") {
         return;
     }
     let network = Network::build(3);
@@ -49,7 +49,7 @@ enum Isolation {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unauthenticated_peer_cannot_connect_or_join() {
-    if !inside_namespace("network::unauthenticated_peer_cannot_connect_or_join") {
+    if !inside_namespace("faults::network::unauthenticated_peer_cannot_connect_or_join") {
         return;
     }
     let network = Network::build(2);

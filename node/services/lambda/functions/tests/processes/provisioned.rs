@@ -1,8 +1,6 @@
 //! Tests how the runner starts, keeps and replaces provisioned instances.
 
-mod fixture;
-
-use fixture::{Fixture, TEST_TIMEOUT};
+use crate::fixture::{Fixture, TEST_TIMEOUT};
 use serde_json::json;
 use stator_functions::{Deployment, ProvisionedCount, ProvisionedTarget, RunError};
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Tests that functions find the files of their layers, with and without namespaces.
 
-mod fixture;
-
-use fixture::{Fixture, namespaces_allowed};
+use crate::fixture::{Fixture, namespaces_allowed};
 use serde_json::json;
 
 const READS_LAYERS: &str = "import os, subprocess, shared, first

@@ -1,9 +1,6 @@
 //! Tests the WebAssembly runtime with modules written in the text format. Run with `make test-wasm`.
-#![cfg(feature = "wasm")]
 
-mod fixture;
-
-use fixture::{Fixture, TEST_TIMEOUT, error_of, tail};
+use crate::fixture::{self, Fixture, TEST_TIMEOUT, error_of, tail};
 use serde_json::json;
 use stator_functions::{Deployment, Outcome};
 use std::{sync::Arc, time::Duration};

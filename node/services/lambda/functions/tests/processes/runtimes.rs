@@ -1,8 +1,6 @@
 //! Tests Python, JavaScript and custom runtimes with real processes.
 
-mod fixture;
-
-use fixture::{Fixture, error_of, response_of, tail};
+use crate::fixture::{Fixture, error_of, response_of, tail};
 use serde_json::{Value, json};
 use stator_functions::{Outcome, RunError};
 use std::time::Duration;
@@ -342,13 +340,10 @@ async fn javascript_errors_match_lambda_error_format() {
 
 #[tokio::test]
 async fn aws_python_runtime_client_runs_unmodified() {
-    let Some(python) = std::env::var_os("STATOR_AWSLAMBDARIC_PYTHON") else {
-        eprintln!(
-            "skipped: aws_python_runtime_client_runs_unmodified: set STATOR_AWSLAMBDARIC_PYTHON to a Python with \
-             awslambdaric"
-        );
-        return;
-    };
+    // Tests run in their crate's directory. The script prints the folder of a Python environment with awslambdaric.
+    let setup = std::process::Command::new("../../../../setup/python").arg("awslambdaric").output().unwrap();
+    assert!(setup.status.success(), "{}", String::from_utf8_lossy(&setup.stderr));
+    let python = format!("{}/bin/python", String::from_utf8_lossy(&setup.stdout).trim_end());
     let fixture = Fixture::with(|settings| settings.python = Some(python.into()));
     let code = "
 import sys, logging

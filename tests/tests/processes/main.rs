@@ -1,0 +1,5 @@
+//! Tests of real `stator` processes.
+
+mod edge;
+mod faults;
+mod sdk;
