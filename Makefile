@@ -1,8 +1,8 @@
-# `make run` starts one node, and `make test` runs the tests. Both install missing Debian packages, so only Rust and
-# make are required. The first build takes about half an hour on two cores; later builds take seconds.
+# `make run` starts one node, `make test` runs the tests, and `make help` lists the other targets.
+# docs/design/build.md describes the builds.
 
-# The build directory is outside the clone, so that other clones and CI runs reuse the RocksDB build.
-export CARGO_TARGET_DIR ?= $(HOME)/.cache/stator-target
+export CARGO_TARGET_DIR ?= $(CURDIR)/target
+PREFIX ?= $(HOME)/.local
 ARGS ?=
 # Each pytest worker starts its own nodes and spends most of its time waiting for them.
 PYTEST ?= -q -n 4 --dist worksteal
@@ -12,21 +12,33 @@ CI_SEEDS := --seeds 25 --weighted 1 --seconds 15
 # The larger set that `make test-full` runs while it measures the coverage.
 FULL_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
+# The flags of .cargo/config.toml, for the targets that replace them by setting RUSTFLAGS.
+BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-C target-cpu=x86-64-v2)
+
 # Development builds select binaries with --bin, not -p, so that cargo resolves the same features everywhere and builds
 # each library only once.
 
-.PHONY: run regions picture chaos soak coverage mutate test test-full trim check check-docs counts programs build-tests
+.PHONY: run regions picture chaos soak coverage mutate test test-full check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots
-.PHONY: test-clients-full test-counts record-counts
-.PHONY: test-terraform packages build-packages fix fuzz release package image test-packages help
+.PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
+.PHONY: test-terraform install fix fuzz release package image test-packages help
 
-run: ## Start one development node on 127.0.0.1:8000.
-run: build-packages ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral"
+run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
+run: build-tools ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
 	cargo run --bin stator -- dev $(ARGS)
 
+install: ## Make an optimised build, and install it as ~/.local/bin/stator.
+install: ## Options: PREFIX=/usr/local, FEATURES=wasm,parquet
+	@setup/tools build
+	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 60
+	cargo build --release --locked -p stator --features "$(FEATURES)"
+	@mkdir -p "$(PREFIX)/bin"
+	install $(CARGO_TARGET_DIR)/release/stator "$(PREFIX)/bin/stator"
+	@[ "$$(command -v stator)" = "$(PREFIX)/bin/stator" ] || echo 'To use it, run: export PATH="$(PREFIX)/bin:$$PATH"'
+
 regions: ## Run two regions over a slow link, then partition them. Writes regions.html.
-regions: build-packages ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
+regions: build-tools ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
 	cargo build --bin stator
 	@STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator python3 examples/regions/run.py \
 		$(if $(DELAY),--delay $(DELAY)) $(if $(CUT),--cut $(CUT)) \
@@ -42,7 +54,7 @@ bench: $(if $(BINARY),,release) ## Options: ONLY="cluster node", SCALE=0.1, BINA
 		$(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE)) $(if $(OUT),--out $(OUT))
 
 chaos: ## Inject faults into three nodes for two minutes and check the history. Writes chaos-report.html.
-chaos: packages ## Options: ARGS="--faults pause,isolate"
+chaos: test-tools ## Options: ARGS="--faults pause,isolate"
 	cargo build --quiet --bin stator --bin stator-chaos
 	$(CARGO_TARGET_DIR)/debug/stator-chaos run --workload register,counter \
 		--faults kill,kill-leader,isolate,isolate-leader,split+kill,merge+isolate,move --duration 2m \
@@ -53,30 +65,31 @@ soak: FIRST ?= $(shell date +%s)000
 soak: SEEDS ?= 100000
 soak: ## Run an optimised simulation for hours. Writes the results and each minimised failure to soak/.
 soak: ## Options: SEEDS=1000 FIRST=1
-	cargo build --quiet --profile soak -p stator-simulation
-	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/soak/stator-sim --soak soak \
+	cargo build --quiet --profile simulation -p stator-simulation
+	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/simulation/stator-sim --soak soak \
 		--first $(FIRST) --seeds $(SEEDS) --seconds 15 $(ARGS)
 
 coverage: ## Measure the simulation's line coverage. Fails below the floors in node/simulation/coverage.toml.
-coverage: packages ## Options: ARGS="--seeds 1000" runs other seeds.
+coverage: test-tools ## Options: ARGS="--seeds 1000" runs other seeds.
 	python3 tests/python/coverage_report.py --seeds="$(if $(ARGS),--seconds 15 $(ARGS),$(FULL_SEEDS))"
 
 mutate: BASE ?= main
 mutate: SIMULATION ?= $(FULL_SEEDS)
 mutate: ## Run mutation tests on the code changed since BASE. Each mutant must fail a test.
-mutate: packages ## Options: SAMPLE=100 (random mutants), CRATES="item catalog", SIMULATION= (skip the simulation)
+mutate: test-tools ## Options: SAMPLE=100 (random mutants), CRATES="item catalog", SIMULATION= (skip the simulation)
 	tool=$$(setup/cargo-mutants) && python3 tests/python/mutate.py --tool $$tool --base $(BASE) \
 		$(if $(CRATES),--crates $(CRATES)) \
 		$(if $(SAMPLE),--sample $(SAMPLE)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(SIMULATION),--simulation=--scenarios --simulation="$(SIMULATION)")
 
-test: packages trim ## Run everything that CI runs, and print the duration of each step.
+test: test-tools ## Run the tests, and print the duration of each step.
 	@tests/run
 
-test-full: packages trim ## Run `make test`, then rustdoc, mutants, slow and browser tests, counts, Terraform, coverage.
+test-full: full-test-tools ## Run `make test`, then rustdoc, mutants, slow and browser tests, counts, Terraform, coverage.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
+	@setup/tools build && setup/rocksdb >/dev/null
 	cargo fmt --all --check
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
@@ -96,13 +109,13 @@ programs:
 
 # Builds and installs everything before the first test, so that no test competes with the compiler.
 build-tests:
-	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1 && setup/console) >/dev/null & \
+	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1 && setup/python awslambdaric && \
+		setup/console) >/dev/null & \
 		cargo test --workspace --no-run --quiet && wait $$!
 	@$(MAKE) --no-print-directory programs
 
 test-rust: programs ## Run the unit, property and process tests.
-	venv=$$(setup/python) && nextest=$$(setup/nextest) && STATOR_AWSLAMBDARIC_PYTHON=$$venv/bin/python \
-		$$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
+	nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
 
 # Keeping freed memory for the next run saves 10% of the simulation's time.
 test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1
@@ -112,15 +125,15 @@ test-scenarios: ## Run the simulation's scripted scenarios.
 test-seeds: programs ## Run the randomised simulation with fixed seeds.
 	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
 
-test-mutants: programs ## Enable each known bug in turn and check that the simulation catches it.
-	$(CARGO_TARGET_DIR)/debug/stator-sim --mutants
+test-mutants: ## Enable each known bug in turn and check that the simulation catches it.
+	cargo run --quiet --profile simulation -p stator-simulation -- --mutants
 
 test-python: programs ## Test one node and three nodes with boto3 and the AWS CLI.
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
 		$$venv/bin/pytest $(PYTEST) -m 'not slow' tests/python
 
 test-slow: programs ## Run the Python tests marked `slow`, including the example function in Rust.
-	@setup/packages full
+	@setup/tools full
 	cargo build --manifest-path examples/orders/rust/Cargo.toml --locked --quiet
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
 		$$venv/bin/pytest $(PYTEST) -m slow tests/python
@@ -128,7 +141,7 @@ test-slow: programs ## Run the Python tests marked `slow`, including the example
 test-counts: ## Compare the instructions and allocations of three requests with the recorded counts. Allows 3 %.
 record-counts: ## Record those counts again. Options for both: BINARY=path (instead of the development build)
 test-counts record-counts: $(if $(BINARY),,programs)
-	@setup/packages full
+	@setup/tools full
 	venv=$$(setup/python) && STATOR_BINARY=$(or $(BINARY),$(CARGO_TARGET_DIR)/debug/stator) \
 		$$venv/bin/python tests/python/request_counts.py $(if $(filter record-counts,$@),--record)
 
@@ -170,19 +183,24 @@ test-terraform: programs ## Apply, change and destroy configurations with OpenTo
 		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_TERRAFORM=$$terraform \
 		$$venv/bin/pytest $(PYTEST) tests/terraform
 
-test-wasm: packages ## Test WebAssembly functions. Not in `make test`, because the engine takes minutes to build.
+test-wasm: test-tools ## Test WebAssembly functions. Not in `make test`, because the engine takes minutes to build.
 	cargo clippy -p stator-functions --features wasm --all-targets --quiet -- -D warnings
 	cargo test -p stator-functions --features wasm --quiet wasm
-	cargo test -p stator-functions --features wasm --quiet --test wasm
+
+test-rocksdb-source: ## Run the storage tests with RocksDB compiled from source, as `make run` does without micromamba.
+	ROCKSDB_COMPILE=1 RUSTFLAGS="$(BASE_RUSTFLAGS)" cargo test -p stator-storage --quiet \
+		--target-dir $(CARGO_TARGET_DIR)/rocksdb-source
 
 # Fuzzing has its own target directory, because everything is instrumented. Generated inputs are kept there too. No
 # sanitizer is used, because the fuzzed code is safe Rust; this also allows the stable compiler.
-fuzz: export CARGO_TARGET_DIR := $(HOME)/.cache/stator-fuzz-target
-fuzz: export RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-C target-cpu=x86-64-v2)
+fuzz: export CARGO_TARGET_DIR := $(CARGO_TARGET_DIR)/fuzz
+fuzz: export RUSTFLAGS := $(BASE_RUSTFLAGS)
+fuzz: export ROCKSDB_COMPILE := 1
 fuzz: FUZZ ?= $(notdir $(wildcard fuzz/corpus/*))
 fuzz: SECONDS ?= 120
 fuzz: ## Fuzz the parsers and decoders. Needs cargo-fuzz.
-fuzz: packages ## Options: FUZZ="row key" (fuzz targets), SECONDS=600 (time per target)
+fuzz: ## Options: FUZZ="row key" (fuzz targets), SECONDS=600 (time per target)
+	@setup/tools build
 	cp Cargo.lock fuzz/libfuzzer/
 	for target in $(FUZZ); do \
 		found=$(CARGO_TARGET_DIR)/found/$$target; mkdir -p $$found; \
@@ -191,18 +209,17 @@ fuzz: packages ## Options: FUZZ="row key" (fuzz targets), SECONDS=600 (time per 
 			-- -max_total_time=$(SECONDS) -timeout=5 -rss_limit_mb=2048 -max_len=65536 || exit 1; \
 	done
 
-trim:
-	@setup/trim $(CARGO_TARGET_DIR)
+build-tools:
+	@setup/tools build
+	@rocksdb=$$(setup/rocksdb) && \
+		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 18 || echo 28)
 
-packages:
-	@setup/rust
-	@setup/switch-checkout $(CARGO_TARGET_DIR)
-	@setup/packages
+test-tools:
+	@setup/tools test
+	@setup/rocksdb >/dev/null
 
-build-packages:
-	@setup/rust
-	@setup/switch-checkout $(CARGO_TARGET_DIR)
-	@setup/packages build
+full-test-tools: test-tools
+	@setup/tools full
 
 generate: ## Regenerate the AWS APIs' wire layers from botocore's models and each api.toml.
 	venv=$$(setup/python) && $$venv/bin/python -B node/core/aws/generator/generate.py \
@@ -214,12 +231,19 @@ fix: ## Format the code and apply clippy's automatic fixes.
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
 
 release package image: FEATURES ?= wasm,parquet
-release: ## Build the optimised binary, with WebAssembly support and profile guidance.
-release: build-packages ## Options: PGO=no (one build instead of two, but a slower binary)
-ifeq ($(PGO),no)
-	cargo build --release --locked -p stator --features "$(FEATURES)"
-else
+# These binaries contain RocksDB, so that they depend on no cache. Merging identical functions needs lld, which is Rust's
+# linker on x86-64 Linux.
+install release: export ROCKSDB_COMPILE := 1
+install release: export RUSTFLAGS := $(BASE_RUSTFLAGS) \
+	$(if $(findstring Linux x86_64,$(shell uname -sm)),-C link-arg=-Xlinker -C link-arg=--icf=all)
+release: ## Build the optimised binary, with WebAssembly and Parquet.
+release: ## Options: PGO=yes (profile guidance: a faster binary, but two builds)
+	@setup/tools build
+ifeq ($(PGO),yes)
 	venv=$$(setup/python bench) && PYTHONPATH=tests/python $$venv/bin/python -m bench.release --features "$(FEATURES)"
+else
+	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 80
+	cargo build --release --locked -p stator --features "$(FEATURES)"
 endif
 
 PACK = --binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) --features "$(FEATURES)" \
@@ -234,7 +258,7 @@ image: $(if $(BINARY),,release) ## Options: as for `make package`
 	python3 packaging/build.py image $(PACK)
 
 test-packages: ## Install and run the packages and the image as install.md describes. Takes minutes.
-test-packages: packages package image ## Needs root, and micromamba for Kubernetes.
+test-packages: test-tools package image ## Needs root, and micromamba for Kubernetes.
 	venv=$$(setup/python) && $$venv/bin/pytest -q tests/packages && \
 		STATOR_BINARY=$(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) \
 		$$venv/bin/pytest -q tests/python/test_export.py -k parquet

@@ -1,11 +1,10 @@
-"""Builds the release binary with profile-guided optimisation, for `make release`.
+"""Builds the release binary with profile-guided optimisation, for `make release PGO=yes`.
 
 It builds an instrumented binary, runs the workload of training.py on it, and builds again with the recorded profile.
 """
 
 import argparse
 import hashlib
-import json
 import os
 import shutil
 import subprocess
@@ -22,17 +21,17 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 FOLDER = TARGET / "profile-guidance"
 # Both builds use cargo's release profile, because a profile identifies functions by symbols that depend on it. These
 # flags only skip work that the compiler does after it has inserted its counters.
-FASTER_BUILD = ["-Clto=off", "-Clinker-plugin-lto=no", "-Cdebuginfo=0", "-Cllvm-args=-inline-threshold=25"]
+FASTER_BUILD = ["-Clto=off", "-Clinker-plugin-lto=no", "-Cllvm-args=-inline-threshold=25"]
 
 
 def build(features, flags):
     """Builds `stator` with more compiler flags, and returns its path."""
     host = compiler_detail("host")
-    # With an explicit target, the flags do not apply to build scripts and macros. Cargo appends them to the flags in
-    # .cargo/config.toml.
+    # With an explicit target, the flags do not apply to build scripts and macros.
     command = ["cargo", "build", "--release", "--locked", "--package=stator", f"--features={features}"]
-    command += [f"--target={host}", f"--config=target.{host}.rustflags={json.dumps(flags)}"]
-    if subprocess.run(command, cwd=ROOT, env=os.environ | {"CARGO_TARGET_DIR": str(TARGET)}).returncode:
+    command += [f"--target={host}", f"--target-dir={TARGET}"]
+    flags = "\x1f".join([*os.environ["RUSTFLAGS"].split(), *flags])
+    if subprocess.run(command, cwd=ROOT, env=os.environ | {"CARGO_ENCODED_RUSTFLAGS": flags}).returncode:
         raise BenchError("The build failed. See cargo's output above.")
     return TARGET / host / "release/stator"
 
@@ -61,8 +60,8 @@ def record_profile(binary, merge_tool):
 
 def check_requirements():
     """Returns the path of llvm-profdata. Fails now for any problem that would otherwise show after the first build."""
-    if names := {"RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"} & os.environ.keys():
-        raise BenchError(f"Unset {names.pop()}, which would replace the compiler's flags for profile guidance.")
+    if "RUSTFLAGS" not in os.environ:
+        raise BenchError("The compiler's flags are missing. Run `make release PGO=yes`, which sets them.")
     with data_folder():
         pass
     if not (merge_tool := llvm("llvm-profdata")):
@@ -91,4 +90,4 @@ if __name__ == "__main__":
     try:
         main()
     except BenchError as error:
-        sys.exit(f"{error}\nTo build without profile guidance, add PGO=no to the make command.")
+        sys.exit(f"{error}\nTo build without profile guidance, leave out PGO=yes.")

@@ -7,7 +7,7 @@
 #     bash: compiles
 #     dash: environment variable `CARGO_BIN_EXE_two-words` not defined at compile time
 #
-# Needs Debian 12 and cargo. `setup/rustc` is a bash script for this reason.
+# Needs Debian 12 and cargo.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

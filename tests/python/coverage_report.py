@@ -36,6 +36,7 @@ def build():
     """Builds stator-sim and the simulation's tests, and copies them, because the next build would overwrite them."""
     FOLDER.mkdir(parents=True, exist_ok=True)
     command = ["cargo", "test", "--quiet", "--no-run", "--test=simulated", "--message-format=json-render-diagnostics"]
+    command += ["--profile=simulation", "--package=stator-simulation"]
     wrapper = {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "setup/rustc-with-coverage"), "LLVM_PROFILE_FILE": os.devnull}
     for line in subprocess.check_output(command, cwd=ROOT, env=os.environ | wrapper, text=True).splitlines():
         if (artifact := json.loads(line)).get("executable"):

@@ -38,7 +38,8 @@ FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mutate"
 COPY = FOLDER / "tree"
 ENVIRONMENT = os.environ | {
     "CARGO_TARGET_DIR": str(FOLDER),
-    "CARGO_PROFILE_DEV_DEBUG": "false",
+    # Each mutant may run the whole simulation.
+    "CARGO_PROFILE_DEV_OPT_LEVEL": "1",
     "PROPTEST_MAX_SHRINK_ITERS": "0",
     "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1",
 }

@@ -54,7 +54,7 @@ def pebble(folder, challenge_port, lifetime_seconds):
 
     Yields the `flags` for a node, the authority's `log`, and its `dns` server.
     """
-    assert shutil.which("pebble"), "pebble is missing: run `setup/packages full`"
+    assert shutil.which("pebble"), "pebble is missing: run `setup/tools full`"
     (port,) = free_ports(1)
     for name, pem in self_signed("localhost").items():
         (folder / f"{name}.pem").write_bytes(pem)

@@ -22,7 +22,6 @@ from exports import export_files
 from host_faults import set_clock
 from node_fixtures import on_one_node, on_three_nodes
 
-on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
 KEYS = {"aws_access_key_id": "source", "aws_secret_access_key": "secret"}
 UNTIL_IDLE = ("--until-idle", "1s")
 ALL_TYPES = {
@@ -316,7 +315,7 @@ def test_migration_takes_the_source_endpoint_from_its_profile(moto, migration_fr
     assert "Copied 3 items" in migration.run("--copy-only")
 
 
-@pytest.mark.parametrize("cluster", ["three_nodes"], indirect=True)
+@on_three_nodes
 def test_migration_signs_each_side_with_its_own_profile(cluster, client, table_name, tmp_path):
     create_table(client, table_name)
     client.put_item(TableName=table_name, Item=key(1))
