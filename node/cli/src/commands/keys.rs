@@ -19,13 +19,7 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             let (endpoint_url, region) = endpoint(&mut admin).await?;
             let request = CreateKeyRequest { description, root };
             let reply = admin.create_key(request).await.map_err(change_failed)?.into_inner();
-            let (id, is_root) = reply.key.map(|key| (key.access_key_id, key.root)).unwrap_or_default();
-            if root && !is_root {
-                return Err(ServerError::Administration(format!(
-                    "the node's release cannot create root keys, and created the ordinary key {id}: delete it with \
-                     `stator keys delete {id}`, and upgrade the node"
-                )));
-            }
+            let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
             // Print these lines as shell comments, so that `eval "$(stator keys create)"` works.
             output::line(if root {
                 "# This is a root key. It can do everything, including IAM and changes of the cluster."

@@ -287,6 +287,10 @@ fn restored_table_has_at_least_as_many_partitions_as_its_source() {
         let table = NewTable { partitions: source, ..spec.into() };
         assert_eq!(table.partitions_in(&cluster(nodes), setting), expected, "{nodes} {source:?} {setting:?}");
     }
+    let spec =
+        crate::TableSpec::plain("new", "h", crate::BillingSpec::Provisioned { throughput: crate::ON_DEMAND_WARM });
+    let table = NewTable { partitions: Some(2), ..spec.into() };
+    assert_eq!(table.partitions_in(&cluster(3), None), None, "this capacity needs more partitions than the source has");
 }
 
 #[test]
