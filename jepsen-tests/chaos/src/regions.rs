@@ -26,9 +26,7 @@ pub fn link(home: &mut Cluster, remote: &mut Cluster) -> Result<(), Error> {
     let secret = home.directory.path().join("region-secret");
     std::fs::write(&secret, home.administer(0, &["regions", "secret"])?).map_err(Error::io("write a secret"))?;
     let secret = secret.display().to_string();
-    let add = || remote.administer(0, &["regions", "add", &home.nodes[0].peer_address, "--secret-file", &secret]);
-    // Retry, because the command makes one connection attempt, which can time out on a busy machine.
-    add().or_else(|_| add()).or_else(|_| add())?;
+    remote.administer(0, &["regions", "add", &home.nodes[0].peer_address, "--secret-file", &secret])?;
     (home.remote_links, remote.remote_links) = (Some(remote.links.clone()), Some(home.links.clone()));
     Ok(())
 }

@@ -28,9 +28,13 @@ impl Origins {
 
     /// Returns the node whose process owns the loopback socket with this local port.
     pub async fn find(&self, port: u16) -> Option<usize> {
+        let mut inode = None;
         for _ in 0..LOOKUP_ATTEMPTS {
+            // Reading the table can take 100 ms on a busy machine. If each attempt read it, a caller that is not one of
+            // these nodes would wait longer than its connection timeout.
+            inode = inode.or_else(|| inode_of(port));
             let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            if let Some(inode) = inode_of(port)
+            if let Some(inode) = inode
                 && let Some((node, _)) = nodes.iter().find(|(_, pid)| owns_socket(**pid, inode))
             {
                 return Some(*node);
