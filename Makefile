@@ -7,9 +7,10 @@ ARGS ?=
 # Each pytest worker starts its own nodes and spends most of its time waiting for them.
 PYTEST ?= -q -n 4 --dist worksteal
 
-# The simulation seeds that CI runs: mixed workloads, plus single workloads weighted by how many bugs each has found.
-CI_SEEDS := --seeds 25 --weighted 1 --seconds 15
-# The larger set that `make test-full` runs while it measures the coverage.
+# The simulation seeds of `make test`: mixed workloads, then each workload alone. They are few, because the build is
+# unoptimised.
+CI_SEEDS := --seeds 2 --each 1 --seconds 15
+# The seeds that `make test-full` runs, weighted by how many bugs each workload has found.
 FULL_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 # The flags of .cargo/config.toml, for the targets that replace them by setting RUSTFLAGS.
@@ -22,7 +23,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: test-terraform install fix fuzz release package image test-packages help
+.PHONY: test-terraform test-simulation install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
 run: build-tools ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
@@ -85,7 +86,7 @@ mutate: test-tools ## Options: SAMPLE=100 (random mutants), CRATES="item catalog
 test: test-tools ## Run the tests, and print the duration of each step.
 	@tests/run
 
-test-full: full-test-tools ## Run `make test`, then rustdoc, mutants, slow and browser tests, counts, Terraform, coverage.
+test-full: full-test-tools ## Run `make test`, then the slow checks that tests/run lists.
 	@tests/run --full
 
 check: ## Check formatting, lints, licences and known vulnerabilities.
@@ -118,12 +119,16 @@ test-rust: programs ## Run the unit, property and process tests.
 	nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
 
 # Keeping freed memory for the next run saves 10% of the simulation's time.
-test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1
+test-scenarios test-seeds test-simulation test-mutants: export MIMALLOC_PURGE_DELAY := -1
 test-scenarios: ## Run the simulation's scripted scenarios.
 	cargo test --test simulated --quiet
 
 test-seeds: programs ## Run the randomised simulation with fixed seeds.
 	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
+
+test-simulation: ## Run all of the simulation's tests and 260 seeds in an optimised build, without measuring coverage.
+	cargo test --quiet --profile simulation -p stator-simulation -- --include-ignored
+	$(CARGO_TARGET_DIR)/simulation/stator-sim $(FULL_SEEDS)
 
 test-mutants: ## Enable each known bug in turn and check that the simulation catches it.
 	cargo run --quiet --profile simulation -p stator-simulation -- --mutants
@@ -212,7 +217,7 @@ fuzz: ## Options: FUZZ="row key" (fuzz targets), SECONDS=600 (time per target)
 build-tools:
 	@setup/tools build
 	@rocksdb=$$(setup/rocksdb) && \
-		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 18 || echo 28)
+		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 16 || echo 26)
 
 test-tools:
 	@setup/tools test
@@ -231,8 +236,8 @@ fix: ## Format the code and apply clippy's automatic fixes.
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
 
 release package image: FEATURES ?= wasm,parquet
-# These binaries contain RocksDB, so that they depend on no cache. Merging identical functions needs lld, which is Rust's
-# linker on x86-64 Linux.
+# These binaries contain RocksDB, so that they depend on no cache. Merging identical functions needs lld, which is
+# Rust's linker on x86-64 Linux.
 install release: export ROCKSDB_COMPILE := 1
 install release: export RUSTFLAGS := $(BASE_RUSTFLAGS) \
 	$(if $(findstring Linux x86_64,$(shell uname -sm)),-C link-arg=-Xlinker -C link-arg=--icf=all)

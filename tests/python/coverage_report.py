@@ -160,7 +160,7 @@ def main():
     arguments = parser.parse_args()
     if arguments.seeds:
         build()
-        run(seeds=["stator-sim", *shlex.split(arguments.seeds)], scenarios=["simulated", "--quiet"])
+        run(seeds=["stator-sim", *shlex.split(arguments.seeds)], scenarios=["simulated", "-q", "--include-ignored"])
     if not (llvm("llvm-profdata") and llvm("llvm-cov")):
         return print("skipped: the coverage report (rustup's llvm-tools are not installed)")
     sys.exit("\n".join(report(tomllib.loads((ROOT / LIST).read_text()))) or None)

@@ -1,4 +1,4 @@
-//! Tests the simulation itself: it is deterministic and can detect bugs. In addition, `make test-seeds` runs hundreds
+//! Tests the simulation itself: it is deterministic and can detect bugs. In addition, `make coverage` runs hundreds
 //! of seeds with `stator-sim`.
 
 use stator_assembly::AllSettings;
