@@ -410,7 +410,7 @@ async fn function_is_authorized_as_a_session_of_its_role() {
     let catalog = edge.cluster.catalog();
     let id = catalog.functions().get("orders").expect("the function should exist").id;
     let key = SessionKey::of(&catalog, SystemClock.wall_ms()).expect("the cluster should be bootstrapped");
-    let session = key.issue(id, "", SystemClock.wall_ms() + 60_000, 7);
+    let session = key.issue(id, "arn:aws:iam::000000000000:role/service/reader", SystemClock.wall_ms() + 60_000, 7);
     let signer = Signer::new(session.access_key, session.secret, "eu-central-1").with_session_token(&session.token);
     let mut function = SignedClient { client: Client::connect(&edge).await, signer, token: Some(session.token) };
 

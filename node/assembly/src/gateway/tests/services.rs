@@ -22,6 +22,14 @@ use tracing::{
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
+impl Warnings {
+    /// Captures this thread's warnings until the result is dropped. The second dispatcher is needed, because with only
+    /// one, tracing disables a call site that another test's thread reaches first.
+    fn capture(&self) -> (tracing::Dispatch, tracing::subscriber::DefaultGuard) {
+        (tracing::Dispatch::new(Warnings::default()), tracing::subscriber::set_default(self.clone()))
+    }
+}
+
 impl Subscriber for Warnings {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() == Level::WARN
@@ -134,7 +142,7 @@ async fn unsupported_service_gets_an_error_in_its_own_format() {
 #[tokio::test]
 async fn requests_for_an_unknown_region_succeed_with_one_warning_that_names_the_flag() {
     let warnings = Warnings::default();
-    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let _guard = warnings.capture();
     let mut node = Node::start().await;
     for region in ["eu-central-1", "any_region", "eu-west-1", "eu-west-1", "ap-south-1"] {
         let mut request = targeting("DynamoDB_20120810.ListTables", "{}");
@@ -149,9 +157,7 @@ async fn requests_for_an_unknown_region_succeed_with_one_warning_that_names_the_
 #[tokio::test]
 async fn server_errors_of_every_service_are_logged_as_warnings() {
     let warnings = Warnings::default();
-    // With a single dispatcher, tracing disables a call site that another test's thread reaches first.
-    let _second = tracing::Dispatch::new(Warnings::default());
-    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let _guard = warnings.capture();
     let mut node = Node::start().await;
     node.client.create_table().await;
     for fault in [Fault::Panic, Fault::Refuse(Refusal::Unavailable("no quorum".into()))] {

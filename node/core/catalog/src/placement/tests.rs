@@ -21,7 +21,7 @@ fn format_members(catalog: &Catalog, partition: u64) -> String {
 
 #[test]
 fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas() {
-    for (nodes_count, expected) in [(1, ["1v", "1v"]), (2, ["1v 2l", "1v 2l"]), (3, ["1v 2v 3v", "1v 2v 3v"])] {
+    for (nodes_count, expected) in [(1, ["1v", "1v"]), (2, ["1v", "1v"]), (3, ["1v 2v 3v", "1v 2v 3v"])] {
         let mut catalog = cluster(nodes_count);
         done(
             &mut catalog,

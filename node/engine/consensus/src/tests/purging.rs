@@ -220,22 +220,30 @@ fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
 }
 
 #[test]
-fn new_log_entries_are_sent_between_snapshot_chunks_unless_the_receiver_refuses_them() {
-    for accepts in [true, false] {
-        run(async {
-            let fixture = leader_sending_snapshot(200, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
-            fixture.on(&[3], &[Kind::SnapshotEntries], if accepts { Reaction::Accept } else { Reaction::Refuse });
-            fixture.first(Kind::Chunk).await;
-            write_durably(&fixture, 100).await;
-            wait_until("the second snapshot chunk", || chunk_numbers(&fixture).contains(&1)).await;
-            assert_eq!(purged(&fixture).await > Some(40), accepts);
-            fixture.matched(3, 106).await;
-            assert_eq!(
-                (chunk_numbers(&fixture), fixture.recorded(&[Kind::SnapshotEntries]).len() > 1),
-                (vec![0, 1, 2, 3, 4, 5], accepts)
-            );
-        });
-    }
+fn new_log_entries_are_sent_between_snapshot_chunks() {
+    run(async {
+        let fixture = leader_sending_snapshot(200, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+        fixture.on(&[3], &[Kind::SnapshotEntries], Reaction::Accept);
+        fixture.first(Kind::Chunk).await;
+        write_durably(&fixture, 100).await;
+        wait_until("the second snapshot chunk", || chunk_numbers(&fixture).contains(&1)).await;
+        assert!(purged(&fixture).await > Some(40));
+        fixture.matched(3, 106).await;
+        assert_eq!(chunk_numbers(&fixture), [0, 1, 2, 3, 4, 5]);
+        assert!(fixture.recorded(&[Kind::SnapshotEntries]).len() > 1);
+    });
+}
+
+#[test]
+fn snapshot_transfer_starts_again_if_the_receiver_refuses_log_entries() {
+    run(async {
+        let fixture = leader_sending_snapshot(200, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+        fixture.on(&[3], &[Kind::SnapshotEntries], Reaction::Refuse);
+        fixture.first(Kind::Chunk).await;
+        write_durably(&fixture, 100).await;
+        wait_until("the second snapshot chunk", || chunk_numbers(&fixture).contains(&1)).await;
+        assert_eq!(chunk_numbers(&fixture), [0, 0, 1]);
+    });
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn region_ca_is_replaced_only_by_an_update_from_that_region() {
     // Other regions may know an older or a newer CA of this region than the local cluster does.
     for reported_pem in [first, second] {
         let reported = LinkedRegion { ca_pem: reported_pem.into(), ca_version: 9, ..eu.clone() };
-        assert_eq!(done(&mut catalog, link(&[reported])), Outcome::Unchanged);
+        assert_eq!(done(&mut catalog, link_by(LinkOrigin::Region, &[reported])), Outcome::Unchanged);
     }
     assert_eq!(done(&mut catalog, replace_ca(second, 3)), Outcome::Done);
     assert_eq!(done(&mut catalog, replace_ca(&both, 2)), Outcome::Unchanged, "a stale update is ignored");
