@@ -5,6 +5,7 @@ The parsing relies on rustfmt: an item's closing brace has the same indentation 
 
 import re
 from collections import Counter
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -38,7 +39,12 @@ def sources():
     for path in sorted((ROOT / "node").glob("**/*.rs")):
         relative = path.relative_to(ROOT)
         if not is_test(relative) and "generated" not in relative.parts:
-            yield relative, TESTS.sub("", NO_CODE.sub(lambda found: "\n" * found[0].count("\n"), path.read_text()))
+            yield relative, code_of(path)
+
+
+@cache
+def code_of(path):
+    return TESTS.sub("", NO_CODE.sub(lambda found: "\n" * found[0].count("\n"), path.read_text()))
 
 
 def crate_of(relative):

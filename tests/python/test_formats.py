@@ -6,7 +6,6 @@ The samples come from tests/data/make.py, and are never replaced or removed. See
 import base64
 import json
 import subprocess
-import tarfile
 from pathlib import Path
 
 import boto3
@@ -47,8 +46,9 @@ def only_expected_fields(actual, expected):
 
 def unpack(sample, folder):
     """Extracts the sample and returns the results that clients saw when it was created."""
-    with tarfile.open(SAMPLES / f"{sample}.tar.xz") as packed:
-        packed.extractall(folder, filter="data")
+    # Debian 12's Python 3.11.2 has no extraction filters, which would drop the files' owners.
+    folder.mkdir(exist_ok=True)
+    subprocess.run(["tar", "--no-same-owner", "-xf", SAMPLES / f"{sample}.tar.xz", "-C", folder], check=True)
     return json.loads((folder / FOUND).read_text())
 
 

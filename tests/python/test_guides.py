@@ -37,6 +37,7 @@ def test_readme_is_short_and_its_commands_work(reader):
 
 
 @pytest.mark.parametrize("guide", ["first-application", "function", "two-regions", "grow-and-shrink"])
+@pytest.mark.slow
 def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
 
@@ -70,6 +71,7 @@ def test_http_apis_guide_commands_work(reader):
     assert listed == [("function", "$LATEST", None), ("http", "$default", None), ("rest", "v1", None)]
 
 
+@pytest.mark.slow
 def test_commands_in_the_cluster_operation_guides_work_in_sequence(reader):
     promtool = subprocess.run(
         [ROOT / "setup" / "promtool"], stdout=subprocess.PIPE, text=True, check=True
@@ -86,6 +88,7 @@ def test_backups_guide_commands_work(reader, s3):
     reader.follow("docs/guides/backups.md")
 
 
+@pytest.mark.slow
 def test_from_aws_guide_migrates_all_items(reader, s3):
     s3.client.create_bucket(Bucket="company-exports")
     keys = {

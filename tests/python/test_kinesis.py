@@ -341,5 +341,6 @@ def test_operator_splits_and_merges_the_system_table_and_sees_its_size(three_nod
     wait_until(lambda: sum(one["bytes"] for one in partitions(node, table)) > 100_000)
 
 
+@pytest.mark.slow
 def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/services/kinesis.md")

@@ -31,6 +31,7 @@ def output(*command, **more):
     return done.stdout
 
 
+@pytest.mark.slow
 def test_kubernetes_manifests_pass_validation():
     validate = Path(output(ROOT / "setup/python", "kubernetes").strip()) / "bin/kubernetes-validate"
     manifests = ROOT / "deploy/kubernetes/stator.yaml"

@@ -4,9 +4,12 @@ import subprocess
 import sys
 from xml.etree import ElementTree
 
+import pytest
+
 from counts import ROOT
 
 
+@pytest.mark.slow
 def test_regions_experiment_converges_and_writes_report(tmp_path):
     page = tmp_path / "regions.html"
     command = [sys.executable, ROOT / "examples/regions/run.py", "--seconds", "7", "--cut", "2", "--out", page]

@@ -72,6 +72,7 @@ def schedule(name, expression, target, role=ANY_ROLE, **more):
     return required | {"Target": {"RoleArn": role} | target} | more
 
 
+@pytest.mark.slow
 def test_commands_in_the_guide_work(tmp_path):
     reader = Reader(tmp_path)
     try:

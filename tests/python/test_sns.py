@@ -162,6 +162,7 @@ def verified(cluster, body):
     return message
 
 
+@pytest.mark.slow
 def test_commands_in_the_guide_work(tmp_path):
     reader = Reader(tmp_path)
     try:

@@ -323,6 +323,7 @@ def test_messages_reach_the_dead_letter_queue_and_return_through_any_node(three_
     assert (bodies(receive(third, url)), receive(third, dead)) == (list("abc"), [])
 
 
+@pytest.mark.slow
 def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/services/queues.md")
 

@@ -182,5 +182,6 @@ def test_shutdown_stores_the_usage_and_a_node_without_metering_adds_none(tmp_pat
 
 
 @pytest.mark.usefixtures("same_utc_day")
+@pytest.mark.slow
 def test_commands_of_the_guide_work(reader):  # noqa: F811
     reader.follow("docs/operations/usage.md")
