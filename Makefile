@@ -3,6 +3,8 @@
 
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 PREFIX ?= $(HOME)/.local
+# Only some shells expand the tilde in PREFIX=~/folder.
+BINDIR = $(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
 ARGS ?=
 # Each pytest worker starts its own nodes and spends most of its time waiting for them.
 PYTEST ?= -q -n 4 --dist worksteal
@@ -30,13 +32,13 @@ run: build-tools ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB
 	cargo run --bin stator -- dev $(ARGS)
 
 install: ## Make an optimised build, and install it as ~/.local/bin/stator.
-install: ## Options: PREFIX=/usr/local, FEATURES=wasm,parquet
+install: ## Options: PREFIX=folder, FEATURES=wasm,parquet
 	@setup/tools build
+	@mkdir -p "$(BINDIR)" && [ -w "$(BINDIR)" ] || { echo "Cannot write to $(BINDIR): set another PREFIX." >&2; exit 1; }
 	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 60
 	cargo build --release --locked -p stator --features "$(FEATURES)"
-	@mkdir -p "$(PREFIX)/bin"
-	install $(CARGO_TARGET_DIR)/release/stator "$(PREFIX)/bin/stator"
-	@[ "$$(command -v stator)" = "$(PREFIX)/bin/stator" ] || echo 'To use it, run: export PATH="$(PREFIX)/bin:$$PATH"'
+	install $(CARGO_TARGET_DIR)/release/stator "$(BINDIR)/stator"
+	@[ "$$(command -v stator)" = "$(BINDIR)/stator" ] || echo 'To use it, run: export PATH="$(BINDIR):$$PATH"'
 
 regions: ## Run two regions over a slow link, then partition them. Writes regions.html.
 regions: build-tools ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
@@ -247,7 +249,7 @@ release: ## Options: PGO=yes (profile guidance: a faster binary, but two builds)
 ifeq ($(PGO),yes)
 	venv=$$(setup/python bench) && PYTHONPATH=tests/python $$venv/bin/python -m bench.release --features "$(FEATURES)"
 else
-	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 80
+	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 110
 	cargo build --release --locked -p stator --features "$(FEATURES)"
 endif
 
@@ -269,4 +271,4 @@ test-packages: test-tools package image ## Needs root, and micromamba for Kubern
 		$$venv/bin/pytest -q tests/python/test_export.py -k parquet
 
 help: ## Print this list.
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | column -t -s "$$(printf '\t')"
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

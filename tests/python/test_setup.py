@@ -66,6 +66,12 @@ def test_build_without_a_compiler_names_the_install_command_and_compiles_nothing
     assert machine.calls("cargo") == machine.calls(manager) == []
 
 
+def test_make_install_into_an_unwritable_prefix_fails_before_it_compiles(machine):
+    done = machine.run("make", "install", "PREFIX=~/Makefile")
+    assert f"Cannot write to {machine.folder}/Makefile/bin" in done.stderr, done
+    assert machine.calls("cargo") == []
+
+
 def test_make_run_with_an_old_rust_names_the_update_command(machine):
     machine.fake("rustc", "echo rustc 1.63.0")
     machine.fake("rustup")

@@ -59,7 +59,8 @@ pub(super) fn route(head: &request::Parts) -> Option<Routed> {
         _ => {
             return service.and(refusal(&format!(
                 "This request is not supported: {} /{path:.200}. Stator stores no objects, and serves only S3's \
-                 bucket notification configurations. Set AWS_ENDPOINT_URL_S3 to your object store.",
+                 bucket notification configurations. Set AWS_ENDPOINT_URL_S3 to your object store for the application \
+                 only, not for deployment tools.",
                 head.method
             )));
         }
