@@ -38,6 +38,7 @@ pub struct ImportArgs {
     /// Files or directories to import
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Name of the table
     #[arg(long, value_name = "NAME")]
     table: String,
     /// Create the table if it is missing, with this partition key and, after a comma, sort key. Types: S (default), N,
