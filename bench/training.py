@@ -1,4 +1,4 @@
-"""The workload from which `make release` records its profile: the common requests, on one node and on three."""
+"""The workload from which `make release PGO=yes` records its profile: common requests, on one node and on three."""
 
 import socket
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""Finds the LLVM tools that read the compiler's profiles, for `make coverage` and `make release`."""
+"""Finds the LLVM tools that read the compiler's profiles, for `make coverage` and `make release PGO=yes`."""
 
 import re
 import shutil
