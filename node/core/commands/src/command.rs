@@ -17,8 +17,7 @@ use crate::{
         WaitForMessage, WriteEntity,
     },
     regions::{
-        DescribeRegionFeeds, DropTombstones, FenceWrites, Merge, MoveRegionFeed, ReadRegionFeed, ReleaseLog, Replicate,
-        Watermark,
+        DescribeRegionFeeds, FenceWrites, Merge, MoveRegionFeed, ReadRegionFeed, ReleaseLog, Replicate, Watermark,
         anti_entropy::{AdvanceVersionFloor, DropVerifiedTombstones, ReadDigest, ReadVersions, Repair},
     },
     reply::{Refusal, Reply},
@@ -206,8 +205,6 @@ macro_rules! with_commands {
             read DescribeRegionFeeds(DescribeRegionFeeds as DescribeRegionFeeds),
             /// Records the time up to which all writes of another region have arrived.
             write Watermark(Watermark as Watermark),
-            /// Deletes tombstones that are no longer needed.
-            write DropTombstones(DropTombstones as DropTombstones),
             /// Reads an item or a page for a cache.
             read Load(Load as Box<Load>),
             /// Returns a start timestamp that a new write can use without being rejected as too old.

@@ -152,15 +152,7 @@ pub struct Watermark {
     pub up_to_ms: u64,
 }
 
-/// Drops the given tombstones after checking again that each one is no longer needed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DropTombstones {
-    /// The row keys of the tombstones.
-    pub row_keys: Vec<Bytes>,
-}
-
 impl_ask!(Watermark, Done);
-impl_ask!(DropTombstones, Done);
 
 /// One version of an item, as it is replicated between regions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -211,8 +211,7 @@ pub struct RepairReply {
 }
 
 /// Drops up to [`KEYS_MAX`] tombstones from a range that anti-entropy found equal in all regions, and returns the
-/// number dropped. As with [`DropTombstones`](super::DropTombstones), a tombstone is kept while an older write may
-/// still arrive or another region lacks the tombstone.
+/// number dropped. A tombstone is kept while an older write may still arrive or another region lacks the tombstone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropVerifiedTombstones {
     /// The tombstones to drop. Each is dropped only if its version is unchanged.

@@ -19,14 +19,15 @@ use stator_commands::{
     Command, Refusal, Reply,
     expiry::Expire,
     regions::{
-        DropTombstones, Merge, MergeReply, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog, Replicate, Watermark,
+        Merge, MergeReply, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog, Replicate, Watermark,
+        anti_entropy::{DropVerifiedTombstones, KEYS_MAX, Tombstone},
     },
     streams::{DescribeShards, ReadShard},
     transactions::{Decide, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
 };
 use stator_item::{IndexNumber, Token, key, row};
 use stator_rows::{
-    FamilyKind,
+    FamilyKind, ReadRow,
     expiry::Window,
     items::{EXPIRIES, TOMBSTONES},
     tombstones,
@@ -38,6 +39,14 @@ const REGIONS: [RegionId; 3] = [RegionId(1 << 31 | 1), RegionId(1 << 31 | 2), Re
 fn replicate(own: usize, version: u64) -> Command {
     let to = REGIONS.iter().copied().filter(|region| *region != REGIONS[own]).collect();
     Replicate { version, region: REGIONS[own], to, lost: BTreeSet::new() }.into()
+}
+
+fn tombstones_of(leader: &Leader) -> Vec<Tombstone> {
+    let with_version = |row_key: Bytes| {
+        let stored = leader.replica.store.get(&row_key).unwrap().unwrap();
+        Tombstone { row_key, version: tombstones::version(&stored).unwrap() }
+    };
+    own_rows(&leader.replica, TOMBSTONES).into_iter().map(with_version).collect()
 }
 
 struct Fixture(Vec<Leader>);
@@ -76,8 +85,10 @@ impl Fixture {
 
     /// Drops the tombstones that a region no longer needs.
     fn drop_tombstones(&mut self, region: usize) {
-        let row_keys = crate::test_helpers::own_rows(&self.0[region].replica, TOMBSTONES);
-        self.0[region].write(&DropTombstones { row_keys }.into()).expect("dropping the tombstones should succeed");
+        let tombstones = tombstones_of(&self.0[region]);
+        self.0[region]
+            .write(&DropVerifiedTombstones { tombstones }.into())
+            .expect("dropping the tombstones should succeed");
     }
 
     /// Replicates batches from one region to another until none is left. Returns the number of items sent.

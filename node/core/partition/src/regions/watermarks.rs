@@ -12,14 +12,15 @@ use stator_catalog::{TableDescription, TokenRange};
 use stator_commands::{
     Refusal, Reply,
     global_indexes::Backfill,
-    regions::{DropTombstones, Watermark},
+    regions::{
+        Watermark,
+        anti_entropy::{DropVerifiedTombstones, KEYS_MAX, Tombstone},
+    },
 };
 use stator_item::{RegionId, Token, key};
 use stator_rows::{ReadError, RowWrite, tombstones};
 use std::collections::BTreeMap;
 
-/// Maximum number of tombstones that one command drops.
-const DROPPED_MAX: usize = 512;
 /// Maximum number of key ranges for which another region's replication progress is stored. There can be many, because
 /// that region may partition the table differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
@@ -78,16 +79,16 @@ pub(super) fn needed_from_ms(
     sent.iter().map(of_region).min().unwrap_or(0)
 }
 
-impl Write for DropTombstones {
+impl Write for DropVerifiedTombstones {
     fn rows_needed(&self, _table: &TableDescription) -> Vec<Vec<u8>> {
-        self.row_keys.iter().map(|row_key| row_key.to_vec()).collect()
+        self.tombstones.iter().map(|tombstone| tombstone.row_key.to_vec()).collect()
     }
 
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         if reader.is_closed() {
             return Ok(ctx.refused(Refusal::NoSuchTable));
         }
-        if self.row_keys.len() > DROPPED_MAX {
+        if self.tombstones.len() > KEYS_MAX {
             return Ok(ctx.refused(Refusal::Invalid("the command contains too many tombstones".to_owned())));
         }
         let state = reader.state();
@@ -96,14 +97,17 @@ impl Write for DropTombstones {
         let mut effects = Effects::default();
         // The partition that listed the tombstones may have been split since, so some may belong to a sibling.
         let is_own = |row_key: &[u8]| key::row_key_token(row_key).is_ok_and(|(_, token)| tokens.contains(token));
-        for row_key in self.row_keys.iter().filter(|row_key| tombstones::is_tombstone(row_key) && is_own(row_key)) {
+        for Tombstone { row_key, version } in &self.tombstones {
+            if !tombstones::is_tombstone(row_key) || !is_own(row_key) || version.wall_ms >= needed_from_ms {
+                continue;
+            }
             // Reread the tombstone, because the item may have been written and deleted again since it was listed.
             let Some(stored) = reader.row(row_key)? else { continue };
-            if tombstones::version(&stored)?.wall_ms < needed_from_ms {
+            if tombstones::version(&stored)? == *version {
                 effects.rows.push(RowWrite { key: row_key.clone(), value: None });
             }
         }
-        let has_effects = !effects.rows.is_empty();
-        Ok((has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Done)))
+        let dropped = effects.rows.len() as u64;
+        Ok(((dropped > 0).then_some(effects), ctx.timestamp, Ok(Reply::TombstonesDropped(dropped))))
     }
 }

@@ -188,7 +188,7 @@ impl Functions {
         })
     }
 
-    /// Starts the background tasks that delete unused code, start and stop instances, and empty the old event table.
+    /// Starts the background tasks that delete unused code, and start and stop instances.
     pub fn start(self: &Arc<Functions>) -> Vec<Task> {
         let tasks = &self.environment.tasks;
         vec![

@@ -1,8 +1,8 @@
 //! The write commands of anti-entropy. A delayed or repeated command cannot undo a client's write in this region:
 //!
 //! - A repair replaces only an older version of the item.
-//! - Resolving a conflict (on an operator's request) or dropping a tombstone takes effect only if the stored version is
-//!   still the one that the anti-entropy pass saw.
+//! - Resolving a conflict (on an operator's request) takes effect only if the stored version is still the one that the
+//!   anti-entropy pass saw.
 
 use super::not_replicated;
 use crate::{
@@ -18,18 +18,14 @@ use stator_commands::{
     Refusal, Reply,
     items::WriteOptions,
     regions::{
-        DropTombstones, MERGE_BYTES_MAX,
-        anti_entropy::{
-            AdvanceVersionFloor, DropVerifiedTombstones, ItemRepair, KEYS_MAX, Repair, RepairAction, RepairReply,
-            Tombstone,
-        },
+        MERGE_BYTES_MAX,
+        anti_entropy::{AdvanceVersionFloor, ItemRepair, KEYS_MAX, Repair, RepairAction, RepairReply},
     },
 };
 use stator_item::{Timestamp, size};
 use stator_rows::{
     ReadError,
     items::{Image, item_row_key, written_rows},
-    tombstones,
 };
 
 impl Write for AdvanceVersionFloor {
@@ -104,23 +100,4 @@ fn repair(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, items: &[ItemRepai
     }
     let has_effects = !effects.items.is_empty();
     Ok((has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Repaired(repaired))))
-}
-
-impl Write for DropVerifiedTombstones {
-    fn rows_needed(&self, _table: &TableDescription) -> Vec<Vec<u8>> {
-        self.tombstones.iter().map(|tombstone| tombstone.row_key.to_vec()).collect()
-    }
-
-    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        let mut row_keys = Vec::new();
-        for Tombstone { row_key, version } in &self.tombstones {
-            let stored = if tombstones::is_tombstone(row_key) { reader.row(row_key)? } else { None };
-            if stored.map(|stored| tombstones::version(&stored)).transpose()? == Some(*version) {
-                row_keys.push(row_key.clone());
-            }
-        }
-        let (effects, timestamp, reply) = DropTombstones { row_keys }.evaluate(ctx, reader)?;
-        let dropped = effects.as_ref().map_or(0, |effects| effects.rows.len() as u64);
-        Ok((effects, timestamp, reply.map(|_| Reply::TombstonesDropped(dropped))))
-    }
 }

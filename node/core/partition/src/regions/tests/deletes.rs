@@ -9,7 +9,6 @@ use crate::{
     testing::{PARTITION, Replica},
 };
 use stator_commands::Close;
-use stator_rows::{ReadRow, tombstones};
 
 fn range(first: u64, last: u64) -> TokenRange {
     TokenRange { first: Token(first), last: Token(last) }
@@ -27,13 +26,11 @@ fn advance_watermarks(leader: &mut Leader, ms: u64) {
     }
 }
 
-/// Returns the row keys of the tombstones that are no longer needed.
-fn old(leader: &Leader) -> Vec<Bytes> {
-    let Replica { state, store, .. } = &leader.replica;
+/// Returns the tombstones that are no longer needed.
+fn old(leader: &Leader) -> Vec<Tombstone> {
+    let state = &leader.replica.state;
     let needed_from_ms = state.parts.regions.needed_from_ms(state.tokens());
-    let mut row_keys = own_rows(&leader.replica, TOMBSTONES);
-    row_keys.retain(|key| tombstones::version(&store.get(key).unwrap().unwrap()).unwrap().wall_ms < needed_from_ms);
-    row_keys
+    tombstones_of(leader).into_iter().filter(|tombstone| tombstone.version.wall_ms < needed_from_ms).collect()
 }
 
 /// Returns a partition with one tombstone, written at 2,000 ms.
@@ -52,9 +49,9 @@ fn tombstone_is_kept_until_all_regions_have_received_it_and_sent_their_older_wri
             advance(&mut leader, region, 0, Some(ms(at)), Backfill::Done);
             receive_watermark(&mut leader, region, ms(at + 1));
         }
-        let row_keys = own_rows(&leader.replica, TOMBSTONES);
-        assert_eq!(old(&leader) == row_keys, lacking == 4, "{lacking}");
-        send_write(&mut leader, DropTombstones { row_keys });
+        let tombstones = tombstones_of(&leader);
+        assert_eq!(old(&leader) == tombstones, lacking == 4, "{lacking}");
+        send_write(&mut leader, DropVerifiedTombstones { tombstones });
         assert_eq!(own_rows(&leader.replica, TOMBSTONES).is_empty(), lacking == 4, "{lacking}");
     }
 }
@@ -115,11 +112,11 @@ fn old_tombstones_of_a_partition_are_dropped_in_pages() {
         join(leader);
         write_all(leader, (0..1_800).map(|a| format!("delete a={a}")));
     });
-    let all = own_rows(&leader.replica, TOMBSTONES);
+    let all = tombstones_of(&leader);
     advance_watermarks(&mut leader, 2_000);
-    assert!(is_invalid(&mut leader, DropTombstones { row_keys: all[..513].to_vec() }));
-    send_write(&mut leader, DropTombstones { row_keys: all[..512].to_vec() });
-    assert_eq!(own_rows(&leader.replica, TOMBSTONES), all[512..]);
+    assert!(is_invalid(&mut leader, DropVerifiedTombstones { tombstones: all[..=KEYS_MAX].to_vec() }));
+    send_write(&mut leader, DropVerifiedTombstones { tombstones: all[..KEYS_MAX].to_vec() });
+    assert_eq!(tombstones_of(&leader), all[KEYS_MAX..]);
     send_write(&mut leader, replicate_to(2, &[], &[]));
     assert_eq!(rows(&mut leader.replica).len(), 1_800 - all.len(), "tombstones of adjacent partitions should remain");
 }
@@ -131,7 +128,8 @@ fn tombstone_cleanup_skips_a_key_that_was_written_or_deleted_again() {
     advance_watermarks(&mut leader, 2_000);
     leader.now_ms = 3_000;
     let of = |key| Bytes::from(tombstones::row_key(&row_key_of(key)));
-    let drop = DropTombstones { row_keys: vec![row_key_of("a=1"), of("a=1"), of("a=2"), of("a=3")] };
+    let mut drop = DropVerifiedTombstones { tombstones: tombstones_of(&leader) };
+    drop.tombstones.push(Tombstone { row_key: row_key_of("a=1"), version: drop.tombstones[0].version });
     send_writes(&mut leader, [command("put a=1"), command("delete a=2"), drop.clone().into()]);
     assert_eq!(rows(&mut leader.replica).keys().collect::<Vec<_>>(), [&row_key_of("a=1"), &of("a=2")]);
     assert!(changes_nothing(&mut leader, drop));
@@ -143,7 +141,7 @@ fn tombstone_cleanup_skips_a_key_that_was_written_or_deleted_again() {
 fn dropping_tombstones_after_table_deletion_is_refused() {
     let mut leader = with_tombstone();
     advance_watermarks(&mut leader, 3_000);
-    let drop = DropTombstones { row_keys: old(&leader) };
+    let drop = DropVerifiedTombstones { tombstones: old(&leader) };
     leader.evaluate(&Close.into());
     assert_eq!(leader.write(&drop.into()), Err(Refusal::NoSuchTable));
 }

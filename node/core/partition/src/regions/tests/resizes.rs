@@ -80,10 +80,10 @@ fn successor_drops_no_tombstone_of_its_sibling_and_inherits_the_fence() {
         send_write(&mut source, Watermark { region, tokens: TokenRange::ALL, up_to_ms: 3_000 });
     }
     send_write(&mut source, FenceWrites::UntilReplicate { version: 1 });
-    let row_keys = own_rows(&source.replica, TOMBSTONES);
+    let tombstones = tombstones_of(&source);
     let [mut left, mut right] = split(&mut source);
     rows(&mut left.replica).extend(rows(&mut right.replica).clone());
-    send_write(&mut left, DropTombstones { row_keys });
+    send_write(&mut left, DropVerifiedTombstones { tombstones });
     assert!(own_rows(&left.replica, TOMBSTONES).is_empty());
     assert!(rows(&mut right.replica).keys().all(|row_key| rows(&mut left.replica).contains_key(row_key)));
     assert!(matches!(refusal(&mut left, command("put a=1")), Some(Refusal::Unavailable(_))));
