@@ -13,6 +13,7 @@ use crate::{
     region::UnlinkedRegion,
     section::Payload,
 };
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, first_version};
 use stator_item::{NodeId, PartitionId, RegionId, ReplicaId, TableId};
@@ -27,7 +28,7 @@ struct LoggedChange(Change, Stamp);
 
 /// The encoded catalog state: a list of its separately versioned parts (sections), each as a number and its bytes.
 #[derive(Serialize, Deserialize)]
-struct Sections(Vec<(u8, Vec<u8>)>);
+struct Sections(Vec<(u8, Bytes)>);
 
 first_version!(10, LoggedChange => "catalog change", Sections => "catalog");
 
@@ -139,7 +140,10 @@ impl Catalog {
         let mut records = encode_records(self);
         records.extend(self.sections.iter().map(|(number, state)| (*number, (state.section.encode_state)(state))));
         let bytes = records.values().map(|record| record.len() + 8).sum();
-        stator_format::encode(&Sections(records.into_iter().collect()), bytes)
+        stator_format::encode(
+            &Sections(records.into_iter().map(|(number, record)| (number, record.into())).collect()),
+            bytes,
+        )
     }
 
     /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged, has an unknown version, or contains the state

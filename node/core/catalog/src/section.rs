@@ -5,6 +5,7 @@
 //! and it fails unless the process has [registered](register) that section.
 
 use crate::{Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId, loading::NewTable};
+use bytes::Bytes;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{DeserializeOwned, Error as _},
@@ -247,12 +248,13 @@ impl Payload {
 
     /// Encodes the section number of the service that owns the value, followed by the length-prefixed value.
     pub(crate) fn encode<const KIND: usize, S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        (self.section.number, (self.section.codecs[KIND].encode)(self).map_err(S::Error::custom)?).serialize(output)
+        let bytes = (self.section.codecs[KIND].encode)(self).map_err(S::Error::custom)?;
+        (self.section.number, Bytes::from(bytes)).serialize(output)
     }
 
     /// Decodes the output of [`Payload::encode`].
     pub(crate) fn decode<'de, const KIND: usize, D: Deserializer<'de>>(input: D) -> Result<Payload, D::Error> {
-        let (number, bytes) = <(u8, Vec<u8>)>::deserialize(input)?;
+        let (number, bytes) = <(u8, Bytes)>::deserialize(input)?;
         (registered(number).map_err(D::Error::custom)?.codecs[KIND].decode)(&bytes).map_err(D::Error::custom)
     }
 
