@@ -2,10 +2,7 @@
 
 import json
 
-from test_function_streaming import needs_node
 from web import Function
-
-pytestmark = needs_node
 
 
 def invoke(function, event):

@@ -5,7 +5,6 @@ import concurrent.futures
 import io
 import json
 import re
-import shutil
 import subprocess
 import zipfile
 
@@ -16,8 +15,6 @@ import cluster as clusters
 from cluster import wait_until
 from test_functions import ECHO, ROLE, lambda_client, refused
 from test_triggers import STREAM, create_table
-
-needs_node = pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed")
 
 # Waits until the table that the event names exists, so that a test decides when the function returns.
 WAITS = """
@@ -164,7 +161,6 @@ def test_function_that_does_not_stream_can_be_invoked_with_a_response_stream(fun
     assert json.loads(complete["ErrorDetails"])["errorMessage"] == "always"
 
 
-@needs_node
 def test_streaming_function_answers_both_operations_and_only_a_stream_may_exceed_6_mb(functions):
     name = create(functions, "streams", STREAMS, "app.js")
     body, complete = streamed(functions, name, {}, LogType="Tail")
@@ -176,7 +172,6 @@ def test_streaming_function_answers_both_operations_and_only_a_stream_may_exceed
     assert functions.invoke(FunctionName=name)["Payload"].read() == b"one,two"
 
 
-@needs_node
 def test_error_of_a_streaming_function_follows_the_bytes_that_it_wrote(functions):
     name = create(functions, "errors", STREAMS, "app.js")
     for event, expected, code in [
@@ -192,7 +187,6 @@ def test_error_of_a_streaming_function_follows_the_bytes_that_it_wrote(functions
         assert expected.startswith(body) if "exit" in event else body == expected, event
 
 
-@needs_node
 @pytest.mark.slow
 def test_first_chunk_arrives_while_the_function_still_runs(node, functions):
     name = create(functions, "sleeps", STREAMS, "app.js", Timeout=10)

@@ -9,7 +9,6 @@ import pytest
 from cluster import REGION
 from iam import allow, create_user, deny
 from refusals import refused
-from test_function_streaming import needs_node
 from web import Function, fetch, returning, sign, stream
 
 ALL_BYTES = bytes(range(256))
@@ -145,7 +144,6 @@ def test_url_is_served_under_a_path_only_by_stator_dev(one_node, url):
     assert by_path(url).status in (403, 404)
 
 
-@needs_node
 def test_streamed_response_has_the_functions_head_and_arrives_before_the_function_ends(web_node):
     url = Function(web_node, STREAMS, "app.js").create_public_url(InvokeMode="RESPONSE_STREAM")
     response = url.get()
@@ -158,7 +156,6 @@ def test_streamed_response_has_the_functions_head_and_arrives_before_the_functio
         assert endless.read(4) == b"one,"
 
 
-@needs_node
 @pytest.mark.slow
 def test_streamed_response_is_aborted_when_the_function_times_out(web_node):
     url = Function(web_node, STREAMS, "app.js", Timeout=5).create_public_url(InvokeMode="RESPONSE_STREAM")
@@ -168,7 +165,6 @@ def test_streamed_response_is_aborted_when_the_function_times_out(web_node):
             response.read()
 
 
-@needs_node
 def test_buffered_url_returns_the_whole_response_of_a_function_that_streams(web_node):
     url = Function(web_node, STREAMS, "app.js").create_public_url()
     assert [(one.status, one.body) for one in (url.get(), url.get("/raw"))] == [(201, b"one,two"), (200, b"one,two")]

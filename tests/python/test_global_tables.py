@@ -92,8 +92,6 @@ def test_disabling_point_in_time_recovery_succeeds_when_already_disabled(client,
 @pytest.fixture(scope="module")
 def linked(tmp_path_factory):
     """Two linked clusters of one node each."""
-    if subprocess.run([binary(), "regions", "--help"], capture_output=True, timeout=20).returncode != 0:
-        pytest.skip("this binary does not support linked regions")
     started = []
     try:
         for name in (REGION, AWAY):

@@ -233,10 +233,8 @@ def test_subscriber_that_never_reads_does_not_delay_the_shutdown(tmp_path):
             healthy = subscribe(kinesis, register(kinesis, name, "healthy"))
             assert sum(len(next(healthy)["Records"]) for _ in range(4)) == 4
             assert cluster.metric(SUBSCRIPTIONS) == 2 and cluster.metric(READ_RECORDS) < 8
-            started = time.monotonic()
             node.stop()
-            # The node would otherwise wait for its shutdown timeout.
-            assert time.monotonic() - started < 10
+            assert "at the shutdown timeout" not in node.log.read_text()
             assert not any(map(data_of, healthy))
     finally:
         cluster.kill()

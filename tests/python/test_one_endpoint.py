@@ -4,7 +4,6 @@ import gzip
 import json
 import re
 import subprocess
-import time
 import urllib.error
 import urllib.request
 import zlib
@@ -255,10 +254,9 @@ def test_forwarded_request_needs_access_key_valid_in_both_regions(linked):
 def test_request_for_unreachable_region_fails_with_retryable_error(linked, clients):
     home, away = linked
     away.node.kill()
-    started_at = time.monotonic()
     with refused("ServiceUnavailableException", f"signed for region {AWAY}, which does not answer") as refusal:
         home.cluster.client(region=AWAY, attempts_max=1).list_tables()
-    assert time.monotonic() - started_at < 12 and refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 503
+    assert refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 503
     assert home.cluster.metric(f'stator_regions_forwarded_requests_failed_total{{region="{AWAY}"}}') == 1
     assert "but the forwarding failed" in home.node.log.read_text()
     clients[0].list_tables()

@@ -9,7 +9,6 @@ import pytest
 
 from cluster import wait_until
 from refusals import refused
-from test_function_streaming import needs_node
 from test_function_urls import ALL_BYTES, STREAMS
 from web import JSON, Function, RestApi, create_log_group, fetch, log_lines, replacements, returning, stream
 
@@ -106,7 +105,6 @@ def test_timeout_gets_504_and_a_missing_permission_500(web_node, api, web_functi
     assert api.get("/private").error() == (500, "Internal server error")
 
 
-@needs_node
 def test_stream_transfer_mode_sends_the_response_before_the_function_ends(web_node, api):
     function = Function(web_node, STREAMS.replace("{ rawPath }", "{ path: rawPath }"), "app.js")
     uri = function.uri.replace("2015-03-31", "2021-11-15").replace("/invocations", "/response-streaming-invocations")

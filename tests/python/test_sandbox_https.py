@@ -12,7 +12,6 @@ from cluster import REGION, wait_until
 from iam import LAMBDA_TRUST, allow, iam_client, policy, unique
 from test_custom_domains import Domain
 from test_edge_functions import Distribution, items
-from test_function_streaming import needs_node
 from web import Function, HttpApi, RestApi, WebSocketApi
 
 HAS_NAMESPACES = subprocess.run(["unshare", "--map-root-user", "--net", "--mount", "true"]).returncode == 0
@@ -107,7 +106,6 @@ def test_function_does_not_reach_a_wildcard_domain_under_the_alias_of_a_distribu
     assert "403" in invoke(caller, url=url, headers={"Host": f"admin.{parent}"}).get("error", "")
 
 
-@needs_node
 @pytest.mark.parametrize("variables", [{}, {"NODE_OPTIONS": "--use-bundled-ca"}], ids=["default", "bundled"])
 def test_node_function_trusts_the_sandbox_ca(web_node, web_function, variables):
     host = aws_host(HttpApi(web_node, Target=web_function.arn))

@@ -275,6 +275,9 @@ impl Gateway {
         }
         connection.as_mut().graceful_shutdown();
         let ended = self.environment.timeout(self.settings.shutdown_timeout, connection).await;
+        if ended.is_none() && shutdown.is_cancelled() {
+            tracing::info!("closing a connection that was still open at the shutdown timeout");
+        }
         ended.unwrap_or(Ok(())).map_err(|error| error.to_string())
     }
 
