@@ -15,7 +15,7 @@ pytest_plugins = ["node_fixtures"]
 NUMBERS = itertools.count(1)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def client(cluster):
     # Use the last node, which forwards requests for the partitions that it does not lead.
     return cluster.client(node=-1)

@@ -67,7 +67,8 @@ def one_node(tmp_path_factory):
     cluster.kill()
 
 
-@pytest.fixture(scope="session")
+# Stopped after each file, because the heartbeats of idle clusters would take a seventh of the tests' CPU time.
+@pytest.fixture(scope="module")
 def three_nodes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("three-nodes")
     archive = ["--archive", str(folder / "archive"), "--archive-interval", "1s"]
@@ -77,7 +78,7 @@ def three_nodes(tmp_path_factory):
     cluster.kill()
 
 
-@pytest.fixture(scope="session", params=cluster_sizes("one_node", "three_nodes"))
+@pytest.fixture(scope="module", params=cluster_sizes("one_node", "three_nodes"))
 def cluster(request):
     """Runs each test that uses this fixture against one node, and in `make test-full` against three nodes."""
     return request.getfixturevalue(request.param)

@@ -24,7 +24,7 @@ def dax_client(cluster, node=-1):
     return boto3.client("dax", **cluster._settings(node, 1, 20, {}))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def dax(cluster):
     return dax_client(cluster)
 

@@ -51,7 +51,7 @@ def lambda_client(cluster, node=0, seconds_max=60):
     return client
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def functions(cluster):
     return lambda_client(cluster)
 

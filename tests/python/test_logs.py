@@ -41,12 +41,12 @@ def logs_client(cluster, node=0):
     )
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def functions(cluster):
     return lambda_client(cluster)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def logs(cluster):
     """A client of the last node. Functions run on the first node."""
     return logs_client(cluster, node=-1)
@@ -303,8 +303,6 @@ def test_aws_cli_filter_log_events_returns_function_output(cluster, functions, l
 def tail(cluster):
     """Runs `aws logs tail`, which needs version 2 of the AWS CLI. Debian packages that version, but PyPI does not."""
     program = shutil.which("aws", path="/usr/local/bin:/usr/bin")
-    if not program or "aws-cli/2" not in subprocess.run([program, "--version"], capture_output=True, text=True).stdout:
-        pytest.skip("version 2 of the AWS CLI is not installed")
     return lambda name, *arguments: cli(cluster, program, "tail", group(name), "--format", "short", *arguments)
 
 

@@ -18,7 +18,7 @@ def streams_client(cluster, node=-1):
     return boto3.client("dynamodbstreams", **cluster._settings(node, 3, 30, {}))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def streams(cluster):
     return streams_client(cluster)
 

@@ -87,7 +87,7 @@ def create_table(client, name, **more):
     client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def functions(cluster):
     return lambda_client(cluster)
 
