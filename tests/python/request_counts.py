@@ -73,7 +73,7 @@ def per_request(busy, idle):
     for stack in set().union(*busy):
         with_requests, without = ([window[stack] for window in windows] for windows in (busy, idle))
         # Most stacks belong either to requests or to timers. From the few that both use, subtract the timers' share.
-        if statistics.median(with_requests) > max(without):
+        if min(with_requests) > max(without):
             total += statistics.median(with_requests) - statistics.median(without) / IDLE_FACTOR
     return round(total / REQUESTS, 1)
 

@@ -36,6 +36,11 @@ def test_count_per_request_is_independent_of_the_number_of_timer_ticks(ticks):
     assert per_request([busy, busy + Counter(flush=10**6), busy], [idle] * 3) == 100
 
 
+def test_count_per_request_omits_a_slow_timer_that_missed_the_idle_windows():
+    busy, timer = Counter(request=100 * REQUESTS), Counter(timer=1_500)
+    assert per_request([busy + timer, busy, busy + timer], [Counter()] * 3) == 100
+
+
 @pytest.mark.parametrize(("count", "error"), [(97, None), (103, None), (104, "4.0% more"), (96, "4.0% fewer")])
 def test_compare_reports_only_changes_above_three_percent(count, error):
     errors = compare({"Query": {"allocations": count}}, {"Query": {"allocations": 100}})
