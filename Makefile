@@ -2,6 +2,9 @@
 # docs/design/build.md describes the builds.
 
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
+ifneq ($(words $(CURDIR) $(CARGO_TARGET_DIR)),2)
+$(error The path of the clone or of its build directory contains a space. Move it to a path without spaces)
+endif
 PREFIX ?= $(HOME)/.local
 # Only some shells expand the tilde in PREFIX=~/folder.
 BINDIR = $(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
@@ -23,12 +26,12 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 
 .PHONY: run regions picture chaos soak coverage mutate test test-full check check-docs counts programs build-tests
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
-.PHONY: bench console check-console test-console test-console-full screenshots
+.PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: test-terraform test-simulation install fix fuzz release package image test-packages help
+.PHONY: test-terraform estimate package-tools package-test-tools install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
-run: build-tools ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
+run: estimate ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
 	cargo run --bin stator -- dev $(ARGS)
 
 install: ## Make an optimised build, and install it as ~/.local/bin/stator.
@@ -41,7 +44,7 @@ install: ## Options: PREFIX=folder, FEATURES=wasm,parquet
 	@[ "$$(command -v stator)" = "$(BINDIR)/stator" ] || echo 'To use it, run: export PATH="$(BINDIR):$$PATH"'
 
 regions: ## Run two regions over a slow link, then partition them. Writes regions.html.
-regions: build-tools ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
+regions: estimate ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
 	cargo build --bin stator
 	@STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator python3 examples/regions/run.py \
 		$(if $(DELAY),--delay $(DELAY)) $(if $(CUT),--cut $(CUT)) \
@@ -67,9 +70,9 @@ chaos: test-tools ## Options: ARGS="--faults pause,isolate"
 soak: FIRST ?= $(shell date +%s)000
 soak: SEEDS ?= 100000
 soak: ## Run an optimised simulation for hours. Writes the results and each minimised failure to soak/.
-soak: ## Options: SEEDS=1000 FIRST=1
-	cargo build --quiet --profile simulation -p stator-simulation
-	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/simulation/stator-sim --soak soak \
+soak: build-tools ## Options: SEEDS=1000 FIRST=1
+	cargo build --quiet --profile soak -p stator-simulation
+	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/soak/stator-sim --soak soak \
 		--first $(FIRST) --seeds $(SEEDS) --seconds 15 $(ARGS)
 
 coverage: ## Measure the simulation's line coverage. Fails below the floors in node/simulation/coverage.toml.
@@ -91,8 +94,7 @@ test: test-tools ## Run the tests, and print the duration of each step.
 test-full: full-test-tools ## Run `make test`, then the slow checks that tests/run lists.
 	@tests/run --full
 
-check: ## Check formatting, lints, licences and known vulnerabilities.
-	@setup/tools build && setup/rocksdb >/dev/null
+check: build-tools ## Check formatting, lints, licences and known vulnerabilities.
 	cargo fmt --all --check
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
@@ -101,13 +103,13 @@ check: ## Check formatting, lints, licences and known vulnerabilities.
 		if cargo deny --log-level error fetch db; then cargo deny --offline --log-level error check advisories; \
 		else echo "skipped: known vulnerabilities (cannot fetch the advisory database)"; fi; fi
 
-check-docs: ## Build the documentation of all crates. Fails on warnings.
+check-docs: build-tools ## Build the documentation of all crates. Fails on warnings.
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
 
 counts: ## List the node's largest files, functions and types, as candidates for splitting.
 	@python3 tests/python/counts.py
 
-programs:
+programs: build-tools
 	cargo build --bin stator --bin stator-chaos --bin stator-sim --quiet
 
 # Builds and installs everything before the first test, so that no test competes with the compiler.
@@ -121,29 +123,31 @@ test-rust: programs ## Run the unit, property and process tests.
 	nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
 
 # Keeping freed memory for the next run saves 10% of the simulation's time.
-test-scenarios test-seeds test-simulation test-mutants: export MIMALLOC_PURGE_DELAY := -1
-test-scenarios: ## Run the simulation's scripted scenarios.
+test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1
+test-scenarios: build-tools ## Run the simulation's scripted scenarios.
 	cargo test --test simulated --quiet
 
 test-seeds: programs ## Run the randomised simulation with fixed seeds.
 	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
 
-test-simulation: ## Run all of the simulation's tests and 260 seeds in an optimised build, without measuring coverage.
-	cargo test --quiet --profile simulation -p stator-simulation -- --include-ignored
-	$(CARGO_TARGET_DIR)/simulation/stator-sim $(FULL_SEEDS)
+test-mutants: test-tools ## Enable each known bug in turn and check that the simulation catches it.
+	python3 tests/python/coverage_report.py --build
+	LLVM_PROFILE_FILE=/dev/null $(CARGO_TARGET_DIR)/coverage/stator-sim --mutants
 
-test-mutants: ## Enable each known bug in turn and check that the simulation catches it.
-	cargo run --quiet --profile simulation -p stator-simulation -- --mutants
-
-test-python: programs ## Test one node and three nodes with boto3 and the AWS CLI.
+test-python: MARKERS = not slow
+test-python: ## Test one node and three nodes with boto3 and the AWS CLI.
+test-serial: MARKERS = serial
+test-serial: PYTEST = -q
+test-serial: ## Run the slow Python tests that need the whole machine, one at a time.
+test-python test-serial: programs
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
-		$$venv/bin/pytest $(PYTEST) -m 'not slow' tests/python
+		$$venv/bin/pytest $(PYTEST) -m '$(MARKERS)' tests/python
 
 test-slow: programs ## Run the Python tests marked `slow`, including the example function in Rust.
 	@setup/tools full
 	cargo build --manifest-path examples/orders/rust/Cargo.toml --locked --quiet
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
-		$$venv/bin/pytest $(PYTEST) -m slow tests/python
+		$$venv/bin/pytest $(PYTEST) -m 'slow and not serial' tests/python
 
 test-counts: ## Compare the instructions and allocations of three requests with the recorded counts. Allows 3 %.
 record-counts: ## Record those counts again. Options for both: BINARY=path (instead of the development build)
@@ -218,6 +222,10 @@ fuzz: ## Options: FUZZ="row key" (fuzz targets), SECONDS=600 (time per target)
 
 build-tools:
 	@setup/tools build
+	@setup/rocksdb >/dev/null
+
+estimate:
+	@setup/tools build
 	@rocksdb=$$(setup/rocksdb) && \
 		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 16 || echo 26)
 
@@ -228,11 +236,14 @@ test-tools:
 full-test-tools: test-tools
 	@setup/tools full
 
+package-tools package-test-tools:
+	@setup/tools $(@:-tools=)
+
 generate: ## Regenerate the AWS APIs' wire layers from botocore's models and each api.toml.
 	venv=$$(setup/python) && $$venv/bin/python -B node/core/aws/generator/generate.py \
 		&& $$venv/bin/python -B node/core/aws/generator/task_models.py
 
-fix: ## Format the code and apply clippy's automatic fixes.
+fix: build-tools ## Format the code and apply clippy's automatic fixes.
 	cargo fmt --all
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
@@ -257,15 +268,16 @@ PACK = --binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) --features "$
 	$(if $(COMPRESSION),--compression $(COMPRESSION))
 
 package: ## Build the .deb, wheel, npm package and .tar.gz in dist/.
-package: $(if $(BINARY),,release) ## Options: BINARY=path (prebuilt), COMPRESSION=1 (fast), STATOR_REPOSITORY_URL=url
+package: ## Options: BINARY=path (prebuilt), COMPRESSION=1 (fast), STATOR_REPOSITORY_URL=url
+package: package-tools $(if $(BINARY),,release)
 	python3 packaging/build.py packages $(PACK)
 
 image: ## Build the container image in dist/, for `docker load`. Needs Debian, but no container engine.
-image: $(if $(BINARY),,release) ## Options: as for `make package`
+image: package-tools $(if $(BINARY),,release) ## Options: as for `make package`
 	python3 packaging/build.py image $(PACK)
 
-test-packages: ## Install and run the packages and the image as install.md describes. Takes minutes.
-test-packages: test-tools package image ## Needs root, and micromamba for Kubernetes.
+test-packages: ## Build the packages and the image, then install and run them as install.md describes.
+test-packages: package-test-tools package image ## Needs root, and micromamba for Kubernetes.
 	venv=$$(setup/python) && $$venv/bin/pytest -q tests/packages && \
 		STATOR_BINARY=$(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) \
 		$$venv/bin/pytest -q tests/python/test_export.py -k parquet

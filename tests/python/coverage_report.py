@@ -36,7 +36,6 @@ def build():
     """Builds stator-sim and the simulation's tests, and copies them, because the next build would overwrite them."""
     FOLDER.mkdir(parents=True, exist_ok=True)
     command = ["cargo", "test", "--quiet", "--no-run", "--test=simulated", "--message-format=json-render-diagnostics"]
-    command += ["--profile=simulation", "--package=stator-simulation"]
     wrapper = {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "setup/rustc-with-coverage"), "LLVM_PROFILE_FILE": os.devnull}
     for line in subprocess.check_output(command, cwd=ROOT, env=os.environ | wrapper, text=True).splitlines():
         if (artifact := json.loads(line)).get("executable"):
@@ -157,7 +156,10 @@ def report(listed):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", help="arguments for stator-sim; if omitted, report on the previous run")
+    parser.add_argument("--build", action="store_true", help="only build the programs, for `make test-mutants`")
     arguments = parser.parse_args()
+    if arguments.build:
+        return build()
     if arguments.seeds:
         build()
         run(seeds=["stator-sim", *shlex.split(arguments.seeds)], scenarios=["simulated", "-q", "--include-ignored"])

@@ -80,8 +80,10 @@ class Load:
                 self.outcomes[node].append(repr(error))
 
     def wait_for_more(self, count):
-        targets = [(outcomes, len(outcomes) + count) for outcomes in self.outcomes.values()]
-        wait_until(lambda: all(len(outcomes) >= target for outcomes, target in targets), 120, "more requests")
+        """Fails only if a thread stalls, because the rate depends on the machine."""
+        for outcomes, before in [(outcomes, len(outcomes)) for outcomes in self.outcomes.values()]:
+            for sent in range(before, before + count):
+                wait_until(lambda: len(outcomes) > sent, description="the next request")
 
     def totals(self):
         return collections.Counter(itertools.chain(*self.outcomes.values()))
@@ -113,6 +115,7 @@ def test_redeploy_under_load_fails_no_request(start):
     assert set(load.totals()) == {200}
 
 
+@pytest.mark.serial
 def test_routes_keep_serving_after_one_node_is_killed_and_without_a_catalog_leader(start):
     cluster = start(3)
     endpoints = deploy_all(cluster)
@@ -139,6 +142,7 @@ def test_parallel_changes_through_different_nodes_all_take_effect(three_nodes):
     assert {route["RouteKey"] for route in api.call("get_routes")["Items"]} == set(keys)
 
 
+@pytest.mark.serial
 def test_200_parallel_requests_to_a_function_with_room_for_five_all_succeed(start):
     cluster = start(1, "--functions-memory", "640MiB")
     function, barrier = Function(cluster, MemorySize=128), threading.Barrier(200)
@@ -163,6 +167,7 @@ def api_with_key(cluster, **limits):
 
 
 @pytest.mark.parametrize("nodes", [[2], [0, 1, 2]], ids=["one node", "three nodes"])
+@pytest.mark.serial
 def test_rate_limit_passes_90_to_110_percent(three_nodes, nodes):
     rate = 20
     api, key = api_with_key(three_nodes, throttle={"rateLimit": rate, "burstLimit": rate})

@@ -64,6 +64,7 @@ def peak_resident_bytes(node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "quick", "stalled"), [(1, 200, 0), (1, 20, 180), (2, 20, 180)])
+@pytest.mark.serial
 def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes, quick, stalled):
     cluster = clusters.started_nodes(tmp_path, nodes)
     if nodes == 2:
@@ -166,8 +167,8 @@ def retry_write(write, **request):
     return wait_until(attempt, 180, write.__name__)
 
 
-# Each write takes seconds of CPU time, so it can miss the node's deadline while the simulation runs beside it.
 @pytest.mark.slow
+@pytest.mark.serial
 def test_transaction_on_item_with_largest_encoding_finishes_and_releases_locks(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:

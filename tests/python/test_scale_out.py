@@ -151,6 +151,7 @@ def grow_and_shrink(cluster, spares, wait):
     wait(lambda: holders() == {1, 3, 4} and is_healthy(), "a healthy cluster of three nodes")
 
 
+@pytest.mark.serial
 def test_loaded_cluster_grows_to_six_nodes_and_shrinks_to_three_without_losing_data(tmp_path, monkeypatch):
     cluster = clusters.started_nodes(tmp_path, 6, "--archive", str(tmp_path / "archive"), *FLAGS)
     upgrade.all_nodes_by_one_name(cluster, monkeypatch)

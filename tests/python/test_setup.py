@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-UTILITIES = "awk cat cksum cut dirname head make mkdir mv nproc rm sed sort touch uname".split()
+UTILITIES = "awk bash cat cksum cut date dirname head make mkdir mktemp mv nice nproc rm sed sort touch uname".split()
 # `micromamba create --quiet --yes --prefix FOLDER ...`
 MICROMAMBA = 'mkdir -p "$5"'
 
@@ -56,7 +56,7 @@ def test_make_run_with_all_tools_installs_nothing_and_announces_its_duration(mac
     assert not machine.rocksdb_config.exists()
 
 
-@pytest.mark.parametrize("target", ["run", "install", "release", "test"])
+@pytest.mark.parametrize("target", ["run", "install", "release", "test", "test-python", "package"])
 @pytest.mark.parametrize(("manager", "package"), [("apt-get", "g++"), ("dnf", "gcc-c++")])
 def test_build_without_a_compiler_names_the_install_command_and_compiles_nothing(machine, target, manager, package):
     (machine.bin / "c++").unlink()
@@ -121,3 +121,21 @@ def test_library_without_a_test_program_contains_no_test():
         if not tomllib.loads(manifest.read_text()).get("lib", {}).get("test", True):
             for source in manifest.parent.glob("src/**/*.rs"):
                 assert not re.search(r"#\[(tokio::)?test\b", source.read_text()), f"remove `test = false`: {manifest}"
+
+
+def test_make_in_a_path_with_a_space_is_refused_with_the_reason(tmp_path):
+    done = Machine(tmp_path / "my projects").run("make", "run")
+    assert done.returncode != 0 and "path without spaces" in done.stderr, done
+
+
+def test_make_package_without_python_names_it_and_compiles_nothing(machine):
+    assert "python3-venv" in machine.run("make", "package").stderr
+    assert machine.calls("cargo") == []
+
+
+@pytest.mark.parametrize("step", ["build-tests", "test-scenarios", "test-python", None])
+def test_make_test_that_cannot_write_its_summary_fails_exactly_if_a_step_fails(machine, step):
+    (machine.bin / "make").unlink()
+    machine.fake("make", f'[ "$2" != {step} ]')
+    machine.fake("tee", "cat; exit 1")
+    assert machine.run(ROOT / "tests/run").returncode == (1 if step else 0)

@@ -3,7 +3,7 @@
 use stator_simulation::regions::run;
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn regions_converge_under_random_faults() {
     // Seeds 1 to 3 are covered by the test that runs all scenarios.
     for seed in 4..=12 {

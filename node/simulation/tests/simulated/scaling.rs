@@ -125,7 +125,7 @@ async fn scenario(cluster: Arc<Cluster>) {
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn auto_scaling_adjusts_provisioned_capacity_to_consumption() {
     run_reliable(1, AllSettings::default(), scenario);
 }

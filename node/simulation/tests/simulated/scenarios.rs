@@ -32,7 +32,7 @@ fn all_scenarios_pass_with_one_seed() {
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn all_scenarios_pass_with_three_seeds() {
     assert_all_pass(SEEDS_MAX);
 }

@@ -130,7 +130,7 @@ async fn scenario(cluster: Arc<Cluster>) {
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn consumer_paused_for_over_a_day_resumes_with_the_untrimmed_records() {
     run_reliable(1, AllSettings::default(), scenario);
 }

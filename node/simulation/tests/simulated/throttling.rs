@@ -3,7 +3,7 @@
 use stator_simulation::throttling::{multi_partition, violations};
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn throttled_writes_have_no_effect_and_throughput_matches_the_capacity() {
     for seed in 1..=3 {
         assert_eq!(violations(seed), Vec::<String>::new(), "seed {seed}");

@@ -400,25 +400,25 @@ fn transaction_is_atomic_and_releases_locks_if_leader_of_deciding_partition_dies
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn large_transaction_is_atomic_and_releases_locks_if_coordinator_dies() {
     kill_at_every_step(Victims::Coordinator, Load::Large);
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn large_transaction_is_atomic_and_releases_locks_if_participant_leader_dies() {
     kill_at_every_step(Victims::Participant, Load::Large);
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn large_transaction_is_atomic_and_releases_locks_if_coordinator_and_leader_die() {
     kill_at_every_step(Victims::Both, Load::Large);
 }
 
 #[test]
-#[ignore = "slow: `make test-simulation` and `make test-full` run it"]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn large_transaction_is_atomic_and_releases_locks_if_leader_of_deciding_partition_dies() {
     kill_at_every_step(Victims::Home, Load::Large);
 }

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn symbolic_links_are_accepted_only_if_they_stay_inside_and_all_nodes_support_them() {
+    fn symbolic_links_are_accepted_only_if_they_stay_inside() {
         let inside = links(&[("modules/.bin/tool", "../tool/cli"), ("lib/a.so", "./a.so.1")]);
         assert_eq!(check(&inside), Ok(19));
         for link in [("a", "/etc/passwd"), ("a", ".."), ("./a//b", "../../c"), ("a/b", "c/.."), ("a", "")] {
