@@ -28,7 +28,8 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: test-terraform estimate package-tools package-test-tools install fix fuzz release package image test-packages help
+.PHONY: estimate package-tools package-test-tools
+.PHONY: test-terraform install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
 run: estimate ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
