@@ -218,7 +218,7 @@ def test_subscription_delivers_new_records_until_its_consumer_is_deregistered(ki
 
 
 def test_subscriber_that_never_reads_does_not_delay_the_shutdown(tmp_path):
-    cluster = clusters.start(clusters.one_node(tmp_path))
+    cluster = clusters.start(clusters.one_node(tmp_path, "--log-level", "info"))
     try:
         kinesis, node = kinesis_client(cluster), cluster.nodes[0]
         name = create(kinesis)

@@ -21,4 +21,4 @@ def test_regions_experiment_converges_and_writes_report(tmp_path):
     drawn = {path.get("id"): path.get("d") for path in ElementTree.parse(page).iter("path") if path.get("id")}
     charts, regions = ("lag", "backlog", "writes", "conflicts"), ("us-east-1", "eu-west-1")
     assert drawn.keys() == {f"{chart}-{region}" for chart in charts for region in regions}
-    assert all("L" in curve for curve in drawn.values())
+    assert all(curve.count("L") >= 3 for curve in drawn.values())
