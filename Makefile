@@ -117,16 +117,19 @@ programs: build-tools
 build-tests:
 	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1 && setup/python awslambdaric && \
 		setup/console) >/dev/null & \
-		cargo test --workspace --no-run --quiet && wait $$!
+		setup/nextest >/dev/null && cargo test --workspace --no-run --quiet && wait $$!
 	@$(MAKE) --no-print-directory programs
 
+# Tests are selected with a filter, because cargo compiles some crates again for a subset of the targets.
+NEXTEST = nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo-quiet
+
 test-rust: programs ## Run the unit, property and process tests.
-	nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
+	$(NEXTEST) -E 'not package(stator-simulation)'
 
 # Keeping freed memory for the next run saves 10% of the simulation's time.
 test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1
 test-scenarios: build-tools ## Run the simulation's scripted scenarios.
-	cargo test --test simulated --quiet
+	$(NEXTEST) --profile simulation -E 'package(stator-simulation)'
 
 test-seeds: programs ## Run the randomised simulation with fixed seeds.
 	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
