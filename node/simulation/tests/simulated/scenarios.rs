@@ -1,6 +1,11 @@
 //! Checks that every scenario passes, and that each one reaches the situation that it is meant to test.
 
 use stator_simulation::scenarios::{ALL, Scenario};
+use std::{
+    iter,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+};
 
 /// A scenario must reach its situation with one of this many seeds.
 const SEEDS_MAX: u64 = 3;
@@ -21,8 +26,18 @@ fn failures(scenario: &Scenario, seeds_min: u64) -> Vec<String> {
     found
 }
 
+/// Uses every core, because this is the last test of `make test` to finish.
 fn assert_all_pass(seeds_min: u64) {
-    let failures: Vec<String> = ALL.iter().flat_map(|scenario| failures(scenario, seeds_min)).collect();
+    let next = AtomicUsize::new(0);
+    let work = || -> Vec<String> {
+        let scenarios = iter::from_fn(|| ALL.get(next.fetch_add(1, Ordering::Relaxed)));
+        scenarios.flat_map(|scenario| failures(scenario, seeds_min)).collect()
+    };
+    let failures: Vec<String> = thread::scope(|scope| {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("no scenario panics")).collect()
+    });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
