@@ -150,6 +150,16 @@ def test_invalid_and_unsupported_rules_and_targets_are_refused_by_name(events, o
         events.list_archives()
 
 
+@pytest.mark.parametrize(
+    "pattern, reason",
+    [("[]", "not an object"), ('{"a": [1],}', "trailing comma"), ('{"a":' * 200 + "[1]" + "}" * 200, "recursion")],
+    ids=["list", "syntax", "depth"],
+)
+def test_put_rule_with_an_unreadable_pattern_is_refused_with_the_reason(events, pattern, reason):
+    with fails("InvalidEventPatternException", reason):
+        events.put_rule(Name=iam.unique("rule"), EventPattern=pattern)
+
+
 def test_put_events_gives_each_entry_its_own_result(events):
     entries = [entry({}), entry([]), entry({}, "aws.s3"), {"Source": "s"}, entry({}, EventBusName="missing")]
     reply = events.put_events(Entries=entries)

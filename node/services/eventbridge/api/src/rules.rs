@@ -26,7 +26,8 @@ pub fn parse_pattern(text: &str) -> Result<Filter, ErrorResponse> {
         (Ok(members), _) if members.is_empty() => "Empty objects are not allowed",
         (_, Ok(filter)) => return Ok(filter),
         (Ok(_), _) => "Each field must have an object, or a list of values and valid comparison operators",
-        (Err(_), _) => "Filter is not an object",
+        (Err(error), _) if error.is_data() => "Filter is not an object",
+        (Err(error), _) => &format!("Cannot parse the JSON: {error}"),
     };
     Err(INVALID_EVENT_PATTERN.response(format!("Event pattern is not valid. Reason: {reason}")))
 }
