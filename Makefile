@@ -39,9 +39,9 @@ install: ## Make an optimised build, and install it as ~/.local/bin/stator.
 install: ## Options: PREFIX=folder, FEATURES=wasm,parquet
 	@setup/tools build
 	@mkdir -p "$(BINDIR)" && [ -w "$(BINDIR)" ] || { echo "Cannot write to $(BINDIR): set another PREFIX." >&2; exit 1; }
-	@setup/estimate $(CARGO_TARGET_DIR)/release/stator 80
-	cargo build --release --locked -p stator --features "$(FEATURES)"
-	install $(CARGO_TARGET_DIR)/release/stator "$(BINDIR)/stator"
+	@setup/estimate $(CARGO_TARGET_DIR)/release-no-lto/stator 60
+	cargo build --profile release-no-lto --locked -p stator --features "$(FEATURES)"
+	install $(CARGO_TARGET_DIR)/release-no-lto/stator "$(BINDIR)/stator"
 	@[ "$$(command -v stator)" = "$(BINDIR)/stator" ] || echo 'To use it, run: export PATH="$(BINDIR):$$PATH"'
 
 regions: ## Run two regions over a slow link, then partition them. Writes regions.html.
