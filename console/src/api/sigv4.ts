@@ -1,6 +1,9 @@
 // AWS Signature Version 4: https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html
 //
 // The hashes come from a library, because browsers withhold WebCrypto from pages that are served over plain HTTP.
+//
+// The signing is ours, because the console stores only derived keys, which expire within two days. @smithy/signature-v4
+// and aws4fetch both require the secret key itself, and aws4fetch also requires WebCrypto.
 
 import { hmac } from "@noble/hashes/hmac.js";
 import { sha256 } from "@noble/hashes/sha2.js";

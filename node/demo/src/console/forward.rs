@@ -1,5 +1,7 @@
 //! Forwards API requests to a node of the first region. The node verifies the signature, so the path, the body and all
 //! end-to-end headers, including `Host`, stay unchanged.
+//!
+//! It uses hyper directly, because reqwest would add an `Accept` header.
 
 use super::server::json_response;
 use bytes::Bytes;

@@ -3,6 +3,8 @@
 //! The rate follows the time that client writes wait: for the Raft log's sync, and for the commit of their entry, which
 //! also shows a shortage of CPU. As in TCP's congestion control, it is halved at a sign of overload and rises slowly
 //! otherwise.
+//!
+//! The token bucket is not governor's, whose rate is fixed when it is created.
 
 use parking_lot::Mutex;
 use prometheus_client::{

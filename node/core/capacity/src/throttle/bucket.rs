@@ -1,4 +1,7 @@
 //! A token bucket that may go into debt. It uses integer arithmetic, so that simulation runs are deterministic.
+//!
+//! A read is charged after it has run, when its size is known. governor 0.10 cannot do that, because it only grants
+//! tokens that are available.
 
 use crate::throttle::{COMMAND_UNITS_MAX, TOKENS_COUNT};
 use stator_commands::capacity::Units;

@@ -6,6 +6,10 @@
 //! newest one.
 //!
 //! After a failed write or sync, nothing more is written and every call fails. The node must then stop.
+//!
+//! All groups must share one sync, and encryption and the power-cut tests must intercept file access. The crate
+//! raft-log 0.4 allows neither. raft-engine 0.4 allows both, but stores only messages of protobuf 2, and has had no
+//! release since April 2024.
 
 mod file_worker;
 mod frame;

@@ -2,6 +2,8 @@
 //!
 //! An API's owner chooses the URL and may control its DNS records, so the client checks the addresses after name
 //! resolution and connects to exactly those.
+//!
+//! It uses hyper directly, because a proxy must not add headers of its own, as reqwest does with `Accept`.
 
 use crate::{
     AllowedHosts, Body, BodyError, Dialer,

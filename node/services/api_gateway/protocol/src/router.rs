@@ -1,6 +1,9 @@
 //! Selects the stage and the route of a request.
 //!
 //! Source: API Gateway Developer Guide, "Routing API requests" and "Set up a proxy resource".
+//!
+//! An API may have both `/pets/{id}` and `/pets/{proxy+}`. matchit 0.9 reports such a pair as a conflict, so it cannot
+//! do the matching.
 
 use crate::{Context, GatewayError, Request, path, request::is_supported_method};
 use stator_api_gateway_state::{ANY_METHOD, AuthorizationType, ControlError, DEFAULT, Route};

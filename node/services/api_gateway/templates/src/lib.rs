@@ -3,6 +3,9 @@
 //!
 //! The directives are `#set`, `#if`, `#elseif`, `#else`, `#foreach`, `#break` and `#stop`. A null or missing value
 //! prints as nothing, is false, and equals the empty string.
+//!
+//! Templates from AWS must run unchanged, and no crate implements VTL: kg-template 0.1 and velocity_template 0.0.2
+//! define similar languages of their own.
 
 mod ast;
 mod interpreter;

@@ -3,6 +3,9 @@
 //!
 //! Anything that could cause records to be missed is an error: unclosed brackets, unknown members, a second table, or a
 //! scan with more pages. Misplaced commas and colons are harmless, and are tolerated.
+//!
+//! It hands over to the splitter in the middle of a chunk, and shares its memory bound. That rules out actson 2.1,
+//! which holds each string in memory, and struson 0.7, which needs a blocking reader.
 
 use crate::record::ParseError;
 

@@ -4,6 +4,8 @@
 //!
 //! Parsing terminates and never panics for any input, and rejects invalid patterns. Matching visits each part of a
 //! record once for each part of the pattern that applies to it.
+//!
+//! quamina 0.7 has a similar syntax, but lacks `$or`, and misses matches if a list holds a value beside `exists`.
 
 mod operator;
 #[cfg(test)]

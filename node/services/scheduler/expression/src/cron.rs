@@ -1,4 +1,6 @@
 //! AWS's cron expressions: minutes, hours, day of the month, month, day of the week, and year.
+//!
+//! croner 5.1 cannot replace this parser: it rejects ranges that wrap around (`20-2`, `NOV-FEB`) and the day `L-2`.
 
 use crate::{ExpressionError, number};
 use jiff::civil::{Date, DateTime};

@@ -5,6 +5,9 @@
 //!   part before it must exist.
 //! - A list of names at the end, as in `$['a','b']`, gives an object with those members.
 //! - A filter tests the items of an array, but an object as a whole.
+//!
+//! The libraries implement the RFC: serde_json_path 0.7 rejects `$.detail-type`, `.length()` and the operator `in`, and
+//! jsonpath-rust 1.0 also returns the results of several selectors in another order.
 
 mod filter;
 mod parse;

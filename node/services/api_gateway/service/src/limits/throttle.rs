@@ -1,4 +1,6 @@
 //! Rate limits. A request needs a token from the node's own bucket, and one that is leased from the shared bucket.
+//!
+//! governor 0.10 does not fit: it cannot take a token back, and the level of the shared bucket is stored in a table.
 
 use super::{lease::Lease, store::Counters};
 use stator_api_gateway_protocol::GatewayError;

@@ -1,5 +1,8 @@
 'use strict';
 // Runs JavaScript handlers over Lambda's Runtime API: CommonJS and ES modules, promises and callbacks.
+//
+// AWS's client, aws-lambda-ric 3.3, cannot be shipped inside the binary: its installation builds curl and a native
+// addon.
 
 const fs = require('fs');
 const net = require('net');

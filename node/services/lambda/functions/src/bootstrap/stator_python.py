@@ -1,7 +1,8 @@
 """Runs Python handlers over Lambda's Runtime API when AWS's own client (awslambdaric) is not installed.
+That client has a native extension for each version of Python, so it cannot be shipped inside the binary.
 
-It uses a plain socket, because importing the standard HTTP client would take longer than the rest of the startup, and
-the server is always Stator.
+This one uses a plain socket, because importing the standard HTTP client would take longer than the rest of the
+startup, and the server is always Stator.
 """
 
 import importlib
