@@ -1,5 +1,7 @@
-// Parses the XML that nodes write for the query protocol (node/core/aws/src/query/xml.rs), and rejects other XML.
+// Parses the XML that nodes write for the query protocol (node/core/aws/src/query/xml.rs).
 // DOMParser is not available, because the page requires Trusted Types.
+
+import { XmlElement as ParsedElement, parseXml as parseDocument, XmlText } from "@rgrove/parse-xml";
 
 export interface XmlElement {
   name: string;
@@ -7,37 +9,23 @@ export interface XmlElement {
   children: XmlElement[];
 }
 
-const ENTITIES = new Map([
-  ["&amp;", "&"],
-  ["&lt;", "<"],
-  ["&gt;", ">"],
-  ["&#xD;", "\r"],
-]);
-
-function malformed(): never {
-  throw new Error("The response is not valid XML. Check any proxy between the browser and the node.");
+function convert({ name, children }: ParsedElement): XmlElement {
+  return {
+    name,
+    text: children.map((node) => (node instanceof XmlText ? node.text : "")).join(""),
+    children: children.filter((node) => node instanceof ParsedElement).map(convert),
+  };
 }
 
-/** Returns the root element. Throws if the text is malformed or incomplete. */
+/** Returns the root element. Throws if the text is malformed or incomplete, or has a doctype like a proxy's page. */
 export function parseXml(xml: string): XmlElement {
-  const document: XmlElement = { name: "", text: "", children: [] };
-  const ancestors: XmlElement[] = [];
-  let current = document;
-  // The last alternative matches a "<" that starts no tag.
-  for (const [, opened, closed, text] of xml.matchAll(/<(\w+)(?: xmlns="[^"<]*")?>|<\/(\w+)>|([^<]+)|</g)) {
-    if (opened) {
-      const element: XmlElement = { name: opened, text: "", children: [] };
-      current.children.push(element);
-      ancestors.push(current);
-      current = element;
-    } else if (text) {
-      current.text += text.replace(/&[#\w]*;?/g, (entity) => ENTITIES.get(entity) ?? malformed());
-    } else {
-      current = (closed === current.name && ancestors.pop()) || malformed();
-    }
+  try {
+    const [first] = parseDocument(xml, { preserveDocumentType: true }).children;
+    if (!(first instanceof ParsedElement)) throw new Error("The document does not start with an element.");
+    return convert(first);
+  } catch (cause) {
+    throw new Error("The response is not valid XML. Check any proxy between the browser and the node.", { cause });
   }
-  const [root, second] = document.children;
-  return root && !second && current === document && !document.text.trim() ? root : malformed();
 }
 
 /** Returns the descendant at a path of element names, or `undefined` if there is none. */
