@@ -28,7 +28,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: estimate package-tools package-test-tools
+.PHONY: estimate package-tools image-tools package-test-tools
 .PHONY: test-terraform install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
@@ -116,7 +116,7 @@ programs: build-tools
 # Builds and installs everything before the first test, so that no test competes with the compiler.
 build-tests:
 	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1 && setup/python awslambdaric && \
-		setup/console) >/dev/null & \
+		setup/python packaging && setup/console) >/dev/null & \
 		setup/nextest >/dev/null && cargo test --workspace --no-run --quiet && wait $$!
 	@$(MAKE) --no-print-directory programs
 
@@ -240,7 +240,7 @@ test-tools:
 full-test-tools: test-tools
 	@setup/tools full
 
-package-tools package-test-tools:
+package-tools image-tools package-test-tools:
 	@setup/tools $(@:-tools=)
 
 generate: ## Regenerate the AWS APIs' wire layers from botocore's models and each api.toml.
@@ -272,12 +272,12 @@ PACK = --binary $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) --features "$
 	$(if $(COMPRESSION),--compression $(COMPRESSION))
 
 package: ## Build the .deb, wheel, npm package and .tar.gz in dist/.
-package: ## Options: BINARY=path (prebuilt), COMPRESSION=1 (fast), STATOR_REPOSITORY_URL=url
+package: ## Options: BINARY=path (prebuilt), COMPRESSION=1 (faster .deb and .tar.gz), STATOR_REPOSITORY_URL=url
 package: package-tools $(if $(BINARY),,release)
 	python3 packaging/build.py packages $(PACK)
 
 image: ## Build the container image in dist/, for `docker load`. Needs Debian, but no container engine.
-image: package-tools $(if $(BINARY),,release) ## Options: as for `make package`
+image: image-tools $(if $(BINARY),,release) ## Options: as for `make package`
 	python3 packaging/build.py image $(PACK)
 
 test-packages: ## Build the packages and the image, then install and run them as install.md describes.

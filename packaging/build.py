@@ -1,7 +1,7 @@
 """Packages an already built `stator` binary. `make package` and `make image` run this script.
 
-Requires Python 3.11, binutils, cargo and Debian's packaging tools, but neither root nor a container engine. The
-packages target this machine's CPU architecture.
+Requires Python 3.11, binutils, cargo, Debian's packaging tools and, for the image, umoci. It needs neither root nor a
+container engine. The packages target this machine's CPU architecture.
 """
 
 import argparse
@@ -23,7 +23,7 @@ def arguments():
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--features", default="", help="the binary's cargo features, which determine the listed crates")
     parser.add_argument("--out", type=Path, default=ROOT / "dist")
-    parser.add_argument("--compression", type=int, choices=range(1, 10), default=9)
+    parser.add_argument("--compression", type=int, choices=range(1, 10), default=9, help="for the .deb and .tar.gz")
     return parser.parse_args()
 
 
@@ -62,10 +62,12 @@ def main():
         }
         components = [contents.of_crate(crate) for crate in crates] + contents.of_console()
         if args.artifact == "packages":
-            for pack in (packages.deb, packages.wheel, packages.npm, packages.tarball):
-                move(pack(program, license_files, work, args.compression), out)
+            move(packages.deb(program, license_files, work, args.compression), out)
+            move(packages.wheel(program, license_files, work), out)
+            move(packages.npm(program, license_files, work), out)
+            move(packages.tarball(program, license_files, work, args.compression), out)
         else:
-            archive, debs = image.build(program, license_files, work, args.compression)
+            archive, debs = image.build(program, license_files, work)
             move(archive, out)
             components += [contents.of_deb(deb) for deb in debs]
         bill = work / f"{program.stem}-{'program' if args.artifact == 'packages' else 'image'}.cdx.json"

@@ -1,8 +1,5 @@
 """Builds the container image as an OCI archive: Stator, and the minimal Debian that functions need."""
 
-import gzip
-import hashlib
-import io
 import json
 import shutil
 import subprocess
@@ -25,11 +22,12 @@ PACKAGES = [
 USER = 8000
 # The image's name in engines that use fully qualified names, such as containerd.
 QUALIFIED_NAME = "localhost/stator"
+# The values of `umoci config --config.NAME`.
 CONFIG = {
-    "User": f"{USER}:{USER}",
-    "Entrypoint": ["stator"],
-    "Cmd": ["start"],
-    "Env": [
+    "user": [f"{USER}:{USER}"],
+    "entrypoint": ["stator"],
+    "cmd": ["start"],
+    "env": [
         "PATH=/usr/local/bin:/usr/bin:/bin",
         "STATOR_DATA=/data",
         "STATOR_LISTEN=0.0.0.0:8000",
@@ -39,13 +37,12 @@ CONFIG = {
         # only HTTPS.
         "STATOR_INSECURE_HTTP=true",
     ],
-    "ExposedPorts": {"8000/tcp": {}, "8100/tcp": {}},
-    "Volumes": {"/data": {}},
-    "WorkingDir": "/",
+    "exposedports": ["8000/tcp", "8100/tcp"],
+    "volume": ["/data"],
+    "workingdir": ["/"],
     # On SIGTERM, the node transfers leadership before it exits.
-    "StopSignal": "SIGTERM",
+    "stopsignal": ["SIGTERM"],
 }
-OCI = "application/vnd.oci.image"
 
 
 def configure(root):
@@ -93,6 +90,8 @@ def compile_python(root):
 
 
 def layer(root):
+    """Returns the path of a tar file of `root`. `umoci insert` would need root to give /data an owner of its own."""
+
     def as_in_the_image(entry):
         entry.uid = entry.gid = USER if entry.name == "data" else 0
         entry.uname = entry.gname = ""
@@ -100,59 +99,44 @@ def layer(root):
         entry.mode &= ~0o6000
         return entry
 
-    file = io.BytesIO()
-    with tarfile.open(fileobj=file, mode="w") as archive:
+    file = root.with_suffix(".tar")
+    with tarfile.open(file, "w") as archive:
         for path in sorted(root.iterdir()):
             archive.add(path, path.name, filter=as_in_the_image)
-    return file.getvalue()
+    return file
 
 
-def digest(content):
-    return f"sha256:{hashlib.sha256(content).hexdigest()}"
+def archive_files(program, roots, work):
+    """Returns the content of each file of an image that has a layer for each folder in `roots`."""
+    layout, name = work / "oci", f"{QUALIFIED_NAME}:{program.version}"
+    image, created = f"--image={layout.name}:{name}", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(TIME))
+    about = {"description": SUMMARY, "version": program.version, "source": REPOSITORY_URL}
+    config = CONFIG | {"label": [f"org.opencontainers.image.{key}={value}" for key, value in about.items() if value]}
+    options = [f"--config.{key}={value}" for key, values in config.items() for value in values]
+    for command in [
+        ["init", "--layout", layout],
+        ["new", image],
+        *(["raw", "add-layer", image, f"--history.created={created}", layer(root)] for root in roots),
+        ["config", image, "--no-history", f"--created={created}", f"--architecture={program.architecture}", *options],
+        ["gc", "--layout", layout],
+    ]:
+        subprocess.run(["umoci", *command], check=True, cwd=work)
+    files = {str(path.relative_to(layout)): path.read_bytes() for path in sorted(layout.rglob("*")) if path.is_file()}
+
+    def blob_path(descriptor):
+        return f"blobs/{descriptor['digest'].replace(':', '/')}"
+
+    # umoci writes neither containerd's annotation, nor the manifest.json that Docker reads if it has no containerd.
+    index = json.loads(files["index.json"])
+    (descriptor,) = index["manifests"]
+    descriptor["annotations"]["io.containerd.image.name"] = name
+    manifest = json.loads(files[blob_path(descriptor)])
+    layers = list(map(blob_path, manifest["layers"]))
+    docker = {"Config": blob_path(manifest["config"]), "RepoTags": [f"stator:{program.version}"], "Layers": layers}
+    return files | {"index.json": json.dumps(index).encode(), "manifest.json": json.dumps([docker]).encode()}
 
 
-def archive_files(program, layers, compression):
-    files = {}
-
-    def blob(kind, content):
-        files[blob_path(digest(content))] = content
-        return {"mediaType": f"{OCI}.{kind}", "digest": digest(content), "size": len(content)}
-
-    def blob_path(digest):
-        return f"blobs/{digest.replace(':', '/')}"
-
-    def text(value):
-        return json.dumps(value).encode()
-
-    platform = {"architecture": program.architecture, "os": "linux"}
-    about = {"description": SUMMARY, "version": program.version}
-    if REPOSITORY_URL:
-        about["source"] = REPOSITORY_URL
-    config = {
-        **platform,
-        "created": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(TIME)),
-        "config": CONFIG | {"Labels": {f"org.opencontainers.image.{name}": value for name, value in about.items()}},
-        "rootfs": {"type": "layers", "diff_ids": [digest(layer) for layer in layers]},
-    }
-    config = blob("config.v1+json", text(config))
-    packed = [blob("layer.v1.tar+gzip", gzip.compress(layer, compression, mtime=0)) for layer in layers]
-    manifest = {"schemaVersion": 2, "mediaType": f"{OCI}.manifest.v1+json", "config": config, "layers": packed}
-    names = dict.fromkeys(
-        ["io.containerd.image.name", "org.opencontainers.image.ref.name"], f"{QUALIFIED_NAME}:{program.version}"
-    )
-    manifest = blob("manifest.v1+json", text(manifest)) | {"platform": platform, "annotations": names}
-    # Docker without containerd reads only its own manifest format.
-    paths = [blob_path(layer["digest"]) for layer in packed]
-    docker = {"Config": blob_path(config["digest"]), "RepoTags": [f"stator:{program.version}"], "Layers": paths}
-    return {
-        "oci-layout": text({"imageLayoutVersion": "1.0.0"}),
-        "index.json": text({"schemaVersion": 2, "mediaType": f"{OCI}.index.v1+json", "manifests": [manifest]}),
-        "manifest.json": text([docker]),
-        **files,
-    }
-
-
-def build(program, license_files, work, compression):
+def build(program, license_files, work):
     """Returns the archive's path and the control fields of the Debian packages in it."""
     system, stator = work / "system", work / "program"
     debs = debian.unpack(SUITE, PACKAGES, system)
@@ -163,5 +147,5 @@ def build(program, license_files, work, compression):
     )
     path = work / f"{program.stem}.oci.tar"
     with path.open("wb") as file:
-        write_tar(file, archive_files(program, [layer(system), layer(stator)], compression))
+        write_tar(file, archive_files(program, [system, stator], work))
     return path, debs

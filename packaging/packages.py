@@ -3,7 +3,6 @@
 Each puts the binary itself on the PATH, with no wrapper script, so that the binary receives signals directly.
 """
 
-import base64
 import gzip
 import hashlib
 import io
@@ -11,10 +10,9 @@ import json
 import os
 import subprocess
 import tarfile
-import time
-import zipfile
+from pathlib import Path
 
-from program import PROCESSORS, REPOSITORY_URL, ROOT, SUMMARY, TIME, WORKSPACE
+from program import PROCESSORS, REPOSITORY_URL, ROOT, SUMMARY, TIME, WORKSPACE, output
 
 SYSTEMD = ROOT / "deploy" / "systemd"
 
@@ -42,10 +40,10 @@ def write_tar(file, files):
             archive.addfile(entry, io.BytesIO(content))
 
 
-def write_tar_gz(path, folder, files, compression):
-    with gzip.GzipFile(path, "wb", compression, mtime=0) as file:
-        write_tar(file, within(folder, files))
-    return path
+def run_pinned(tool, *arguments, cwd):
+    """Runs a tool of setup/python-packaging-requirements.txt, and returns its output."""
+    tools = Path(output(ROOT / "setup/python", "packaging").strip()) / "bin"
+    return output(tools / tool, *arguments, cwd=cwd, env=os.environ | {"SOURCE_DATE_EPOCH": str(TIME)})
 
 
 def within(folder, files):
@@ -81,7 +79,7 @@ def deb(program, license_files, work, compression):
     return path
 
 
-def wheel(program, license_files, work, compression):
+def wheel(program, license_files, work):
     name, tag = f"stator-{program.version}", f"py3-none-manylinux_2_{program.manylinux}_{program.machine}"
     metadata = [
         "Metadata-Version: 2.1",
@@ -101,21 +99,12 @@ def wheel(program, license_files, work, compression):
         f"{name}.data/scripts/stator": program.path.read_bytes(),
         **within(f"{name}.dist-info", license_files | about),
     }
-    record = ""
-    for file, content in files.items():
-        digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
-        record += f"{file},sha256={digest},{len(content)}\n"
-    files[f"{name}.dist-info/RECORD"] = f"{record}{name}.dist-info/RECORD,,\n".encode()
-    path = work / f"{name}-{tag}.whl"
-    with zipfile.ZipFile(path, "w") as archive:
-        for file, content in files.items():
-            entry = zipfile.ZipInfo(file, time.gmtime(TIME)[:6])
-            entry.external_attr = (0o100000 | mode(content)) << 16
-            archive.writestr(entry, content, zipfile.ZIP_DEFLATED, compression)
-    return path
+    write_files(work / "wheel", files)
+    run_pinned("wheel", "pack", "wheel", cwd=work)
+    return work / f"{name}-{tag}.whl"
 
 
-def npm(program, license_files, work, compression):
+def npm(program, license_files, work):
     manifest = {
         "name": "stator",
         "version": program.version,
@@ -134,9 +123,15 @@ def npm(program, license_files, work, compression):
         "bin/stator": program.path.read_bytes(),
         **license_files,
     }
-    return write_tar_gz(work / f"{program.stem}.tgz", "package", files, compression)
+    write_files(work / "npm", files)
+    options = ["--offline", "--no-update-notifier", "--loglevel=error", f"--cache={work}/npm-cache"]
+    name = run_pinned("npm", "pack", *options, cwd=work / "npm").strip()
+    return (work / "npm" / name).rename(work / f"{program.stem}.tgz")
 
 
 def tarball(program, license_files, work, compression):
     files = {"stator": program.path.read_bytes(), **read(SYSTEMD, "stator.service", "stator.toml"), **license_files}
-    return write_tar_gz(work / f"{program.stem}.tar.gz", program.stem, files, compression)
+    path = work / f"{program.stem}.tar.gz"
+    with gzip.GzipFile(path, "wb", compression, mtime=0) as file:
+        write_tar(file, within(program.stem, files))
+    return path

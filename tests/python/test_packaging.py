@@ -5,7 +5,9 @@ import os
 import re
 import subprocess
 import sys
+import tarfile
 import tomllib
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -54,7 +56,8 @@ def test_pip_deb_and_npm_packages_built_from_a_stub_binary_can_run_it(tmp_path, 
     dist.mkdir()
     (dist / "stator-0.0.1-py3-none-any.whl").touch()
     build = [ROOT / "packaging/build.py", "packages", "--binary", binary, "--out", dist, "--compression", "1"]
-    output(sys.executable, *build, env=os.environ | {"STATOR_REPOSITORY_URL": url and f"{url}/"})
+    variables = {"STATOR_REPOSITORY_URL": url and f"{url}/", "SOURCE_DATE_EPOCH": "1700000000"}
+    output(sys.executable, *build, env=os.environ | variables)
     assert output("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == 5
 
     (wheel,), (deb,), (npm,), (sbom,) = (list(dist.glob(kind)) for kind in ("*.whl", "*.deb", "*.tgz", "*.cdx.json"))
@@ -64,6 +67,10 @@ def test_pip_deb_and_npm_packages_built_from_a_stub_binary_can_run_it(tmp_path, 
     npm_binary = json.loads((tmp_path / "package/package.json").read_text())["bin"]["stator"]
     for installed in ("pip/bin/stator", "deb/usr/bin/stator", f"package/{npm_binary}"):
         assert output(tmp_path / installed) == f"stator {VERSION} (small)\n"
+    # The time of the build must not reach the packages. npm has a fixed date of its own, in 1985.
+    with zipfile.ZipFile(wheel) as zipped, tarfile.open(npm) as tar:
+        assert {entry.date_time for entry in zipped.infolist()} == {(2023, 11, 14, 22, 13, 20)}
+        assert {entry.mtime for entry in tar} == {499_162_500}
     assert "libstdc++6 (>= 12)" in output("dpkg-deb", "--field", deb, "Depends")
     assert int(re.search(r"manylinux_2_(\d+)", wheel.name)[1]) >= 35
 
