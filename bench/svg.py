@@ -1,12 +1,25 @@
 """Draws line charts as SVG. The same input always gives the same bytes, so Git sees only real changes."""
 
-import math
+import io
 from dataclasses import dataclass
-from xml.sax.saxutils import escape
 
-PANEL_WIDTH, HEIGHT = 420, 360
-LEFT, RIGHT, TOP, BOTTOM = 62, 22, 84, 52
-TEXT_COLOUR, GRID_COLOUR = "#24292f", "#d8dee4"
+from matplotlib import style, ticker
+from matplotlib.figure import Figure
+
+# In inches. A single panel is wider, to make room for the legend.
+PANEL_WIDTH, WIDTH_MIN, HEIGHT = 4.5, 6.5, 3.9
+STYLE = {
+    # Without a salt, the ids of elements are random.
+    "svg.hashsalt": "stator",
+    # Text stays text, instead of becoming outlines.
+    "svg.fonttype": "none",
+    "font.sans-serif": ["DejaVu Sans"],
+    "font.size": 9,
+    "axes.grid": True,
+    "axes.spines.right": False,
+    "axes.spines.top": False,
+    "grid.color": "#d8dee4",
+}
 
 
 @dataclass
@@ -31,75 +44,46 @@ class Axis:
     label: str
     is_logarithmic: bool = False
 
-    def ticks(self, values):
-        """Returns at least two round numbers. The first and the last enclose the values."""
-        low, high = min(values), max(values) or 1
-        if self.is_logarithmic:
-            exponents = range(math.floor(math.log10(low)) - 1, math.ceil(math.log10(high)) + 2)
-            ticks = [digit * 10.0**exponent for exponent in exponents for digit in (1, 2, 5)]
-            first = max(tick for tick in ticks if tick <= low)
-            last = min(tick for tick in ticks if tick >= high and tick > first)
-            return [tick for tick in ticks if first <= tick <= last]
-        power = 10.0 ** math.floor(math.log10(high / 5))
-        step = next(digit * power for digit in (1, 2, 5, 10) if digit * power * 6 >= high)
-        return [step * number for number in range(math.ceil(high / step) + 1)]
-
-    def scale(self, ticks, start, end):
-        """Returns a function from a value to its pixel between `start` and `end`."""
-        transform = math.log10 if self.is_logarithmic else float
-        low, high = transform(ticks[0]), transform(ticks[-1])
-        return lambda value: round(start + (transform(value) - low) / (high - low) * (end - start), 1)
-
 
 def chart(title, x_axis, y_axis, panels):
     """Returns the panels side by side, with one legend. The white background keeps it legible on dark pages."""
-    width = PANEL_WIDTH * len(panels)
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{HEIGHT}" viewBox="0 0 {width} {HEIGHT}" '
-        f'font-family="sans-serif" font-size="12" fill="{TEXT_COLOUR}">',
-        f"<title>{escape(title)}</title>",
-        f'<rect width="{width}" height="{HEIGHT}" fill="white"/>',
-        _text(LEFT, 24, title, "start", 'font-size="15" font-weight="bold"'),
-    ]
-    legend = {series.name: series.colour for panel in panels for series in panel.series}
-    for number, (name, colour) in enumerate(legend.items()):
-        x = LEFT + 190 * number
-        parts += [_line(x, 44, x + 20, 44, colour, 3), _text(x + 26, 48, name, "start")]
-    for number, panel in enumerate(panels):
-        parts += [f'<g transform="translate({PANEL_WIDTH * number})">', *_panel(panel, x_axis, y_axis), "</g>"]
-    return "\n".join([*parts, "</svg>\n"])
+    with style.context(["default", STYLE]):
+        figure = Figure((max(PANEL_WIDTH * len(panels), WIDTH_MIN), HEIGHT))
+        # Ids are hashes of coordinates, so the margins are fixed instead of computed by a solver.
+        figure.subplots_adjust(left=0.09, right=0.97, top=0.84, bottom=0.2, wspace=0.25)
+        figure.suptitle(title, fontweight="bold")
+        legend = {}
+        for axes, panel in zip(figure.subplots(ncols=len(panels), squeeze=False).flat, panels):
+            legend |= draw_panel(axes, panel, x_axis, y_axis)
+        if legend:
+            figure.legend(legend.values(), legend.keys(), loc="lower center", ncols=len(legend), frameon=False)
+        text = io.StringIO()
+        figure.savefig(text, format="svg", metadata={"Title": title, "Date": None})
+    return "".join(f"{line.rstrip()}\n" for line in text.getvalue().splitlines())
 
 
-def _panel(panel, x_axis, y_axis):
-    left, right, top, bottom = LEFT, PANEL_WIDTH - RIGHT, TOP, HEIGHT - BOTTOM
-    middle = (left + right) / 2
-    yield _text(middle, top - 10, panel.title, more='font-weight="bold"')
-    points = [point for series in panel.series for point in series.points]
-    if not points:
-        yield _text(middle, HEIGHT / 2, "no valid measurement")
-        return
-    x_ticks = x_axis.ticks([point[0] for point in points])
-    y_ticks = y_axis.ticks([y for point in points for y in point[1:]])
-    x_of, y_of = x_axis.scale(x_ticks, left, right), y_axis.scale(y_ticks, bottom, top)
-    for tick in x_ticks:
-        yield _line(x_of(tick), top, x_of(tick), bottom, GRID_COLOUR)
-        yield _text(x_of(tick), bottom + 16, f"{tick:,g}")
-    for tick in y_ticks:
-        yield _line(left, y_of(tick), right, y_of(tick), GRID_COLOUR)
-        yield _text(left - 6, round(y_of(tick) + 4, 1), f"{tick:,g}", "end")
-    yield _text(middle, bottom + 38, x_axis.label)
-    yield _text(-(top + bottom) / 2, 16, y_axis.label, more='transform="rotate(-90)"')
+def draw_panel(axes, panel, x_axis, y_axis):
+    """Returns the line of each series that has points, by its name."""
+    axes.set(title=panel.title, xlabel=x_axis.label, ylabel=y_axis.label)
+    lines = {}
     for series in panel.series:
-        path = " ".join(f"{x_of(x)},{y_of(y)}" for x, y, _, _ in series.points)
-        yield f'<polyline points="{path}" fill="none" stroke="{series.colour}" stroke-width="2"/>'
-        for x, y, low, high in series.points:
-            yield _line(x_of(x), y_of(low), x_of(x), y_of(high), series.colour)
-            yield f'<circle cx="{x_of(x)}" cy="{y_of(y)}" r="3" fill="{series.colour}"/>'
-
-
-def _line(x1, y1, x2, y2, colour, width=1):
-    return f'<line x1="{x1}" y1="{y1}" x2="{x2}" y2="{y2}" stroke="{colour}" stroke-width="{width}"/>'
-
-
-def _text(x, y, text, anchor="middle", more=""):
-    return f'<text x="{x}" y="{y}" text-anchor="{anchor}" {more}>{escape(text)}</text>'
+        if series.points:
+            xs, ys, lows, highs = zip(*series.points)
+            axes.vlines(xs, lows, highs, color=series.colour, linewidth=1)
+            (lines[series.name],) = axes.plot(xs, ys, "o-", color=series.colour, markersize=4)
+    if not lines:
+        axes.set_axis_off()
+        axes.text(0.5, 0.5, "no valid measurement", horizontalalignment="center")
+        return lines
+    for name, axis, drawn in [("x", x_axis, axes.xaxis), ("y", y_axis, axes.yaxis)]:
+        low, high = drawn.get_data_interval()
+        if axis.is_logarithmic:
+            # The limits differ by a factor above 5, so at least two ticks lie between them.
+            axes.set(**{f"{name}scale": "log", f"{name}lim": (low / 1.3, max(high * 1.3, low * 4))})
+            drawn.set_major_locator(ticker.LogLocator(subs=(1, 2, 5)))
+            drawn.set_minor_locator(ticker.NullLocator())
+        else:
+            axes.set(**{f"{name}lim": (0, high * 1.05 or 1)})
+            drawn.set_major_locator(ticker.MaxNLocator(7, steps=(1, 2, 5, 10)))
+        drawn.set_major_formatter("{x:,g}")
+    return lines

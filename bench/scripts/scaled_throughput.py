@@ -18,6 +18,7 @@ import cluster as clusters
 
 from ..cpu_quota import CpuQuota
 from ..measuring import TICKS, cpu_seconds, log
+from ..svg import Axis, Panel, Series, chart
 
 TABLE = "stator-bench-items"
 WORKLOADS = {"put": "PutItem", "strong-get": "Strongly consistent GetItem"}
@@ -189,36 +190,15 @@ def table(results):
 def plot(results):
     """Returns an SVG chart of throughput against nodes, relative to the first stage."""
     counts = [stage["nodes"] for stage in results["put"]]
-    series = {"Linear scaling": ("#8c959f", [(count, count / counts[0], "") for count in counts])}
-    for (workload, stages), color in zip(results.items(), ("#0969da", "#bc4c00")):
-        points = [(stage["nodes"], stage["rate"] / stages[0]["rate"], f"{stage['rate']:,.0f}/s") for stage in stages]
-        series[WORKLOADS[workload]] = (color, points)
-    top = int(max(ratio for _, points in series.values() for _, ratio, _ in points) + 0.999)
 
-    def x(count):
-        return round(60 + 520 * count / (counts[-1] + 1))
+    def relative(name, colour, values):
+        return Series(name, colour, [(count, *[value / values[0]] * 3) for count, value in zip(counts, values)])
 
-    def y(ratio):
-        return round(330 - 290 * ratio / top)
-
-    shapes = ['<rect width="620" height="380" fill="white"/>', '<text x="300" y="372">Nodes</text>']
-    shapes.append(f'<text x="20" y="22">Throughput relative to {counts[0]} nodes</text>')
-    for ratio in range(top + 1):
-        shapes.append(f'<path d="M60 {y(ratio)}H580" stroke="#d0d7de"/>')
-        shapes.append(f'<text x="25" y="{y(ratio) + 4}">{ratio} ×</text>')
-    shapes += [f'<text x="{x(count)}" y="350" text-anchor="middle">{count}</text>' for count in counts]
-    for number, (name, (color, points)) in enumerate(series.items()):
-        line = " ".join(f"{x(count)},{y(ratio)}" for count, ratio, _ in points)
-        dashes = "" if number else ' stroke-dasharray="5"'
-        shapes.append(f'<polyline points="{line}" fill="none" stroke="{color}" stroke-width="2"{dashes}/>')
-        shapes.append(f'<text x="70" y="{62 + 18 * number}" fill="{color}">{name}</text>')
-        # Put the labels of the two workloads on opposite sides of their points, so that they do not overlap.
-        offset = 'dx="-6" dy="-8" text-anchor="end"' if number == 1 else 'dx="6" dy="16"'
-        for count, ratio, label in points if number else []:
-            shapes.append(f'<circle cx="{x(count)}" cy="{y(ratio)}" r="4" fill="{color}"/>')
-            shapes.append(f'<text x="{x(count)}" y="{y(ratio)}" {offset} fill="{color}">{label}</text>')
-    head = '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 620 380" font-family="sans-serif" font-size="13">'
-    return "\n".join([head, "<title>Throughput against nodes</title>", *shapes, "</svg>\n"])
+    series = [relative("Linear scaling", "#999999", counts)]
+    for (workload, stages), colour in zip(results.items(), ("#0072b2", "#d55e00")):
+        series.append(relative(WORKLOADS[workload], colour, [stage["rate"] for stage in stages]))
+    y_axis = Axis(f"Throughput relative to {counts[0]} nodes")
+    return chart("Throughput against nodes", Axis("Nodes"), y_axis, [Panel("", series)])
 
 
 def measure_split(cluster, folder, arguments):

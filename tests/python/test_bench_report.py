@@ -5,6 +5,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from matplotlib.figure import Figure
 
 ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT))
@@ -146,7 +147,8 @@ def test_plot_is_valid_svg_with_its_points_versions_and_scale(out, name):
     report.write(out, {name: section(*samples, scale=0.5)})
     picture = ElementTree.parse(out / f"{name}.svg").getroot()
     text = " ".join(picture.itertext())
-    assert len(picture.findall(".//{*}circle")) == 4
+    # Unlike ticks and the legend, points are clipped to their panel.
+    assert len(picture.findall(".//{*}g[@clip-path]/{*}use")) == 4
     assert "Stator aaaa1111" in text and "etcd 3.4.23" in text and "scaled run: 0.5" in text
     assert f"({name}.svg)" in (out / report.PAGE).read_text()
 
@@ -160,9 +162,17 @@ def test_latency_plot_omits_loads_that_the_database_did_not_sustain():
 @pytest.mark.parametrize("values", [[1], [0.003, 0.07], [1, 48], [100, 100], [950, 61_000]])
 def test_axis_encloses_its_values(values, is_logarithmic):
     axis = svg.Axis("label", is_logarithmic)
-    ticks = axis.ticks(values)
-    assert 2 <= len(ticks) <= 10
-    assert all(0 <= axis.scale(ticks, 0, 100)(value) <= 100 for value in values)
+    axes, series = Figure().subplots(), svg.Series("name", "red", [(value,) * 4 for value in values])
+    svg.draw_panel(axes, svg.Panel("title", [series]), axis, axis)
+    for drawn in (axes.xaxis, axes.yaxis):
+        low, high = drawn.get_view_interval()
+        assert 2 <= sum(low <= tick <= high for tick in drawn.get_ticklocs()) <= 10
+        assert low <= min(values) and max(values) <= high
+
+
+def test_plot_drawn_twice_has_the_same_bytes():
+    latency = report.read(ROOT / "docs/performance")["latency"]
+    assert plots.latency(latency) == plots.latency(latency)
 
 
 def test_performance_page_shows_the_saved_results():
